@@ -128,9 +128,11 @@ def test_addresses_of_a_daemon_that_is_gone_are_told_at_once(
     status, answer, said = weaveipam(cluster, "a", "import", "addresses", str(listed))
 
     assert (1, 8, 22) == (status, answer["held"], answer["failed"])
-    # The command itself says this. The daemon has other words after it has waited for the owner.
-    away = "it is owned by b, which is unreachable; run weaveipam check for advice"
-    assert {("not-owner", away), (None, None)} == {
-        (address["reason"], address["detail"]) for address in answer["addresses"]
+    # The command detects this itself. The daemon's message, after waiting for the owner, is different.
+    detail = "is owned by b, which is unreachable. Run weaveipam check"
+    assert {("not-owner", True)} == {
+        (row["reason"], row["detail"] == f"{row['address']} {detail}")
+        for row in answer["addresses"]
+        if row["outcome"] != "held"
     }
     assert "weaveipam: 22 of 30 could not be imported\n" == said

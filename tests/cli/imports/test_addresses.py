@@ -113,7 +113,17 @@ def test_a_pool_can_be_required(place: Path) -> None:
 
     run(place, "pool", "disable", "p")
     answers = [imported(place, "10.32.0.7\n", *words)[1] for words in (["--dry-run"], [])]
-    assert [("failed", "imported/10.32.0.7")] * 2 == [outcomes(item)["10.32.0.7"][::2] for item in answers]
+    assert [("failed", "invalid")] * 2 == [outcomes(item)["10.32.0.7"][:2] for item in answers]
+
+
+def test_a_preallocated_address_does_not_block_the_others(place: Path) -> None:
+    """If the daemon rejects one address of a key, the key still gets its other address."""
+    assert 0 == run(place, "pool", "change", "p", "--preallocate", "db=10.32.0.7")[0]
+
+    status, answer, _ = imported(place, "10.32.0.7 vm\nfd00::7 vm\n")
+
+    assert (1, {"vm": ["fd00::7"]}) == (status, allocated(place))
+    assert {"10.32.0.7": ("failed", "conflict", "vm"), "fd00::7": ("taken", None, "vm")} == outcomes(answer)
 
 
 def test_addresses_of_weave_net_are_claimed(place: Path, tmp_path: Path) -> None:

@@ -150,7 +150,7 @@ def test_a_gateway_is_not_taken_over_for_a_pod(place: Path) -> None:
     """Calico may have given it to one, which then needs another address."""
     status, answer, _ = imported(place, block("10.32.0.0/26", "n1", {1: pod_owner(5, "n1", "db/web-5")}))
     assert (1, "invalid") == (status, answer["addresses"][0]["reason"])
-    assert "it is the gateway of pool p. Restart the pod" == answer["addresses"][0]["detail"]
+    assert answer["addresses"][0]["detail"].endswith(" is the gateway of pool p. Restart the pod")
 
 
 def test_the_node_can_have_another_name(place: Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
-from ring.address import Range, blocks, parse_range
+from ring.address import Range, blocks
 from weaveipam.cli.backup.members import Members
 from weaveipam.cli.backup.node_blocks import Blocks
 from weaveipam.cli.common import Failure, ask
@@ -16,7 +16,6 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import Pool, PoolRange, RingId
 from weaveipam.core.state.node_blocks import block_size
 from weaveipam.core.state.pools import Pools
-from weaveipam.core.state.range_map import RangeMap
 from weaveipam.errors import RequestError
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange
 
@@ -36,7 +35,7 @@ class BackupClaimer(RecordClaimer):
     def __init__(
         self, members: Members, pools: Pools, node_blocks: Blocks, chosen: Collection[str], *, dry_run: bool
     ) -> None:
-        super().__init__(members.local, pools, dry_run=dry_run)
+        super().__init__(members.local, pools, members.running, dry_run=dry_run)
         self._members = members
         self._index = pools
         self._blocks = node_blocks
@@ -44,29 +43,23 @@ class BackupClaimer(RecordClaimer):
         self._chosen = chosen
         self._moving: list[AllocationRecord] = []
         """The allocations to release, because they are claimed at another member."""
-        self._owners: dict[RingId, RangeMap[tuple[str, str]]] = {}
-        """The name and incarnation of the owner of each address."""
-        for run in ask("GET", "/v1/ring"):
-            family, addresses = parse_range(run["range"])
-            owners = self._owners.setdefault(RingId(run["network"], family), RangeMap())
-            owners.put(addresses, (run["owner"], run["owner_incarnation"]))
 
     def target_of(self, record: AllocationRecord) -> str:
-        """The member with the recorded name. Otherwise the local daemon, or with `per_node` the owner."""
+        """Returns the record's node, or if it is no member, the local daemon or the `per_node` owner."""
         members = self._members
         if record.unique_name:
             return (
                 record.node
                 if record.node in members.names and record.node not in members.unable
-                else self._node
+                else self.node
             )
         holder = next(filter(None, (self._block_holder(record.network, it) for it in record.addresses)), "")
         if record.node in members.names:
-            return holder if holder == self._node and record.node in self._chosen else record.node
+            return holder if holder == self.node and record.node in self._chosen else record.node
         if any(self._divided_pool(record.network, each) for each in record.addresses):
             owners = (name for (name, _), _ in self._runs(record.network, record.addresses[0]))
-            return holder or next(owners, self._node)
-        return self._node
+            return holder or next(owners, self.node)
+        return self.node
 
     def _compare_place(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:
         if (
@@ -101,15 +94,12 @@ class BackupClaimer(RecordClaimer):
             return Result.failed(
                 Reason.NOT_READY, "a name needs a quorum of the electors. Run weaveipam check"
             )
-        for each in record.addresses:
-            for owner, _ in self._runs(record.network, each):
-                if owner not in self._members.running:
-                    detail = f"{each} is owned by {owner[0]}, which is unreachable. Run weaveipam check"
-                    return Result.failed(Reason.NOT_OWNER, detail)
+        if failure := self._check_owners(record):
+            return failure
         return self._predict(record) if self._dry_run else None
 
     def _check_blocks(self, record: AllocationRecord, target: str) -> Result | None:
-        """The failure if a pool with `per_node` cannot serve a record at its target; otherwise None."""
+        """Returns a failure if a pool with `per_node` cannot serve a record at its target."""
         for each in record.addresses:
             pool = self._divided_pool(record.network, each)
             if pool is None:
@@ -143,17 +133,13 @@ class BackupClaimer(RecordClaimer):
         return found[0] if found and block_size(found[0], each.family) else None
 
     def _block_holder(self, network: str, each: RecordedRange) -> str:
-        """The node whose block of a pool with `per_node` has an address; otherwise empty."""
+        """Returns the node whose block of a `per_node` pool contains an address, or an empty string."""
         if (pool := self._divided_pool(network, each)) is None:
             return ""
         size = block_size(pool, each.family)
         return self._blocks.get(
             (pool.name, RingId(network, each.family), each.range.start // size * size), ""
         )
-
-    def _runs(self, network: str, each: RecordedRange) -> list[tuple[tuple[str, str], Range]]:
-        owners = self._owners.get(RingId(network, each.family))
-        return list(owners.within(each.range)) if owners else []
 
     def _send(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
@@ -175,7 +161,7 @@ class BackupClaimer(RecordClaimer):
         ]
 
     def _block_pieces(self, records: Sequence[AllocationRecord]) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Prefetches for the allocated blocks that have several owners: one for each part."""
+        """Yields a prefetch for each part of an allocated block that has several owners."""
         for record in records:
             first, node = record.addresses[0], self.target_of(record)
             runs = self._runs(record.network, first) if first.range.size > 1 else []

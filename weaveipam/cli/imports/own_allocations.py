@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from dataclasses import replace
 
-from weaveipam.cli.common import Failure, ask
-from weaveipam.cli.imports.addresses import ImportOptions, Outcome, show
-from weaveipam.cli.records import results
-from weaveipam.cli.records.claimer import RecordClaimer
-from weaveipam.cli.records.listing import list_reachable, ready_status
+from weaveipam.cli.common import Failure
+from weaveipam.cli.imports.addresses import ImportOptions, result_row, show
+from weaveipam.cli.records.claimer import local_claimer
+from weaveipam.cli.records.listing import list_reachable
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.integrations.migration.allocation_records import (
     AllocationRecord,
@@ -20,11 +18,6 @@ from weaveipam.integrations.migration.allocation_records import (
 from weaveipam.integrations.migration.entries import FormatError
 
 _JSON = re.compile(r'\s*(\[\s*[{\]]|\{\s*")')
-_OUTCOMES: Mapping[results.Outcome, Outcome] = {
-    results.Outcome.RESTORED: Outcome.TAKEN,
-    results.Outcome.PRESENT: Outcome.HELD,
-    results.Outcome.FAILED: Outcome.FAILED,
-}
 
 
 def is_json(content: bytes) -> bool:
@@ -42,8 +35,6 @@ def import_allocations(content: bytes, name: str, options: ImportOptions) -> Non
     Raises:
         Failure: the file is invalid, the daemon is not ready, or an address could not be claimed.
     """
-    from weaveipam.config.pools import parse_pool  # noqa: PLC0415 - slow to import
-
     try:
         found = _read(content)
     except FormatError as error:
@@ -52,18 +43,9 @@ def import_allocations(content: bytes, name: str, options: ImportOptions) -> Non
         replace(record, network=options.network or record.network, durable=record.durable or options.durable)
         for record in found
     ]
-    node = ready_status()["name"]
-    pools = [parse_pool(pool["definition"]) for pool in ask("GET", "/v1/pools")]
-    claimer = RecordClaimer(node, pools, dry_run=options.dry_run, only_pool=options.pool)
+    claimer = local_claimer(dry_run=options.dry_run, only_pool=options.pool)
     rows = [
-        {
-            "address": str(address),
-            "key": record.key,
-            "outcome": str(_OUTCOMES[result.outcome]),
-            "reason": result.reason or None,
-            "detail": result.detail or None,
-            "where": f"{name}: allocation {number}",
-        }
+        result_row(str(address), record.key, result, f"{name}: allocation {number}")
         for number, (record, result) in enumerate(claimer.claim_all(records, list_reachable()), 1)
         for address in record.addresses
     ]

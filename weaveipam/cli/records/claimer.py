@@ -1,21 +1,24 @@
-"""Claims weaveipam's own allocation records again, from a backup or from `allocations -o json`."""
+"""Checks and claims allocation records, for `weaveipam import` and `weaveipam backup restore`."""
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from ring.address import Family, Range, format_address, meeting, subtract, union
-from weaveipam.cli.records.listing import Holders
+from ring.address import Family, Range, format_address, meeting, parse_range, subtract, union
+from weaveipam.cli.common import ask
+from weaveipam.cli.records.listing import Holders, ready_status
 from weaveipam.cli.records.prefetch import dense_blocks
 from weaveipam.cli.records.results import Result
+from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Pool, PoolRange, RingId, by_ring
+from weaveipam.core.state.range_map import RangeMap
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, RecordedRange
-from weaveipam.integrations.migration.range_index import RangeIndex
+from weaveipam.integrations.migration.range_index import RangeIndex, Ranges
 
 TEMPORARY_KEY_TTL_S = 60
 """Seconds after which a temporary key releases its sticky name, in case the command is interrupted."""
@@ -31,25 +34,32 @@ class Claim(NamedTuple):
 
 
 class RecordClaimer:
-    """Claims the records that the cluster lacks, at the daemon that the command talks to."""
+    """
+    Claims the records that the cluster lacks, at the daemon that the command is connected to.
+
+    Args:
+        node: The name of that daemon.
+        pools: The cluster's pools.
+        reachable: The name and incarnation of each member that is reachable.
+        dry_run: Whether to predict the results, and claim nothing.
+        only_pool: The pool that all addresses must be in, or None for any pool.
+    """
 
     def __init__(
-        self, node: str, pools: Iterable[Pool], *, dry_run: bool, only_pool: str | None = None
+        self,
+        node: str,
+        pools: Iterable[Pool],
+        reachable: Collection[tuple[str, str]],
+        *,
+        dry_run: bool,
+        only_pool: str | None = None,
     ) -> None:
-        """
-        Prepares the claims.
-
-        Args:
-            node: The name of the daemon.
-            pools: The cluster's pools.
-            dry_run: Whether to predict the results, and claim nothing.
-            only_pool: The pool that all addresses must be in; None for any.
-        """
-        self._node = node
+        self.node = node
+        self._reachable = reachable
         self._dry_run = dry_run
         self._only_pool = only_pool
         self._interrupted: dict[str, str] = {}
-        """For each temporary key that an interrupted command has left: its node."""
+        """The node of each temporary key that an interrupted command left behind."""
         self._pools: RangeIndex[tuple[Pool, PoolRange]] = RangeIndex()
         self._preallocated: dict[tuple[str, int, int], str] = {}
         for pool in pools:
@@ -57,12 +67,18 @@ class RecordClaimer:
                 self._pools.add(part.family, part.range, (pool, part))
             for kept in pool.preallocations:
                 self._preallocated[pool.network, kept.family, kept.address] = kept.name
+        self._owners: dict[RingId, RangeMap[tuple[str, str]]] = {}
+        """The name and incarnation of the owner of each address."""
+        for run in ask("GET", "/v1/ring"):
+            family, addresses = parse_range(run["range"])
+            owners = self._owners.setdefault(RingId(run["network"], family), RangeMap())
+            owners.put(addresses, (run["owner"], run["owner_incarnation"]))
 
     def claim_all(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
     ) -> list[tuple[AllocationRecord, Result]]:
         """
-        Claims the missing records, many at a time. Returns the result for each record, in the same order.
+        Claims each missing record as a whole, and returns the results in the order of the records.
 
         `existing` are the cluster's allocations. A record is returned with a new key if another node's
         record has the same key.
@@ -87,9 +103,79 @@ class RecordClaimer:
             results |= {index: result for (index, _), result in zip(missing, sent, strict=True)}
         return [(record, results[index]) for index, record in enumerate(renamed)]
 
+    def claim_addresses(
+        self, records: Sequence[AllocationRecord], existing: Iterable[AllocationRecord], planned: Ranges
+    ) -> dict[RecordedRange, Result]:
+        """
+        Claims as many addresses of each record as possible, and returns the result for each address.
+
+        The addresses are already in use, so one that fails must not leave the others free for another key.
+
+        Args:
+            records: Keys with single addresses. No two records have the same key or address.
+            existing: This daemon's allocations.
+            planned: In a dry run, the ranges of the pools that a real run would have created.
+
+        Raises:
+            Failure: the daemon stopped responding, or the claims keep timing out.
+        """
+        holders = Holders(existing)
+        results: dict[RecordedRange, Result] = {}
+        missing: list[AllocationRecord] = []
+        for record in records:
+            for each in record.addresses:
+                results[each] = self._predict_address(replace(record, addresses=(each,)), holders, planned)
+            if claimable := tuple(each for each in record.addresses if results[each] == Result.restored()):
+                missing.append(replace(record, addresses=claimable))
+        if missing and not self._dry_run:
+            for record, result in zip(missing, self._send_addresses(missing), strict=True):
+                if result.reason:
+                    results |= dict.fromkeys(self._claim_all_but_one(record), result)
+        return results
+
     def target_of(self, record: AllocationRecord) -> str:  # noqa: ARG002 - a restore chooses by the record
-        """The daemon that claims a record."""
-        return self._node
+        """Returns the name of the daemon that claims a record."""
+        return self.node
+
+    def _predict_address(self, record: AllocationRecord, holders: Holders, planned: Ranges) -> Result:
+        """Predicts the result for a record with one address, which may be one of several of its key."""
+        (address,) = record.addresses
+        same_key = holders.of_key(record, self.node)
+        if same_key and record.ranges <= same_key.ranges:
+            return Result.present()
+        for held in holders.of_addresses(record):
+            if held.key != record.key:
+                return _in_use(held)
+        if (address.family, address.range.start) not in planned:
+            failure = (
+                self._check_pools(record)
+                or self._check_gateways(record)
+                or self._check_enabled(record, Reason.INVALID)
+                or self._check_owners(record)
+            )
+            if failure:
+                return failure
+        return _key_conflict(same_key) if same_key else Result.restored()
+
+    def _claim_all_but_one(self, record: AllocationRecord) -> tuple[RecordedRange, ...]:
+        """
+        Retries a rejected record without each address in turn, and returns the unclaimed addresses.
+
+        The addresses cannot be claimed one by one, because a key cannot get more addresses later.
+        """
+        for omitted in record.addresses:
+            others = tuple(each for each in record.addresses if each != omitted)
+            if others and not self._send_addresses([replace(record, addresses=others)])[0].reason:
+                return (omitted,)
+        return record.addresses
+
+    def _send_addresses(self, records: Sequence[AllocationRecord]) -> list[Result]:
+        """Sends claims without a name, so that the daemon rejects an address that is preallocated to one."""
+        from weaveipam.cli.records.concurrent_claims import send_claims  # noqa: PLC0415 - slow to import
+
+        fields = {"key", "network", "addresses", "durable", "labels"}
+        bodies = [{name: body[name] for name in fields & set(body)} for body in map(self._request, records)]
+        return send_claims([Claim(self.node, body, release=False) for body in bodies], prefetches=())
 
     def _send(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
@@ -106,7 +192,7 @@ class RecordClaimer:
     def _prefetches(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
     ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Requests for the blocks that a daemon should obtain as a whole before it claims in them."""
+        """Yields a node and a request for each block that the node should obtain before it claims in it."""
         wanted: dict[tuple[str, Family, Range], dict[str, list[int]]] = {}
         parts: dict[tuple[str, Family, Range], tuple[Pool, PoolRange]] = {}
         used = [(RingId(it.network, each.family), each.range) for it in existing for each in it.addresses]
@@ -133,11 +219,11 @@ class RecordClaimer:
                     yield node, request | block_fields(part.family, block)
 
     def _transferable(self, pool: Pool, part: PoolRange, node: str) -> Sequence[Range]:  # noqa: ARG002 - as above
-        """The ranges within which a daemon can obtain blocks of a pool's range; sorted and disjoint."""
+        """Returns the parts of a pool range in which a node can obtain blocks, sorted and disjoint."""
         return subtract([part.range], [*part.excluded, *part.reserved])
 
     def _with_unique_keys(self, records: Sequence[AllocationRecord]) -> Iterator[AllocationRecord]:
-        """Renames local keys that several nodes had and that one daemon gets, as `weaveipam leave` does."""
+        """Renames local keys that would collide at one daemon, as `weaveipam leave` does."""
         places = [(record.network, record.key, self.target_of(record)) for record in records]
         keepers: dict[tuple[str, str, str], str] = {}
         by_priority = sorted(
@@ -154,7 +240,7 @@ class RecordClaimer:
     def _compare(
         self, record: AllocationRecord, original: AllocationRecord, holders: Holders
     ) -> Result | None:
-        """The result if existing allocations decide it; None if the record must be claimed."""
+        """Returns the result if existing allocations determine it, or None if the record must be claimed."""
         target = self.target_of(record)
         for held in holders.of_addresses(record):
             if held.ranges != record.ranges or held.unique_name != record.unique_name:
@@ -170,37 +256,31 @@ class RecordClaimer:
                 return None if held.key == record.key else Result.present()
             return self._compare_place(record, held)
         other = holders.of_key(record, target) or holders.of_key(original, record.node)
-        if other is None:
-            return None
-        addresses = ", ".join(map(str, other.addresses))
-        return Result.failed(
-            Reason.CONFLICT, f"key {other.key} already has {addresses} at {other.node}. Release it first"
-        )
+        return _key_conflict(other) if other else None
 
     def _compare_place(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:  # noqa: ARG002 - as above
-        """As `_compare`, for a record that the cluster has, perhaps at another daemon."""
+        """Returns the result for a record that exists as `held`, or None to claim it at another daemon."""
         return Result.present()
 
     def _check(self, record: AllocationRecord) -> Result | None:
-        """The failure if a missing record cannot be claimed; otherwise None."""
-        if failure := self._check_pools(record):
-            return failure
-        for found in (self._find_pool(record.network, each) for each in record.addresses):
-            if found is not None and found[0].disabled:
-                detail = (
-                    f"pool {found[0].name} is disabled. To enable it: weaveipam pool enable {found[0].name}"
-                )
-                return Result.failed(Reason.CONFLICT, detail)
-        return None
+        """Returns the failure if a missing record cannot be claimed, and otherwise None."""
+        return (
+            self._check_pools(record)
+            or self._check_enabled(record, Reason.CONFLICT)
+            or self._check_owners(record)
+        )
 
     def _check_pools(self, record: AllocationRecord) -> Result | None:
-        """The failure if the pools cannot serve a record; otherwise None."""
+        """Returns a failure unless every address is in a permitted pool that does not exclude it."""
         if record.addresses[1:] and any(each.range.size > 1 for each in record.addresses):
             return Result.failed(Reason.INVALID, "a block cannot be claimed together with other addresses")
         for each in record.addresses:
             found = self._find_pool(record.network, each)
             if found is None:
-                return Result.failed(Reason.NOT_FOUND, f"{each} is in no pool of network {record.network}")
+                detail = f"{each} is in no pool of network {record.network}"
+                if others := self._pools.at((each.family, each.range.start)):
+                    detail += f", but network {others[0][0].network} has a pool for it"
+                return Result.failed(Reason.NOT_FOUND, detail)
             pool, part = found
             if self._only_pool not in {None, pool.name}:
                 return Result.failed(Reason.INVALID, f"{each} is in pool {pool.name}")
@@ -208,8 +288,48 @@ class RecordClaimer:
                 return Result.failed(Reason.INVALID, f"{each} is excluded from pool {pool.name}")
         return None
 
+    def _check_gateways(self, record: AllocationRecord) -> Result | None:
+        """Returns a failure if a container has the address of a gateway. Other keys may claim it."""
+        if not record.key.startswith(CNI):
+            return None
+        for each, pool in self._pools_of(record):
+            if any((part.family, part.gateway) == (each.family, each.range.start) for part in pool.ranges):
+                detail = f"{each} is the gateway of pool {pool.name}. Restart the pod"
+                return Result.failed(Reason.INVALID, detail)
+        return None
+
+    def _check_enabled(self, record: AllocationRecord, reason: Reason) -> Result | None:
+        """Returns a failure if a pool is disabled. Scripts rely on the `reason`, which differs by import."""
+        for _, pool in self._pools_of(record):
+            if pool.disabled:
+                detail = f"pool {pool.name} is disabled. To enable it: weaveipam pool enable {pool.name}"
+                return Result.failed(reason, detail)
+        return None
+
+    def _check_owners(self, record: AllocationRecord) -> Result | None:
+        """Returns a failure if an unreachable member owns an address, because it cannot transfer it."""
+        for each in record.addresses:
+            for (name, incarnation), _ in self._runs(record.network, each):
+                if (name, incarnation) in self._reachable:
+                    continue
+                is_replaced = any(name == other for other, _ in self._reachable)
+                owner = f"an earlier identity of {name}" if is_replaced else f"{name}, which is unreachable"
+                return Result.failed(Reason.NOT_OWNER, f"{each} is owned by {owner}. Run weaveipam check")
+        return None
+
+    def _runs(self, network: str, each: RecordedRange) -> list[tuple[tuple[str, str], Range]]:
+        """Returns the name and incarnation of each owner of an address or block, with the owner's part."""
+        owners = self._owners.get(RingId(network, each.family))
+        return list(owners.within(each.range)) if owners else []
+
+    def _pools_of(self, record: AllocationRecord) -> Iterator[tuple[RecordedRange, Pool]]:
+        """Yields each address or block of a record with its pool, and skips those that are in no pool."""
+        for each in record.addresses:
+            if found := self._find_pool(record.network, each):
+                yield each, found[0]
+
     def _find_pool(self, network: str, wanted: RecordedRange) -> tuple[Pool, PoolRange] | None:
-        """The innermost pool that contains an address or block. Its name may differ from the recorded one."""
+        """Returns the innermost pool that contains an address or block, even if the record names another."""
         candidates = [
             (pool, part)
             for pool, part in self._pools.overlapping(wanted.family, wanted.range)
@@ -220,10 +340,9 @@ class RecordClaimer:
         )
 
     def _request(self, record: AllocationRecord) -> dict[str, Any]:
-        """The body of the claim for a record whose addresses are all in pools."""
+        """Builds the body of the claim for a record whose addresses are all in pools."""
         first = record.addresses[0]
-        found = (self._find_pool(record.network, each) for each in record.addresses)
-        pools = {pair[0].name: pair[0] for pair in found if pair is not None}
+        pools = {pool.name: pool for _, pool in self._pools_of(record)}
         names = (
             self._preallocated.get((record.network, each.family, each.range.start))
             for each in record.addresses
@@ -250,8 +369,22 @@ class RecordClaimer:
         return {name: value for name, value in body.items() if value not in (None, {})}
 
 
+def local_claimer(*, dry_run: bool, only_pool: str | None) -> RecordClaimer:
+    """Creates the claimer for an import. Raises Failure unless the daemon is ready."""
+    from weaveipam.config.pools import parse_pool  # noqa: PLC0415 - slow to import
+
+    node = ready_status()["name"]
+    pools = [parse_pool(pool["definition"]) for pool in ask("GET", "/v1/pools")]
+    reachable = {
+        (member["name"], member["incarnation"])
+        for member in ask("GET", "/v1/members")
+        if member["state"] in {"alive", "suspect"}
+    }
+    return RecordClaimer(node, pools, reachable, dry_run=dry_run, only_pool=only_pool)
+
+
 def block_fields(family: Family, block: Range) -> dict[str, Any]:
-    """The fields of a request for exactly this block."""
+    """Returns the fields of a request for exactly this block."""
     return {"address": format_address(family, block.start), "prefix_length": family.prefix_length(block.size)}
 
 
@@ -260,13 +393,19 @@ def _in_use(held: AllocationRecord) -> Result:
     return Result.failed(Reason.IN_USE, f"key {held.key} has {addresses} at {held.node}")
 
 
+def _key_conflict(held: AllocationRecord) -> Result:
+    addresses = ", ".join(map(str, held.addresses))
+    detail = f"key {held.key} already has {addresses} at {held.node}. Release it first"
+    return Result.failed(Reason.CONFLICT, detail)
+
+
 def keys_of(record: AllocationRecord) -> tuple[str, str]:
-    """The key of a record, and the one that it gets at a daemon where that key is in use."""
+    """Returns a record's key, and its replacement at a daemon where that key is already in use."""
     from weaveipam.core.state.replicas import renamed_key  # noqa: PLC0415 - slow to import
 
     return record.key, renamed_key(record.key, record.node)
 
 
 def _temporary_key(record: AllocationRecord) -> str:
-    """The key that claims an idle sticky name. It is a hash, because the name can be as long as a key."""
+    """Returns the key that claims an idle sticky name. The name is hashed, as it can be as long as a key."""
     return f"restoring/{hashlib.sha256(record.name.encode(errors='replace')).hexdigest()[:32]}"

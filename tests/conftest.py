@@ -16,6 +16,8 @@ from support import skips
 from weaveipam.daemon.lazy_imports import lasting
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
+WITHOUT_IO = (Path(__file__).parent / "core", Path(__file__).parent / "ring")
+"""The tests of the packages that perform no I/O. They all get the marker `computes`."""
 SEEDS_BY_DAY = 2
 """How many values of a parameter `seed` run by day. The others run at night."""
 
@@ -26,10 +28,12 @@ Daemon.is_forked = True
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out nightly tests unless `-m` selects them, and skip tests that lack the sources or root."""
+    """Adds implied markers and skips, and deselects nightly tests unless `-m` mentions them."""
     for item in items:
         if isinstance(item, pytest.Function) and _number_of_seed(item) >= SEEDS_BY_DAY:
             item.add_marker("nightly")
+        if any(map(item.path.is_relative_to, WITHOUT_IO)):
+            item.add_marker("computes")
         if isinstance(item, pytest.DoctestItem):
             item.add_marker("sources")
         if item.get_closest_marker("sources") and not SOURCES.exists():

@@ -12,6 +12,8 @@ import pytest
 from simulations.checkers.all_checkers import all_checkers
 from support.defects import DEFECTS, Defect, look_for
 
+pytestmark = pytest.mark.computes
+
 MORE_SEEDS = range(1, 21)
 """Seeds to try if the recorded one finds nothing. Changes of the program also change the runs."""
 

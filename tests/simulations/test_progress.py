@@ -11,6 +11,8 @@ import pytest
 
 from simulations.progress import Meter
 
+pytestmark = pytest.mark.computes
+
 
 def test_quick_work_says_nothing() -> None:
     """Without a terminal, short work prints nothing."""

@@ -15,6 +15,8 @@ from simulations.simulator.run import run
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import Key, KeyRing
 
+pytestmark = pytest.mark.computes
+
 DEMANDED = [
     "idle",
     "split-two",

@@ -11,6 +11,8 @@ from simulations.checkers.base import Address
 from simulations.checkers.spans import Spans
 from weaveipam.core.protocol.values import RingId
 
+pytestmark = pytest.mark.computes
+
 ADDRESSES = st.builds(
     lambda network, start, size: (RingId(network, Family.V4), Range(start, start + size)),
     st.sampled_from(("blue", "green")),

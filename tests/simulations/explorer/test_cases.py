@@ -10,6 +10,8 @@ from simulations.explorer.invariants import Checker
 from simulations.explorer.search import breadth_first
 from weaveipam.core.rules import RULES
 
+pytestmark = pytest.mark.computes
+
 STATES_MAX = 150_000
 
 

@@ -13,6 +13,8 @@ from simulations.explorer.search import breadth_first, shortened, walk
 from simulations.explorer.worlds import World
 from weaveipam.core.rules import RULES
 
+pytestmark = pytest.mark.computes
+
 SMALL = World(seeds="ab", owners="ab", crashes_max=1, grants_max=1, decisions_max=1, rounds_max=1)
 
 

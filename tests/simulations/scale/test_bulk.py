@@ -10,6 +10,8 @@ from simulations.scale.bulk import mass_join, newcomer, split
 from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.policies import POLICIES
 
+pytestmark = pytest.mark.computes
+
 
 @pytest.mark.slow
 def test_halves_differ_and_agree_again(fleet: Fleet) -> None:

@@ -12,6 +12,8 @@ from simulations.simulator.links import Quality
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport
 
+pytestmark = pytest.mark.computes
+
 DELAY_S = 0.1
 """The delay of each link in one direction. It is long, so that processing time does not matter."""
 

@@ -9,6 +9,8 @@ from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.values import MemberState
 
+pytestmark = pytest.mark.computes
+
 
 def test_all_serve_know_each_other_and_agree(fleet: Fleet) -> None:
     """Each node is ready, sees all others alive, and has the same data."""

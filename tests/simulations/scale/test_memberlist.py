@@ -20,6 +20,8 @@ from weaveipam.core.protocol.effects import SendMessage
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 from weaveipam.core.protocol.values import Endpoint, MemberState, RingId
 
+pytestmark = pytest.mark.computes
+
 OWNER = Peer("owner", 1)
 MEMBERS = [
     Member(Peer(f"n{index}", 1), Endpoint(f"192.0.2.{index}", 6783), MemberState.ALIVE, 0, 0.0)

@@ -9,6 +9,8 @@ import pytest
 from simulations.scale.fleet import Fleet
 from simulations.scale.members import crash, idle, lossy, mass_restart, slowed
 
+pytestmark = pytest.mark.computes
+
 
 def test_idle_traffic_is_that_of_probes(fleet: Fleet) -> None:
     """Each node sends two packets a second, and receives as many bytes as it sends."""

@@ -9,6 +9,8 @@ import pytest
 from simulations.scale.fleet import Fleet
 from simulations.scale.pools import new_pool
 
+pytestmark = pytest.mark.computes
+
 
 @pytest.mark.slow
 def test_all_running_nodes_serve_it_at_once(fleet: Fleet) -> None:

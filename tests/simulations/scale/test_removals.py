@@ -9,6 +9,8 @@ import pytest
 from simulations.scale.fleet import Fleet
 from simulations.scale.removals import reclaim, reclaim_most
 
+pytestmark = pytest.mark.computes
+
 
 @pytest.mark.nightly
 def test_one_is_removed(fleet: Fleet) -> None:

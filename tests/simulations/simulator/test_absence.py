@@ -15,7 +15,7 @@ from simulations.simulator.simulated_stage import SimulatedStage
 
 StageOf = Callable[..., SimulatedStage]
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.computes]
 
 
 @pytest.mark.parametrize(("off", "is_helped"), [(["n3"], False), (["n2", "n3"], True)])

@@ -13,6 +13,8 @@ from simulations.simulator.facts import Asked, Fact, Vanished
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import view_of
 
+pytestmark = pytest.mark.computes
+
 StageOf = Callable[..., SimulatedStage]
 BUSY = Habits(adds_per_s=20.0, hold_s=0.5, wait_s=2.0)
 ROUGH = replace(BUSY, repeat=0.5, vanish=0.3, cross=0.5, durable=0.3, block=0.1, ttl=0.3, ttl_s=3)

@@ -11,6 +11,8 @@ from simulations.simulator.cluster_keys import NameClients
 from simulations.simulator.run import pools_of
 from simulations.simulator.simulated_stage import SimulatedStage
 
+pytestmark = pytest.mark.computes
+
 
 @pytest.mark.slow
 def test_they_send_each_kind_of_request_and_leave_nothing(stage_of: Callable[..., SimulatedStage]) -> None:

@@ -18,6 +18,8 @@ from weaveipam.core.protocol.records import Cooling, Owned, Record, RecordKey
 from weaveipam.core.protocol.values import RingId
 from weaveipam.errors import StorageError
 
+pytestmark = pytest.mark.computes
+
 ME = Peer("node-1", 7)
 RING = RingId("default", Family.V4)
 

@@ -14,6 +14,8 @@ from simulations.simulator.plan import Plan
 from simulations.simulator.run import run
 from simulations.simulator.simulated_stage import SimulatedStage
 
+pytestmark = pytest.mark.computes
+
 StageOf = Callable[..., SimulatedStage]
 
 REACHED: dict[str, tuple[str, ...]] = {

@@ -10,6 +10,8 @@ import pytest
 from simulations.simulator.histories import Investigators
 from simulations.simulator.simulated_stage import SimulatedStage
 
+pytestmark = pytest.mark.computes
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize("forgets", [False, True])

@@ -10,6 +10,8 @@ import pytest
 from simulations.simulator.inspections import Inspectors
 from simulations.simulator.simulated_stage import SimulatedStage
 
+pytestmark = pytest.mark.computes
+
 
 @pytest.mark.slow
 def test_they_see_the_findings_of_members(stage_of: Callable[..., SimulatedStage]) -> None:

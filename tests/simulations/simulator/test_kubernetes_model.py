@@ -6,6 +6,8 @@ import pytest
 
 from simulations.simulator.formations import KubernetesFormation
 
+pytestmark = pytest.mark.computes
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))

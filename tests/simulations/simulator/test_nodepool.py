@@ -11,6 +11,8 @@ from simulations.simulator.simulated_stage import SimulatedStage
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 
+pytestmark = pytest.mark.computes
+
 
 @pytest.mark.slow
 def test_a_node_is_drained_and_deleted(stage_of: Callable[..., SimulatedStage]) -> None:

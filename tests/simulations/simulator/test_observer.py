@@ -17,6 +17,8 @@ from simulations.simulator.views import free_for, is_ready, owned_by, runs_of, v
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Order
 
+pytestmark = pytest.mark.computes
+
 StageOf = Callable[..., SimulatedStage]
 CHURN = Habits(adds_per_s=20.0, hold_s=1.0, repeat=0.2, vanish=0.2, cross=0.2)
 

@@ -12,6 +12,8 @@ from simulations.simulator.outcome import Outcome
 from simulations.simulator.parallel import SIMULATOR, attempt, failed, run_all
 from simulations.simulator.plan import Plan
 
+pytestmark = pytest.mark.computes
+
 
 def plans(*seeds: int) -> list[Plan]:
     """A plan for each seed."""

@@ -15,7 +15,7 @@ from simulations.simulator.views import runs_of
 
 StageOf = Callable[..., SimulatedStage]
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.computes]
 
 
 def owners(stage: SimulatedStage, at: str) -> set[str]:

@@ -17,6 +17,8 @@ from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
 from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
+pytestmark = pytest.mark.computes
+
 NAMES = [f"n{number}" for number in range(1, 13)]
 
 

@@ -14,6 +14,8 @@ from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
 from weaveipam.core.protocol.requests.allocation import GetAllocations
 
+pytestmark = pytest.mark.computes
+
 StageOf = Callable[..., SimulatedStage]
 
 

@@ -27,6 +27,8 @@ from simulations.simulator.world import WATCH_CLOSELY_MAX, Layout, World
 from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released, Want
 
+pytestmark = pytest.mark.computes
+
 StageOf = Callable[..., SimulatedStage]
 WANT = (Want(pools=("default",)),)
 

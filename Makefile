@@ -16,6 +16,8 @@ INSTALLED := build/wheel
 IMAGE :=
 # The directory in which the wheel's tests run. Concurrent runs need separate directories.
 CHECKOUT := $(INSTALLED)/checkout
+# The parts that `make sim-nightly` runs.
+PARTS := seeds tests defects coverage
 # What `make kubernetes` installs, and where. Set KUBEBUILDER_ASSETS to use other binaries.
 KUBERNETES_VERSION := 1.34.3
 HELM_VERSION := 4.2.0
@@ -110,11 +112,17 @@ sim: $(VENV)/installed ## simulate a cluster with random faults; ARGS="run --see
 # Uses different seeds each day. `support.defects` plants each known defect, and prints seeds that detect it.
 sim-nightly: $(VENV)/dev $(VENV)/installed ## run 1,000 seeds and the nightly tests (takes hours)
 	@first=$$(($$(date +%s) / 86400 * 1000))
-	$(BIN)/python -m simulations run --seeds "$$first-$$((first + 999))"
-	$(MAKE) image ARGS=--if-possible
-	$(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly
-	PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200
-	$(MAKE) coverage
+	for part in $(PARTS); do
+	  case $$part in
+	    seeds) $(BIN)/python -m simulations run --seeds "$$first-$$((first + 999))" ;;
+	    tests)
+	      $(MAKE) image ARGS=--if-possible
+	      $(BIN)/pytest --numprocesses=logical --dist=worksteal -m nightly ;;
+	    defects) PYTHONPATH=tests/lib $(BIN)/python -m support.defects all 1-200 ;;
+	    coverage) $(MAKE) coverage ;;
+	    *) echo "Unknown part '$$part'. PARTS accepts seeds, tests, defects and coverage." >&2; exit 1 ;;
+	  esac
+	done
 
 wheel: $(VENV)/compiler $(VENV)/installed ## build dist/weaveipam-*.whl for Linux on x86_64 and aarch64
 	@rm -rf dist

@@ -1,4 +1,5 @@
-# Publishes a release when its tag is pushed and the tests pass: the image, the files that name it, the chart.
+# Publishes a release when its tag is pushed. After all tests pass, it pushes the image, publishes the files
+# that refer to the image, and finally pushes the chart.
 name: release
 
 on:
@@ -13,10 +14,18 @@ jobs:
     permissions:
       contents: read
 
+  # Includes the tests that need root or Kubernetes, which the job above skips.
+  ci:
+    uses: ./.github/workflows/privileged.yml
+    with:
+      command: .ci/run
+    permissions:
+      contents: read
+
   image:
-    needs: test
+    needs: [test, ci]
     runs-on: ubuntu-24.04
-    # The image for arm64 is built in an emulator.
+    # The arm64 image is built under emulation, which is slow.
     timeout-minutes: 120
     permissions:
       contents: read
@@ -61,7 +70,7 @@ jobs:
 
   files:
     needs: image
-    # This runner has Python, Helm, kubectl and gh.
+    # Python, Helm, kubectl and gh are preinstalled on this runner.
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:
@@ -94,7 +103,7 @@ jobs:
       contents: read
       packages: write
     steps:
-      # Below `charts`, because the chart has the name and the tag of the image.
+      # The chart goes under `charts/`, because its name and tag would otherwise collide with the image's.
       - name: Push the chart of the release
         env:
           GH_TOKEN: ${{ secrets.GITHUB_TOKEN }}

@@ -1,4 +1,4 @@
-# Runs the checks and the quick tests. Those that need root or Kubernetes are skipped; `.ci/run` has all.
+# Runs the checks and the quick tests without root or Kubernetes. A release also runs all of `.ci/run`.
 name: test
 
 on:
@@ -15,7 +15,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # The oldest and the newest one in pyproject.toml.
+        # The oldest and newest versions that pyproject.toml lists.
         python: ["3.11", "3.14"]
     env:
       PYTHON: python${{ matrix.python }}
@@ -23,7 +23,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
-          # Tests of upgrades run earlier commits.
+          # The upgrade tests run earlier commits.
           fetch-depth: 0
       - uses: actions/setup-python@a309ff8b426b58ec0e2a45f0f869d46889d02405 # v6.2.0
         with:

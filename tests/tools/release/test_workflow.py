@@ -53,13 +53,21 @@ def test_each_job_has_the_least_rights() -> None:
 
 
 def test_nothing_is_published_before_the_tests() -> None:
-    """They run with the oldest and the newest Python that the project names."""
+    """The quick tests on the oldest and newest supported Python, and all of `.ci/run`, gate a release."""
     jobs = workflow()["jobs"]
     tests = yaml.safe_load((ROOT / jobs["test"]["uses"]).read_text())["jobs"]["test"]
     oldest, *_, newest = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
 
-    assert [None, "test", "image", "files"] == [job.get("needs") for job in jobs.values()]
+    assert [None, None, ["test", "ci"], "image", "files"] == [job.get("needs") for job in jobs.values()]
+    assert {"command": ".ci/run"} == jobs["ci"]["with"]
     assert [oldest, newest] == tests["strategy"]["matrix"]["python"]
+
+
+def test_the_schedule_covers_all_nightly_tests() -> None:
+    """The nightly workflow has a job for each part of `make sim-nightly`."""
+    job = yaml.safe_load(FILE.with_name("nightly.yml").read_text())["jobs"]["nightly"]
+
+    assert f"\nPARTS := {' '.join(job['strategy']['matrix']['part'])}\n" in (ROOT / "Makefile").read_text()
 
 
 @pytest.mark.parametrize("tag", [f"v{__version__}", __version__, f"v{__version__}-rc1", "v0.1.0"])

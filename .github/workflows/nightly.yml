@@ -1,0 +1,22 @@
+# Runs `make sim-nightly` on the default branch every night.
+name: nightly
+
+on:
+  schedule:
+    # Not on the hour, when GitHub often delays scheduled runs.
+    - cron: "23 1 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  nightly:
+    strategy:
+      fail-fast: false
+      matrix:
+        # Each part takes up to hours, so it gets its own job to stay within GitHub's time limit.
+        part: [seeds, tests, defects, coverage]
+    uses: ./.github/workflows/privileged.yml
+    with:
+      command: .ci/run setup && make sim-nightly PARTS=${{ matrix.part }}

@@ -3,14 +3,10 @@ Reads DNS settings from the file in `ipam.resolvConf`, in the format of resolv.c
 
 The path is one of the host, and the daemon may run in a container. So the CNI program reads the file and
 sends it with the call.
-
-COMPAT(0.1.0, running): the binary of early 0.1.0 does not send the file, so the daemon reads it instead.
 """
 
 from __future__ import annotations
 
-import os
-import stat
 from collections.abc import Mapping
 
 from cni.fields import wrong
@@ -22,9 +18,6 @@ CONTENT_VARIABLE = "WEAVEIPAM_RESOLV_CONF"
 
 ERROR_VARIABLE = "WEAVEIPAM_RESOLV_CONF_ERROR"
 """The variable in which the CNI binary reports why it could not read the file."""
-
-BYTES_MAX = 64 << 10
-"""Most bytes of the file if the daemon reads it. Resolvers read far less."""
 
 
 def read_resolv_conf(path: str, environ: Mapping[str, str]) -> Attributes:
@@ -44,11 +37,14 @@ def read_resolv_conf(path: str, environ: Mapping[str, str]) -> Attributes:
     if problem is not None:
         wrong("ipam.resolvConf", f"cannot read {path!r} on the host: {problem}")
     content = environ.get(CONTENT_VARIABLE)
+    if content is None:
+        wrong(
+            "ipam.resolvConf",
+            f"the CNI plugin did not send {path!r}. Run weaveipam cni install to upgrade it",
+        )
     try:
-        if content is not None:
-            return _parse(content.encode("utf-8", "surrogateescape"))
-        return _parse(_read_regular(path))
-    except (OSError, ValueError) as error:
+        return _parse(content.encode("utf-8", "surrogateescape"))
+    except ValueError as error:
         wrong("ipam.resolvConf", f"cannot read {path!r}: {error}")
 
 
@@ -68,14 +64,3 @@ def _parse(content: bytes) -> Attributes:
         elif keyword == "options":
             options += values
     return Attributes(tuple(nameservers), domain, tuple(search), tuple(options))
-
-
-def _read_regular(path: str) -> bytes:
-    """The beginning of a regular file. Reading a pipe or device could block the daemon."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    try:
-        if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-            raise ValueError("not a regular file")
-        return os.read(descriptor, BYTES_MAX)
-    finally:
-        os.close(descriptor)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
@@ -12,15 +11,14 @@ from cni.resolvconf import read_resolv_conf
 from weaveipam.core.protocol.values import Attributes
 
 
-def test_resolv_conf_is_read_as_host_local_reads_it(tmp_path: Path) -> None:
+def test_resolv_conf_is_read_as_host_local_reads_it() -> None:
     """Repeated keywords add up, and comments and other lines are ignored."""
-    path = tmp_path / "resolv.conf"
-    path.write_text(
+    content = (
         "# nameserver 9.9.9.9\n;x\n\nnameserver 10.0.0.1 extra\n  nameserver\t10.0.0.2\nnameserver\n"
         "domain a.example\nsearch b.example c.example\nsearch d.example\noptions ndots:5\nsortlist x\n"
     )
 
-    assert read_resolv_conf(str(path), {}) == Attributes(
+    assert read_resolv_conf("/etc/resolv.conf", {"WEAVEIPAM_RESOLV_CONF": content}) == Attributes(
         ("10.0.0.1", "10.0.0.2"), "a.example", ("b.example", "c.example", "d.example"), ("ndots:5",)
     )
     assert read_resolv_conf("", {}) == Attributes()
@@ -46,15 +44,9 @@ def test_the_error_of_the_program_is_shown(tmp_path: Path) -> None:
     assert caught.value.code is Code.BAD_CONFIG
 
 
-@pytest.mark.parametrize("kind", ["missing", "directory", "pipe", "nul"])
-def test_only_files_are_read(tmp_path: Path, kind: str) -> None:
-    """Other paths are error 7 at once. A pipe without a writer blocks nothing."""
-    path = tmp_path / "resolv.conf"
-    if kind == "directory":
-        path.mkdir()
-    elif kind == "pipe":
-        os.mkfifo(path)
-    with pytest.raises(CniError) as caught:
-        read_resolv_conf(f"{path}\0" if kind == "nul" else str(path), {})
+def test_a_plugin_that_does_not_send_the_file_is_rejected() -> None:
+    """The daemon never reads the path itself, and the error tells the operator to upgrade the plugin."""
+    with pytest.raises(CniError, match="weaveipam cni install") as caught:
+        read_resolv_conf("/etc/resolv.conf", {})
 
     assert caught.value.code is Code.BAD_CONFIG

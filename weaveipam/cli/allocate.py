@@ -193,12 +193,7 @@ def _require_answers(document: Any) -> None:
 
 def _release_cluster_key(key: str, network: str | None) -> Any:
     """The released allocations of a cluster-wide key. Raises Failure if its holder may be unreachable."""
-    try:
-        document = ask("DELETE", path_of("v1", "cluster", "keys", key) + query_of(network=network))
-    except Refused as refused:
-        if refused.reason != Reason.NOT_FOUND:  # COMPAT(0.2.0, running): it lacks the route
-            raise
-        return []
+    document = ask("DELETE", path_of("v1", "cluster", "keys", key) + query_of(network=network))
     if not document["released"]:
         _require_answers(document)
     return document["released"]

@@ -76,14 +76,13 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     emit(document, table, facts={**facts, "known since": _known_since(document["members"])})
     if document["more"]:
         note("older entries are omitted. To see them, use --at or --until")
-    # COMPAT(0.3.0, running): the response has no `why_empty`, `gaps` or `address`.
     if not rows:
-        note(document.get("why_empty") or "nothing was found")
-    for gap in document.get("gaps", ()):
+        note(document["why_empty"])
+    for gap in document["gaps"]:
         # `ask_cluster` has named the silent members, and "known since" suffices without a start.
         if gap["reason"] == "departed" or (gap["reason"] != "unanswered" and (first or not rows)):
             note(gap["detail"])
-    if not rows and not document.get("address") and _POD_NAME.fullmatch(subject):
+    if not rows and not document["address"] and _POD_NAME.fullmatch(subject):
         note(f"for a pod or Service, use: weaveipam history NAMESPACE/{subject}")
 
 

@@ -90,14 +90,11 @@ class AsyncClient:
     async def _run(self, call: Call[T]) -> T:
         """Executes a call and returns its parsed result."""
         try:
-            result = call.read(await self._answer(call))
+            return call.read(await self._answer(call))
         except NotFoundError:
-            if call.instead is not None:
-                return await self._run(call.instead)
             if call.not_found is None:
                 raise
             return call.not_found
-        return await self._run(result) if isinstance(result, Call) else result
 
     async def _answer(self, call: Call[T]) -> Any:
         """Sends one request, retrying after temporary errors, and returns the decoded response."""

@@ -54,15 +54,12 @@ class Call(NamedTuple, Generic[T]):
 
     method: str
     target: str
-    read: Callable[[Any], T | Call[T]]
-    """Returns the result, or the next request."""
+    read: Callable[[Any], T]
     body: object = None
     wait_s: float | None = None
     """The `wait` parameter of the request in seconds, or None if the daemon uses its default."""
     not_found: T | None = None
     """The result in place of the refusal `not-found`. None: it is raised."""
-    instead: Call[T] | None = None
-    """COMPAT(0.2.0, running): the fallback request if the daemon lacks the route and returns `not-found`."""
 
     @property
     def waits_s(self) -> float:
@@ -227,30 +224,11 @@ def release(
     """
     if isinstance(key, Allocation):
         exactly = {"network": network or key.network, "address": key.addresses[0].address}
-        anywhere = call(_released, "DELETE", "cluster", "keys", key.key, wait=wait, **exactly)
-        return anywhere._replace(instead=_release_at_holder(key, network or key.network, wait))
-    at_node = release_at(key, network=network, node=node, wait=wait)
+        return call(_released, "DELETE", "cluster", "keys", key.key, wait=wait, **exactly)
     if node:
-        return at_node
+        return release_at(key, network=network, node=node, wait=wait)
     # Silence is no error: a daemon that is cut off must be able to repeat a release.
-    anywhere = call(_first_released, "DELETE", "cluster", "keys", key, network=network, wait=wait)
-    return anywhere._replace(instead=at_node)
-
-
-def _release_at_holder(allocation: Allocation, network: str, wait: float | None) -> Call[Allocation | None]:
-    """Looks up the address, and releases the key at the daemon where it still has it."""
-
-    def read(response: responses.ClusterFinding) -> Call[Allocation | None] | None:
-        found = lookup_of(response)
-        for held in found.allocations:
-            if held.key == allocation.key:
-                return release_at(held, wait=wait)
-        if found.unanswered:
-            raise IncompleteError([*found.unanswered])
-        return None
-
-    target = lookup(allocation.addresses[0].address, network=network, wait=wait).target
-    return Call("GET", target, read, wait_s=wait)
+    return call(_first_released, "DELETE", "cluster", "keys", key, network=network, wait=wait)
 
 
 def release_at(

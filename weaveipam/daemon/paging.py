@@ -112,7 +112,7 @@ async def _fetch_report(ask: Ask, query: GetReport) -> Response:
 
 
 async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
-    """A member that omits pages counts as silent. COMPAT(0.2.0, running): it sends one large page."""
+    """A member that omits pages counts as silent."""
     pages: dict[Peer, list[MemberReport]] = {}
     done: list[MemberResponse] = []
     silent = {}
@@ -145,7 +145,7 @@ def _next_page_query(query: GetReport, pool: str) -> GetReport:
 
 
 def _joined(pages: Sequence[MemberReport]) -> MemberReport:
-    """The first page, with the counts and problems of all. After a return to 0.2.0, some come twice."""
-    counts = {(count.pool, count.family): count for page in pages for count in page.counts}
+    """The first page, with the counts and problems of all."""
+    counts = tuple(count for page in pages for count in page.counts)
     problems = dict.fromkeys(problem for page in pages for problem in page.problems)
-    return replace(pages[0], counts=tuple(counts.values()), problems=tuple(problems), last_pool="")
+    return replace(pages[0], counts=counts, problems=tuple(problems), last_pool="")

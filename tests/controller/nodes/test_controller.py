@@ -6,9 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.client.errors import RefusedError
-from weaveipam.controller.nodes.controller import members_of, node_of
-from weaveipam.controller.nodes.removal import MemberInfo
+from weaveipam.controller.nodes.controller import node_of
 
 
 @pytest.mark.parametrize(
@@ -36,17 +34,3 @@ def test_a_silent_kubelet_is_noticed(ready: str, is_reporting: bool) -> None:
     status = {"conditions": [{"type": "Ready", "status": ready}]}
 
     assert is_reporting == node_of({"metadata": about, "status": status}).is_reporting
-
-
-def test_a_released_daemon_is_of_no_use() -> None:
-    """
-    During an upgrade the daemon may be older.
-
-    The controller then logs the reason, and another one leads.
-    """
-    row: Any = {"name": "n1", "incarnation": "0123456789abcdef", "state": "alive", "seconds_in_state": 0.0}
-
-    with pytest.raises(RefusedError, match="older than this controller"):
-        members_of([row])
-
-    assert [MemberInfo("n1", "0123456789abcdef", "alive")] == members_of([row | {"removed": False}])

@@ -26,7 +26,6 @@ from weaveipam.cli.check.symptoms import without_repeats
 from weaveipam.cli.common import (
     EXIT_PROBLEMS,
     Failure,
-    Refused,
     ask,
     ask_entries,
     common,
@@ -190,12 +189,7 @@ def _audit(known: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """The duplicate and unallocated addresses among those that Kubernetes reports, unless `known`."""
     if reads_bundle() or any(problem["kind"] == "kubernetes-unchecked" for problem in known):
         return []
-    try:
-        found = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_S))
-    except Refused as error:
-        if error.reason != "not-found":  # COMPAT(0.3.0, running): the daemon lacks this route
-            raise
-        return []
+    found = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_S))
     reporting = {node for it in known if it["kind"] == "pod-unallocated" for node in it["nodes"]}
     return [it for it in found if it["kind"] != "unallocated-ip" or reporting.isdisjoint(it["nodes"])]
 

@@ -277,15 +277,7 @@ def _mismatch_event(stored: str, cluster: str) -> Event:
 
 
 def members_of(rows: Collection[Member]) -> list[MemberInfo]:
-    """
-    Converts the member list of the HTTP API.
-
-    Raises:
-        RefusedError: the daemon's release is too old to report which members have been removed.
-    """
-    if any("removed" not in row for row in rows):
-        detail = "the daemon on this host is older than this controller. Upgrade it, or wait for its upgrade"
-        raise RefusedError("unsupported", detail)
+    """Converts the members from the HTTP API."""
     return [
         MemberInfo(row["name"], row["incarnation"], row["state"], row["removed"], row["seconds_in_state"])
         for row in rows

@@ -91,8 +91,7 @@ class Inventory:
         owners = {text: key[1] for key, item in self._nodes.objects.items() for text in _addresses_of(item)}
         for member in members:
             if not member.get("removed") and member["state"] != "left":
-                # COMPAT(0.2.0, running): its daemons do not report this field.
-                owners |= dict.fromkeys(member.get("interface_addresses", ()), member["name"])
+                owners |= dict.fromkeys(member["interface_addresses"], member["name"])
         if owners != self._owners:
             self._owners = owners
             self.state.table.note_nodes({ip: owners[text] for text in owners for ip in parse_ips([text])})

@@ -53,7 +53,7 @@ async def register_node(client: Client, me: Peer, known_uid: str) -> None:
                     await client.patch(CONFIG_MAPS, NODE_BINDINGS, change, client.access.namespace)
             except (ForbiddenError, NotFoundError):
                 if retry.pause_s >= REVIEW_S:
-                    return  # no controller runs, or, COMPAT(0.3.0, running), the role lacks the permission
+                    return  # no controller runs, or the role lacks the permission
             else:
                 return
         await asyncio.sleep(retry.pause_s)

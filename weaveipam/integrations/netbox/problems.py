@@ -33,7 +33,7 @@ async def publish(daemon: InternalClient, problems: Iterable[Problem], ttl_s: in
     for problem in dict.fromkeys(problems):
         by_kind.setdefault(problem.kind, []).append(problem.detail)
     details = {kind: _detail(kind, messages) for kind, messages in by_kind.items()}
-    # The sync rounds already report an unreachable daemon, and a 0.3.0 daemon lacks this endpoint.
+    # The sync rounds already report an unreachable daemon.
     with suppress(DaemonError):
         await daemon.report_netbox(details, ttl_s)
 

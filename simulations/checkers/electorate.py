@@ -23,8 +23,6 @@ class Electorate:
         """Whether a majority of the present electors is lost. The others may lack what they have stored."""
         self.was_broken = False
         """Whether that was ever so."""
-        self.lost_undecided: set[Peer] = set()
-        """Those lost before the cluster's first decision, unless they have left or learned one since."""
         self._lost_at_replication: int | None = None
         self._lives: dict[str, Peer] = {}
         """The latest identity of each machine."""
@@ -50,28 +48,18 @@ class Electorate:
                         self._lives[machine] = view.life
                         self._known[view.life] = view.configuration.decisions, view.configuration.electors
             case Forgot() | Emptied(for_good=True, lost=True) if fact.machine in self._lives:
-                self._lose([self._lives[fact.machine]])
+                self.lost.add(self._lives[fact.machine])
             case Condemned():
-                self._lose(fact.lives)
+                self.lost.update(fact.lives)
             case Departed():
                 self.lost.add(fact.life)
             case _:
                 return
-        self.lost_undecided -= self._decided()
         # The last decision may be known only to lost members. The others then go on from the one before.
         left = (known for life, known in self._known.items() if life not in self.lost)
         latest = (max(known, default=(0, ()))[1] for known in (self._known.values(), left))
         self.is_broken = any(map(self._lacks_majority, latest))
         self.was_broken = self.was_broken or self.is_broken
-
-    def _lose(self, lives: Collection[Peer]) -> None:
-        if not self._decided():
-            self.lost_undecided.update(set(lives) - self.lost)
-        self.lost.update(lives)
-
-    def _decided(self) -> set[Peer]:
-        """Those that know a decision. The founding counts as one, unless a seed runs 0.2.0."""
-        return {life for life, (decisions, _) in self._known.items() if decisions}
 
     def _lacks_majority(self, electors: Collection[Peer]) -> bool:
         """Whether the lost ones can have decided alone: they are most, or the half with the first elector."""

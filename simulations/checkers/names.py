@@ -7,10 +7,6 @@ No protocol can keep this in two cases, which are exempt:
   That does not excuse the loss of a single daemon after the name was replicated, even of the only elector.
 - A disk was restored, and its daemon served without waiting for the members that know better.
 
-Daemons of 0.2.0 do not pass on the ends of names. Beside them, a released name can come back.
-A cluster that they form has no records of names until its first decision. A daemon that is lost before it may
-have had the only copy of a name.
-
 Nothing is certain about a name while a request to release it is open, or has got no answer.
 """
 
@@ -24,7 +20,7 @@ from ring.address import Family, meeting
 from ring.ring import Peer
 from simulations.checkers.base import Address, Questions, meet, shown
 from simulations.checkers.electorate import Electorate
-from simulations.simulator.facts import Asked, Fact, Forgot, Given, Mixed, Observed, Owns, Taken
+from simulations.simulator.facts import Asked, Fact, Forgot, Given, Observed, Owns, Taken
 from weaveipam.core.protocol.keys import KEPT
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.sticky_names import name_address, sticky_name_of
@@ -57,13 +53,11 @@ class Names:
         self._crossed: set[int] = set()
         """Open requests that overlap with one of the other kind for the same name."""
         self._apart = False
-        self._is_mixed = False
 
     def hear(self, fact: Fact) -> Iterator[str]:
         """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         self._electorate.hear(fact)
-        self._is_mixed = self._is_mixed or isinstance(fact, Mixed)
         match fact:
             case Asked() if _name_of(fact):
                 self._ask(fact)
@@ -91,8 +85,6 @@ class Names:
             self._names.clear()
         elif self._electorate.is_broken:
             self._exempt_names_of(self._electorate.lost)
-        elif self._is_mixed and self._electorate.lost_undecided:
-            self._exempt_names_of(self._electorate.lost_undecided)
 
     def _exempt_names_of(self, lost: set[Peer]) -> None:
         is_one_loss = self._electorate.losses_since_replication <= 1
@@ -139,7 +131,7 @@ class Names:
         name, text = self._names.setdefault(_key_of(asked), _Name(holders={asked.life})), _name_of(asked)
         if name.is_released:
             yield f"the name {text} was released, and {asked.machine} has {_listed(response.addresses)} again"
-        name.is_released = asked.request not in self._crossed and not self._is_mixed
+        name.is_released = asked.request not in self._crossed
 
 
 def _key_of(asked: Asked) -> _Key:

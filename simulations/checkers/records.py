@@ -12,8 +12,8 @@ A loss excuses a statement only if no protocol could have kept it:
   once the cluster has been healthy for a while after it (`Replicated`). The allocation of a cluster-wide key,
   and the allocation or release of a sticky name, wait for a quorum. They are therefore replicated
   immediately if there are three or more electors, or if the cluster is healthy.
-- The cluster had no redundancy, because it had not been healthy for a while since the previous loss, since a
-  downgrade, or since it formed. Such a loss excuses all statements.
+- The cluster had no redundancy, because it had not been healthy for a while since the previous loss,
+  or since it formed. Such a loss excuses all statements.
 - A daemon took a new identity before it had replicated a release. Its ends are only in memory.
 - A restored daemon served without waiting for the other members. That excuses all statements too.
 
@@ -48,7 +48,6 @@ from simulations.simulator.facts import (
     Forgot,
     Given,
     Holding,
-    Mixed,
     RecordAnswered,
     RecordAsked,
     RecordKind,
@@ -138,8 +137,6 @@ class Records:
                 for life in fact.lives:
                     if life not in self._lost:
                         self._lose(life.name, "removed")
-            case Mixed():  # an earlier release may delete replicas
-                self._is_redundant = False
             case _:
                 pass
 

@@ -11,7 +11,6 @@ from random import Random
 
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
-from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.views import progress_of
 from simulations.simulator.world import World
 from weaveipam.core.protocol.records import ConfigRecord, Voted
@@ -63,12 +62,11 @@ def has_majority(world: World) -> bool:
 
 
 def has_all_electors(world: World) -> bool:
-    """Whether all electors run, and no daemon has an earlier release."""
+    """Whether all electors run."""
     running = world.running()
     shown = [progress_of(machine) for machine in running if machine.idle]
     electors = {elector for progress in shown if progress is not None for elector in progress.electors}
-    is_upgraded = all(machine.settings.wire is not PREVIOUS for machine in running)
-    return is_upgraded and bool(electors) and electors <= {machine.life for machine in running}
+    return bool(electors) and electors <= {machine.life for machine in running}
 
 
 def help_without_majority(state: FaultState, remove_all: Callable[[], None], waited_s: int = 0) -> None:

@@ -414,13 +414,6 @@ class Reachable:
 
 
 @dataclass(frozen=True, slots=True)
-class Mixed:
-    """From now on, daemons may have the wire version of 0.2.0."""
-
-    when: float
-
-
-@dataclass(frozen=True, slots=True)
 class Began:
     """The first fact: the pools with which the cluster was configured."""
 
@@ -446,7 +439,6 @@ Fact: TypeAlias = (
     | Changing
     | Changed
     | Connected
-    | Mixed
     | Reachable
     | Departed
     | Moved

@@ -10,7 +10,6 @@ from simulations.simulator.facts import Holding, Replicated
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
-from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.views import addresses_of, progress_of
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations
 from weaveipam.core.protocol.requests.status import GetStatus, Status
@@ -87,8 +86,8 @@ class HealthMonitor:
         if self._starts != self._count_starts():
             return "a daemon has started or ended"
         for machine in machines:
-            if not machine.running or machine.paused or machine.settings.wire is PREVIOUS:
-                return f"{machine.name} is down, paused or downgraded"
+            if not machine.running or machine.paused:
+                return f"{machine.name} is down or paused"
             if machine.disk.slowness > 1 or machine.processor.slowness > 1:
                 return f"{machine.name} is slow"
         links = (network.quality_between(one.name, other.name) for one, other in permutations(machines, 2))

@@ -6,7 +6,6 @@ from simulations.checkers.resilience import weaknesses
 from simulations.simulator.absence import has_majority
 from simulations.simulator.facts import Quiet
 from simulations.simulator.host_faults import FaultState
-from simulations.simulator.releases import PREVIOUS
 from simulations.simulator.simulated_stage import SimulatedStage
 from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.protocol.messages.voting import Candidacy
@@ -33,9 +32,9 @@ def let_adapt(stage: SimulatedStage) -> None:
 
 
 def _quiet(state: FaultState) -> Quiet | None:
-    """The electors and marks on the disks. None without a quorum, or beside a release that lacks marks."""
+    """The electors and marks on the disks. None without a quorum."""
     world = state.world
-    if not has_majority(world) or any(host.settings.wire is PREVIOUS for host in world.machines.values()):
+    if not has_majority(world):
         return None
     running = world.running()
     records = [record for machine in running for record in machine.disk.read()]

@@ -2,7 +2,7 @@
 Releases to upgrade and downgrade between.
 
 `RELEASES` differ as this release and the next one would: the newer one has another message, some more fields,
-and its own version, which the older one ignores. `PREVIOUS` has the wire version before that of this release.
+and its own version, which the older one ignores. `PREVIOUS` is the wire format of the previous release.
 """
 
 from __future__ import annotations
@@ -38,4 +38,4 @@ RELEASES: dict[Release, Wire] = {
     "older": Strict(Schema(WIRE_VERSION, since=_SINCE)),
     "newer": Strict(Schema(WIRE_VERSION + 1, since=_SINCE)),
 }
-PREVIOUS = Strict(Schema(WIRE_VERSION - 1))
+PREVIOUS = Strict(SCHEMA)  # 0.4.0 has the same wire version

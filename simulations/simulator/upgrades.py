@@ -5,23 +5,19 @@ from __future__ import annotations
 from dataclasses import replace
 from random import Random
 
-from simulations.simulator.facts import Mixed
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
-from simulations.simulator.releases import PREVIOUS, RELEASES
-from weaveipam.core.protocol.codec import WIRE, Wire
+from simulations.simulator.releases import RELEASES
+from weaveipam.core.protocol.codec import Wire
 
 
 def change_releases(state: FaultState, rng: Random) -> str:
     """Upgrade and downgrade daemons, as `Fault.begin`."""
     mean_s, world = rng.choice((3.0, 10.0)), state.world
-    is_past = rng.random() < 2 / 3
-    older, newer = (PREVIOUS, WIRE) if is_past else (RELEASES["older"], RELEASES["newer"])
+    older, newer = RELEASES["older"], RELEASES["newer"]
     world.layout = replace(world.layout, wire=rng.choice((older, newer)))  # in force from the next start on
     for machine in world.machines.values():
         machine.settings = replace(machine.settings, wire=world.layout.wire)
-    if is_past:
-        world.hear(Mixed(world.now))
     goals = rng.choice(((older, newer), (older, newer, newer, newer)))
 
     def change(machine: Machine) -> None:
@@ -31,7 +27,7 @@ def change_releases(state: FaultState, rng: Random) -> str:
             install(state, changed, wire)
 
     state.strike(mean_s, rng, change)
-    return f"or downgrade, every {mean_s:g} s, with the {'previous' if is_past else 'next'} release"
+    return f"or downgrade, every {mean_s:g} s, with the next release"
 
 
 def install(state: FaultState, machine: Machine, wire: Wire) -> None:
@@ -39,6 +35,4 @@ def install(state: FaultState, machine: Machine, wire: Wire) -> None:
     text = f"{machine.name} gets the release with wire version {wire.own.version}"
     state.observer.mark("stop", text, [machine.name])
     machine.stop()
-    if wire is PREVIOUS:
-        state.world.hear(Mixed(state.world.now))
     machine.settings = replace(machine.settings, wire=wire)

@@ -1,4 +1,4 @@
-"""Real daemons of earlier releases share a cluster with these, or leave their data to them."""
+"""Real daemons of the previous release share a cluster with these, and older ones leave their data."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from datetime import datetime
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -22,7 +22,7 @@ from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.processes import WEAVEIPAM, Daemon, Process
 from simulations.testbeds.hosts.relay import Relay
-from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_3, RELEASE_0_4, check_out
+from support.releases import LATE_0_1, PREVIOUS, RELEASE_0_2, RELEASE_0_3, check_out
 from weaveipam import AsyncClient, Client, IncompleteError
 from weaveipam.cli.backup.file import Backup, encode_backup
 from weaveipam.core.protocol.records import Record, StoredName
@@ -92,18 +92,20 @@ class Host(Daemon):
 
 
 MakeHosts = Callable[[str], list[Host]]
+SourcesOf = Callable[[str], Path]
 
 
 @pytest.fixture(scope="module")
-def previous(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The sources of 0.2.0."""
-    return check_out(PREVIOUS, tmp_path_factory.mktemp("release") / "sources", "weaveipam", "ring", "cni")
+def sources_of(tmp_path_factory: pytest.TempPathFactory) -> SourcesOf:
+    """Returns the directory with the sources of a commit."""
+    directory = tmp_path_factory.mktemp("releases")
+    return cache(lambda commit: check_out(commit, directory / commit, "weaveipam", "ring", "cni"))
 
 
-@pytest.fixture(scope="module")
-def late_0_1(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The sources of late 0.1.0."""
-    return check_out(LATE_0_1, tmp_path_factory.mktemp("release") / "sources", "weaveipam", "ring", "cni")
+@pytest.fixture
+def previous(sources_of: SourcesOf) -> Path:
+    """The sources of the previous release."""
+    return sources_of(PREVIOUS)
 
 
 @pytest.fixture
@@ -125,6 +127,12 @@ def run(sources: Mapping[Host, Path | None]) -> None:
         host.run(directory)
     for host in sources:
         host.wait_ready()
+
+
+def upgrade_together(hosts: Sequence[Host]) -> None:
+    """Stops all daemons, and then starts those of this release."""
+    assert all(host.terminate() == 0 for host in hosts)
+    run(dict.fromkeys(hosts))
 
 
 def create_pool(at: Host, number: int, others: Iterable[Host]) -> None:
@@ -152,7 +160,9 @@ def identities(at: Host) -> set[tuple[str, str]]:
 
 
 @pytest.mark.parametrize(("seeds", "old"), [("abc", "a"), ("abc", "bc"), ("a", "a"), ("a", "bc")])
-def test_a_cluster_is_shared_with_0_2(make_hosts: MakeHosts, previous: Path, seeds: str, old: str) -> None:
+def test_a_cluster_is_shared_with_the_previous_release(
+    make_hosts: MakeHosts, previous: Path, seeds: str, old: str
+) -> None:
     """Either release forms it, creates pools and moves names. Names outlast the removal of their node."""
     a, b, c = hosts = make_hosts(seeds)
     run({host: previous if host.name in old else None for host in hosts})
@@ -163,19 +173,19 @@ def test_a_cluster_is_shared_with_0_2(make_hosts: MakeHosts, previous: Path, see
 
     assert (names["a1"], names["b1"]) == (b.use("a1"), a.use("b1"))
     c.ask("DELETE", "/v1/allocations/name%2Fc2")
-    a.wait(lambda: any("EndedName" in host.stored() for host in (a, b)), "told: 0.2.0 answers before that")
     create_pool(c, 3, hosts)
     remove(a, c, [a, b])
 
     del names["c2"]
     assert "name/c2" not in a.held() | b.held()
     assert names == {name: a.use(name) for name in names} == {name: b.use(name) for name in names}
+    assert not any(host.events("wire-version") for host in hosts)
 
 
-def test_time_in_use_under_0_2_is_not_idle_time(make_hosts: MakeHosts, previous: Path) -> None:
-    """A name has no age there. Its age begins with the upgrade or a transfer, and survives a restart."""
-    a, b, c = make_hosts("abc")
-    run({a: None, b: previous, c: previous})
+def test_time_in_use_under_0_2_is_not_idle_time(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:
+    """The age of a name that 0.2.0 stored begins with the upgrade, and survives a restart."""
+    a, b, c = hosts = make_hosts("abc")
+    run(dict.fromkeys(hosts, sources_of(RELEASE_0_2)))
     for host in (b, c):
         host.allocate("pod", name=host.name, sticky=True)
     in_use_until = int(time.time()) + 2
@@ -188,10 +198,7 @@ def test_time_in_use_under_0_2_is_not_idle_time(make_hosts: MakeHosts, previous:
         names = [entry for entry in json.loads(command().stdout) if entry["age_seconds"] is not None]
         return {entry["name"]: datetime.fromisoformat(entry["since"]).timestamp() for entry in names}
 
-    ran = command("--older-than=1s", "--release")
-    assert ([], True) == (json.loads(ran.stdout), "unknown age on b, c" in ran.stderr)
-    run({b: None})
-    assert 0 == forks.run("--socket", c.socket, "leave").returncode
+    upgrade_together(hosts)
     a.wait(lambda: {"b", "c"} == dates().keys(), "aware of both names")
     upgraded = dates()
     assert min(upgraded.values()) >= in_use_until
@@ -201,20 +208,20 @@ def test_time_in_use_under_0_2_is_not_idle_time(make_hosts: MakeHosts, previous:
     a.wait(lambda: upgraded == dates(), "showing the same dates")
 
 
-def test_0_2_is_asked_for_a_history(make_hosts: MakeHosts, previous: Path) -> None:
-    """It keeps running, and the answer says that it needs an upgrade."""
-    a, b, c = make_hosts("abc")
-    run({a: None, b: previous, c: None})
+def test_histories_are_shared_with_the_previous_release(make_hosts: MakeHosts, previous: Path) -> None:
+    """Each release reads the history of the other one."""
+    a, b, _ = make_hosts("ab")
+    run({a: None, b: previous})
 
-    found = a.ask("GET", f"/v1/cluster/history/{c.allocate('web')}")
+    for asked, holder in ((a, b), (b, a)):
+        found = asked.ask("GET", f"/v1/cluster/history/{holder.allocate('web')}")
 
-    assert ["c"] == [entry["allocation"]["node"] for entry in found["entries"]]
-    assert [("b", True)] == [(member["name"], "Upgrade" in member["why"]) for member in found["unanswered"]]
-    assert b.allocate("alive")
+        assert [holder.name] == [entry["allocation"]["node"] for entry in found["entries"]]
+        assert [] == found["unanswered"]
 
 
-def test_a_daemon_goes_back_to_0_2(make_hosts: MakeHosts, previous: Path) -> None:
-    """It keeps its identity, allocations and names, although its store has records that 0.2.0 lacks."""
+def test_a_daemon_goes_back_to_the_previous_release(make_hosts: MakeHosts, previous: Path) -> None:
+    """It keeps its identity, allocations and names."""
     a, b, c = hosts = make_hosts("abc")
     run(dict.fromkeys(hosts))
     names = {name: host.use(name) for name, host in zip("xyz", hosts, strict=True)}
@@ -237,7 +244,7 @@ def test_a_daemon_goes_back_to_0_2(make_hosts: MakeHosts, previous: Path) -> Non
     assert {f"name/{name}": address for name, address in names.items()} == a.held()
 
 
-def test_the_history_outlasts_a_time_with_0_2(make_hosts: MakeHosts, previous: Path) -> None:
+def test_the_history_outlasts_a_time_with_0_2(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:
     """The stored order of free addresses gives out none that 0.2.0 has allocated meanwhile."""
     a, _, _ = make_hosts("a")
     run({a: None})
@@ -248,7 +255,7 @@ def test_the_history_outlasts_a_time_with_0_2(make_hosts: MakeHosts, previous: P
         a.wait(lambda: not any(usage.cooling for usage in client.usage()), "without cooldowns")
         assert a.terminate() == 0
         assert "Cooled" in a.stored()
-        run({a: previous})
+        run({a: sources_of(RELEASE_0_2)})
         client.claim("second", address)
 
         run({a: None})
@@ -257,7 +264,9 @@ def test_the_history_outlasts_a_time_with_0_2(make_hosts: MakeHosts, previous: P
         assert address not in {client.allocate(key, pool="quick").addresses[0].address for key in "wxyz"}
 
 
-def test_exactly_the_given_allocation_is_released_with_0_2(make_hosts: MakeHosts, previous: Path) -> None:
+def test_exactly_the_given_allocation_is_released_with_the_previous_release(
+    make_hosts: MakeHosts, previous: Path
+) -> None:
     """That release can have the allocation, get the request, or both."""
     a, b, _ = make_hosts("ab")
     run({a: None, b: previous})
@@ -287,60 +296,83 @@ def test_exactly_the_given_allocation_is_released_with_0_2(make_hosts: MakeHosts
 
 
 def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
-    make_hosts: MakeHosts, previous: Path
+    make_hosts: MakeHosts, sources_of: SourcesOf
 ) -> None:
     """That release does not restate the addresses that come with a name."""
-    a, b, c = make_hosts("abc")
-    run({a: None, b: previous, c: None})
+    a, b, c = hosts = make_hosts("abc")
+    run(dict.fromkeys(hosts, sources_of(RELEASE_0_2)))
     address = a.use("db")
     assert address == b.use("db")
 
-    run({b: None})
+    upgrade_together(hosts)
 
     assert address == b.use("db") == c.use("db")
 
 
-def test_all_daemons_of_0_1_are_upgraded_together(make_hosts: MakeHosts, late_0_1: Path) -> None:
+@pytest.mark.parametrize("commit", [LATE_0_1, RELEASE_0_2, RELEASE_0_3, PREVIOUS])
+def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: SourcesOf, commit: str) -> None:
     """They keep identities, allocations and names. Afterwards a majority decides, and has the names."""
     a, b, c = hosts = make_hosts("abc")
-    run(dict.fromkeys(hosts, late_0_1))
+    run(dict.fromkeys(hosts, sources_of(commit)))
     a.ask("POST", "/v1/pools", {"name": "names", "ranges": ["100::/64"]})
     a.wait(lambda: all("names" in host.pools() for host in hosts), "sure that all have the pool")
     names = {host.name: host.use(host.name) for host in hosts}
     for host in hosts:
         host.allocate(f"plain-{host.name}")
     before, decisions = ([host.held() for host in hosts], identities(a)), len(a.events("decided"))
-    assert [0, 0, 0] == [host.terminate() for host in hosts]
 
-    run(dict.fromkeys(hosts))
+    upgrade_together(hosts)
     assert before == ([host.held() for host in hosts], identities(a))
-    a.wait(lambda: all(len(host.events("decided")) > decisions for host in hosts), "past a decision")
+    if commit == LATE_0_1:  # its next decision needs all members
+        a.wait(lambda: all(len(host.events("decided")) > decisions for host in hosts), "past a decision")
+    create_pool(a, 2, hosts)
     assert c.terminate() == 0
     create_pool(b, 1, [a, b])
     remove(a, c, [a, b])
     assert names == {name: b.use(name) for name in names}
 
 
-def test_a_running_daemon_of_0_1_needs_0_2_in_between(make_hosts: MakeHosts, late_0_1: Path) -> None:
-    """Both sides log that they cannot talk, and go on allocating."""
+@pytest.mark.parametrize(
+    ("commit", "advice"),
+    [
+        (LATE_0_1, "a runs 0.1.0, and needs 0.2.0 in between"),
+        (RELEASE_0_2, "a runs 0.2.0, and needs 0.3.0 in between"),
+        (RELEASE_0_3, "a runs 0.3.0, and needs 0.4.0 in between"),
+    ],
+)
+def test_a_skipped_release_is_named(
+    make_hosts: MakeHosts, sources_of: SourcesOf, commit: str, advice: str
+) -> None:
+    """The upgraded daemon logs which release to install first, and both daemons continue to allocate."""
     a, b, _ = make_hosts("ab")
-    run({a: late_0_1, b: late_0_1})
+    run(dict.fromkeys((a, b), sources_of(commit)))
     b.run(None)
 
-    b.wait(lambda: all(host.events("wire-version") for host in (a, b)), "sure that both have logged it")
-    assert "a runs 0.1.0, and needs 0.2.0 in between" in b.events("wire-version")[0]["detail"]
-    assert "each release in between" in a.events("wire-version")[0]["detail"]
+    b.wait(lambda: bool(b.events("wire-version")), "sure that it has logged the release")
+    assert advice in b.events("wire-version")[0]["detail"]
     b.wait_ready()
     assert a.allocate("one") != b.allocate("two")
 
 
 def test_durable_allocations_of_0_3_are_replicated_after_the_upgrade(
-    make_hosts: MakeHosts, tmp_path: Path
+    make_hosts: MakeHosts, sources_of: SourcesOf
 ) -> None:
-    """The daemons are upgraded one by one, with decisions in between. Then the first one is lost."""
-    old = check_out(RELEASE_0_3, tmp_path / "sources", "weaveipam", "ring", "cni")
+    """That release stored no replicas. The daemon is lost after all daemons were upgraded together."""
     a, b, c = hosts = make_hosts("abc")
-    run(dict.fromkeys(hosts, old))
+    run(dict.fromkeys(hosts, sources_of(RELEASE_0_3)))
+    had = {"vm": a.allocate("vm", durable=True), "vip": a.allocate("vip", durable=True, cluster_key=True)}
+    upgrade_together(hosts)
+    a.wait(lambda: all(had.keys() <= host.replicas() for host in (b, c)), "done with the replication")
+
+    remove(b, a, [b, c])
+
+    assert b.held() | c.held() == had
+
+
+def test_durable_allocations_survive_a_rolling_upgrade(make_hosts: MakeHosts, previous: Path) -> None:
+    """The daemons are upgraded one by one, with decisions in between. Then the first one is lost."""
+    a, b, c = hosts = make_hosts("abc")
+    run(dict.fromkeys(hosts, previous))
     had = {"vm": a.allocate("vm", durable=True), "vip": a.allocate("vip", durable=True, cluster_key=True)}
     for number, host in enumerate(hosts):
         run({host: None})
@@ -354,11 +386,12 @@ def test_durable_allocations_of_0_3_are_replicated_after_the_upgrade(
     assert b.held() | c.held() == had
 
 
-def test_a_restore_holds_addresses_beside_a_daemon_of_0_4(make_hosts: MakeHosts, tmp_path: Path) -> None:
+def test_a_restore_holds_addresses_beside_a_daemon_of_0_4(
+    make_hosts: MakeHosts, previous: Path, tmp_path: Path
+) -> None:
     """That daemon assigns no held address, and its own command restores the keys that it cannot be sent."""
-    sources = check_out(RELEASE_0_4, tmp_path / "sources", "weaveipam", "ring", "cni")
     a, b, old = make_hosts("abc")
-    run({a: None, b: None, old: sources})
+    run({a: None, b: None, old: previous})
     nodes = {"10.40.0.1": "b", "10.40.0.2": "c"}
     records = [
         read_record({"key": "vm", "node": it, "addresses": [{"range": ip}]}) for ip, it in nodes.items()
@@ -374,7 +407,7 @@ def test_a_restore_holds_addresses_beside_a_daemon_of_0_4(make_hosts: MakeHosts,
     old.wait(lambda: "vms" in old.pools(), "sure of the pool")
     assert "10.40.0.3" == old.allocate("pod", pools=["vms"])
     own = [*WEAVEIPAM, "--socket", str(old.socket), *restore, "--node", "c"]
-    subprocess.run(own, cwd=sources, check=True, capture_output=True)
+    subprocess.run(own, cwd=previous, check=True, capture_output=True)
 
     assert 0 == forks.run("--socket", a.socket, *restore).returncode
     assert ("10.40.0.1", "10.40.0.2") == (b.held()["vm"], old.held()["vm"])

@@ -138,9 +138,6 @@ class Cluster(Closable):
         """
         Starts every daemon, and waits until all are ready and know the first decision.
 
-        If a seed runs version 0.2.0, the first decision needs every daemon, so no fault may be injected
-        before it.
-
         Raises:
             DaemonError: a daemon exited, or was not ready in time.
         """

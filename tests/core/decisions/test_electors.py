@@ -66,7 +66,7 @@ def test_a_member_that_leaves_is_no_elector_if_it_would_be_needed() -> None:
 
 
 def test_a_retired_member_counts_as_leaving() -> None:
-    """A daemon of 0.2.0 does not say so itself."""
+    """A retired member is replaced even if its candidacy is unknown."""
     assert (Peer("c", 1),) == next_electors(peers("abc"), peers("abc"), {}, retired=peers("ab"))
 
 

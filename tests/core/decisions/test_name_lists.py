@@ -23,10 +23,9 @@ IN_USE = {f"n{index}" for index in range(3, LIMIT)}
 pytestmark = pytest.mark.slow
 
 
-def formed(previous: str = "") -> Cluster:
+def formed() -> Cluster:
     """The electors a, b and c have the names `IN_USE` and three ends. d is no elector."""
     it = Cluster()
-    it.previous = set(previous)
     it.form("abc", pool("p", "10.0.0.0/24"))
     it.add("d", join="a")
     for name, host in it.hosts.items():
@@ -85,17 +84,6 @@ def test_a_new_elector_gets_all_names_in_pages(loss: float) -> None:
     assert [(names(it, name), stored(it, name).ended) for name in "abd"] == [(IN_USE, ())] * 3
     assert stored(it, "c") == NameList()
     assert max(len(message.names) for message in sent(it, Promise, Accept, NamePage)) == PAGE
-
-
-@pytest.mark.parametrize("previous", "abd")
-def test_the_previous_release_gets_whole_lists(previous: str) -> None:
-    """It is the proposer, an elector, or the new one. The former elector is off."""
-    it = formed(previous)
-    it.crash("c")
-    it.run(40)
-
-    assert electors(it) == "abd"
-    assert all(names(it, name) >= IN_USE for name in "abd")
 
 
 @pytest.mark.parametrize("victim", "acd")

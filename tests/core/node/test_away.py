@@ -66,10 +66,10 @@ SHRUNK = pool("p", "10.0.0.128/25")
 """Of three daemons, it takes addresses from a and b."""
 
 
-def formed(names: str, *pools: Pool, more: str = "", seed: int = 1, previous: str = "") -> Cluster:
+def formed(names: str, *pools: Pool, more: str = "", seed: int = 1, outdated: str = "") -> Cluster:
     """A cluster that has settled. The daemons in `more` have joined later, and own nothing at first."""
     it = Cluster(seed)
-    it.preset, it.previous = "lan", set(previous)
+    it.preset, it.outdated = "lan", set(outdated)
     it.form(names, *(pools or (P,)))
     it.run(5)
     for name in more:
@@ -535,7 +535,7 @@ def test_a_grant_of_a_closed_member_to_an_absent_one_counts() -> None:
 
 def test_each_member_knows_a_closed_identity() -> None:
     """A repeated removal may name it at any daemon, even if it owns nothing and the two have never met."""
-    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", previous="d")  # so nobody is marked as absent
+    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", outdated="d")  # so nobody is marked as absent
     identity = it.status("f").peer
     switch_off(it, "ef")
     remove(it, "a", "f")
@@ -549,7 +549,7 @@ def test_each_member_knows_a_closed_identity() -> None:
 
 def test_a_daemon_knows_the_identities_that_its_removal_waits_for() -> None:
     """It has learned of one from the electors' rosters alone."""
-    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", previous="d")  # so nobody is marked as absent
+    it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", outdated="d")  # so nobody is marked as absent
     identity = str(it.status("f").peer)
     it.lose_disk("f")
     restart(it, "f", NOTICED_S)
@@ -644,43 +644,6 @@ def test_a_new_cluster_never_needs_all_members() -> None:
     restart(it, "c")
     assert agree(it, "abc")
     assert "next-life" not in it.events()
-
-
-def test_a_seed_of_the_previous_release_takes_part_in_the_first_decision() -> None:
-    """It would take a decision that it has missed for its own removal."""
-    it = Cluster()
-    it.previous = {"c"}
-    it.form("abc", P)
-    it.run(5)
-
-    assert {name for name, report in it.reports if report.event == "decided"} == {"a", "b", "c"}
-
-
-@pytest.mark.parametrize("previous", ["a", "c", "d", "abc"])
-def test_a_majority_decides_after_a_downgrade(previous: str) -> None:
-    """The older daemons take part and propose, whether they are electors or not."""
-    it = formed("abc", more="d")
-    for name in previous:
-        switch_off(it, name, 0.0)
-        it.previous.add(name)
-        restart(it, name, 1.0)
-
-    assert is_made(it, previous[0], ChangePool("q", None, Q, wait_s=MINUTE_S), MINUTE_S)
-    assert agree(it, "abcd")
-    switch_off(it, "b")
-    assert is_made(it, "d", ChangePool("r", None, R))
-    assert "next-life" not in it.events()
-
-
-def test_an_older_daemon_joins() -> None:
-    """It learns the decisions so far."""
-    it = formed("abc")
-    assert is_made(it, "a", ChangePool("q", None, Q))
-    it.previous.add("d")
-    it.add("d", join="a")
-
-    assert becomes(it, lambda: it.status("d").ready)
-    assert becomes(it, lambda: agree(it, "abcd"), 5.0)
 
 
 # Rest

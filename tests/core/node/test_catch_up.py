@@ -32,10 +32,10 @@ TYPO = Allocate("k", wants=(Want(pools=("qq",)),))
 CLAIM = Allocate("k", wants=(Want(Family.V4, within=(Range(NEW, NEW + 1),)),))
 
 
-def formed(previous: str = "") -> Cluster:
+def formed() -> Cluster:
     """The electors a, b and c, and the member d."""
     it = Cluster()
-    it.preset, it.previous = "lan", set(previous)
+    it.preset = "lan"
     it.form("abc", P)
     it.run(5)
     it.add("d", join="a,b,c")
@@ -51,7 +51,6 @@ def decide_without(it: Cluster, name: str, *changes: Change) -> None:
     it.cut = set()
 
 
-@pytest.mark.parametrize("previous", ["", "ab"])
 @pytest.mark.parametrize("behind", "cd")
 @pytest.mark.parametrize(
     ("changes", "request_"),
@@ -63,10 +62,10 @@ def decide_without(it: Cluster, name: str, *changes: Change) -> None:
     ids=["pool", "network", "range"],
 )
 def test_what_was_just_created_elsewhere_serves(
-    changes: list[Change], request_: Allocate, behind: str, previous: str
+    changes: list[Change], request_: Allocate, behind: str
 ) -> None:
-    """This holds at electors and other members, and if the others run the previous release."""
-    it = formed(previous)
+    """This holds at electors and other members."""
+    it = formed()
     decide_without(it, behind, *changes)
 
     assert isinstance(it.answer(behind, request_), Allocated)

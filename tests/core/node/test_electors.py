@@ -148,21 +148,6 @@ def test_cordoned_electors_resign_when_their_end_is_announced() -> None:
     assert "c" == electors(it, "c")
 
 
-def test_electors_do_not_change_back_and_forth_beside_0_2() -> None:
-    """Such a daemon does not tell the electors that it leaves, and the controller repeats its call."""
-    it = Cluster()
-    it.previous = set("bcde")
-    it.form("abcdefg", pool("p", "10.0.0.0/22"))
-    it.run(8)
-    before = progress(it, "a").number
-
-    for _ in range(8):
-        it.answer("g", ReplaceElectors(tuple("bcde")))
-        it.run(5)
-
-    assert progress(it, "a").number <= before + 2
-
-
 @pytest.mark.parametrize("names", [("b", "typo"), ("b",)])
 def test_only_a_removal_that_begins_ends_the_wait_of_a_restarted_elector(names: tuple[str, ...]) -> None:
     """It waits for b, which alone may know that its disk was restored."""

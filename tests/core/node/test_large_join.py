@@ -10,11 +10,9 @@ from weaveipam.core.protocol.requests.pools import ChangePool
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("previous", ["", "b"])
-def test_a_configuration_that_is_encoded_in_pieces_arrives_whole(previous: str) -> None:
-    """Also at a daemon of the previous release."""
+def test_a_configuration_that_is_encoded_in_pieces_arrives_whole() -> None:
+    """A new daemon gets all pools of a large configuration."""
     it = Cluster()
-    it.previous = set(previous)
     it.form("a", *(pool(f"p{number:03}", f"10.0.{number}.0/24") for number in range(AT_ONCE)))
     it.run(1)
     it.answer("a", ChangePool("q", None, pool("q", "10.1.0.0/24")))

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
 import pytest
 
-from ring.ring import Peer
 from support.cluster import Cluster, messages, pool
-from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.effects import Notify, Send
-from weaveipam.core.protocol.messages import Message
-from weaveipam.core.protocol.messages.voting import Candidacy, Decided, Promise
+from weaveipam.core.protocol.effects import Notify
+from weaveipam.core.protocol.messages.voting import Decided
 from weaveipam.core.protocol.notifications import Loss
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.requests.membership import GetDecisionProgress, Leave, RemovePeers
@@ -21,28 +16,9 @@ VM = Allocate("vm", durable=True)
 WITH_ELECTORS = "removed with half or more of the electors"
 
 
-class MixedCluster(Cluster):
-    """The daemons in `outdated` send the candidacy of 0.3.0."""
-
-    outdated = ""
-
-    def _send(self, name: str, send: Send) -> None:
-        if name in self.outdated:
-            header, sent = codec.decode_packet(send.packet)
-            send = replace(send, packet=codec.encode_packet(header, [*map(_as_outdated, sent)]))
-        super()._send(name, send)
-
-
-def _as_outdated(message: Message) -> Message:
-    if isinstance(message, Promise) and message.candidacy is not None:
-        return replace(message, candidacy=replace(message.candidacy, obeys_absences=False))
-    return replace(message, obeys_absences=False) if isinstance(message, Candidacy) else message
-
-
-def formed(seeds: str, joiners: str = "", outdated: str = "") -> MixedCluster:
+def formed(seeds: str, joiners: str = "") -> Cluster:
     """A cluster in which each daemon has a pod."""
-    it = MixedCluster()
-    it.outdated = outdated
+    it = Cluster()
     it.form(seeds, pool("p", "10.0.0.0/22"))
     for name in joiners:
         it.add(name, join=seeds[0])
@@ -116,52 +92,9 @@ def test_the_only_elector_is_lost_while_its_standby_is_down() -> None:
     assert losses(it) == [("b", f"a ({WITH_ELECTORS})")]
 
 
-@pytest.mark.parametrize(("seeds", "joiners", "reporters"), [("abc", "", "bc"), ("a", "b", "b")])
-def test_a_daemon_that_did_not_replicate_is_reported(seeds: str, joiners: str, reporters: str) -> None:
-    """The electors know its release, and so does the standby of the only elector."""
-    it = formed(seeds, joiners, outdated="a")
-    lose(it, "a", "b", reporters)
-
-    subject = "a (ran 0.3.0, which does not replicate durable allocations)"
-    assert losses(it) == [(name, subject) for name in reporters]
-
-
-def test_electors_that_did_not_store_replicas_are_reported() -> None:
-    """The removed daemon itself runs this release."""
-    it = formed("abc", "d", outdated="bc")
-    lose(it, "d", "a")
-
-    assert ("a", "d (removed while half or more of the electors ran 0.3.0)") in losses(it)
-
-
-@pytest.mark.slow
-def test_an_identity_that_did_not_replicate_is_reported_after_gossip_has_forgotten_it() -> None:
-    """The daemon is no elector, and its host returns with a new disk long before the removal."""
-    it = formed("abc", "defghi", outdated="i")
-    it.outdated = ""
-    it.lose_disk("i")
-    it.start("i")
-    it.run(60)
-    it.answer("a", RemovePeers(("i",)))
-    it.run(20)
-
-    assert ("a", f"{Peer('i', 1)} (ran 0.3.0, which does not replicate durable allocations)") in losses(it)
-
-
-def test_an_upgraded_daemon_is_no_loss() -> None:
-    """It announces its new release when it starts."""
-    it = formed("abc", outdated="c")
-    it.outdated = ""
-    it.start("c")
-    it.run(10)
-    lose(it, "c", "a")
-
-    assert losses(it) == []
-
-
-def test_a_leave_is_no_loss_with_any_release() -> None:
+def test_a_leave_is_no_loss() -> None:
     """The daemon hands over its addresses."""
-    it = formed("abc", outdated="c")
+    it = formed("abc")
     it.answer("c", Release("pod"))
     it.answer("c", Leave())
     it.run(120)

@@ -35,10 +35,9 @@ from weaveipam.core.state.sticky_names import RESERVED_S
 pytestmark = pytest.mark.slow
 
 
-def formed(names: str = "abc", previous: str = "") -> Cluster:
+def formed(names: str = "abc") -> Cluster:
     """A cluster with a pool for names."""
     it = Cluster()
-    it.previous = set(previous)
     it.form(names, pool("names", "100::/64"), pool("p", "10.0.0.0/24"))
     it.run(5)
     return it
@@ -207,20 +206,6 @@ def test_a_name_that_begins_again_has_its_second_address() -> None:
     remove(it, "b", "c")
 
     assert given(it, "c", sticky("db", "next")) == second
-
-
-@pytest.mark.parametrize("previous", ["a", "b", "c", "ac"])
-def test_names_are_kept_together_with_the_previous_release(previous: str) -> None:
-    """Whether the proposer, the owner or an elector has its messages."""
-    it = formed(previous=previous)
-    had = stopped(it, "b", "db")
-    stopped(it, "b", "old")
-    release(it, "b", "old")
-    it.run(1)
-    remove(it, "b", "a")
-
-    assert kept(it) == ["db"]
-    assert given(it, "c", sticky("db", "next")) == had
 
 
 # The first answer

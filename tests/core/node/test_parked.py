@@ -167,7 +167,7 @@ def test_a_name_that_two_removals_keep_is_listed_once() -> None:
 def test_a_daemon_of_an_earlier_release_ends_all_marks_before_it_is_admitted() -> None:
     """It would transfer addresses to a marked member, so removals wait for all members again."""
     it = parked()
-    it.previous.add("old")
+    it.outdated.add("old")
     join(it, "old")
     it.run(MARKED_S)
     it.allocate("old", "pod")
@@ -181,7 +181,7 @@ def test_a_daemon_of_an_earlier_release_ends_all_marks_before_it_is_admitted() -
 def test_no_member_is_marked_while_an_earlier_release_runs() -> None:
     """That daemon would pass on the configuration without the marks."""
     it = Cluster()
-    it.previous.add("c")
+    it.outdated.add("c")
     it.form("abcp", pool("pods", "10.0.0.0/16"))
     it.run(5)
     it.crash("p")

@@ -187,7 +187,7 @@ def test_the_disk_counts_if_the_electors_cannot_list_their_records(three: Cluste
     """Electors of earlier releases ignore the query."""
     had = give(three, "c", "vm")
     three.run(2)
-    three.previous = {"a", "b"}
+    three.outdated = {"a", "b"}
     for name in "ab":
         three.start(name)
     three.run(10)

@@ -44,10 +44,9 @@ def start(it: Cluster, name: str, sync_wait_s: float) -> None:
     it.start(name)
 
 
-def formed(names: str = "abc", seed: int = 1, previous: str = "") -> Cluster:
+def formed(names: str = "abc", seed: int = 1) -> Cluster:
     """Electors that have each allocated something."""
     it = Cluster(seed)
-    it.previous = set(previous)
     it.form(names, P)
     it.run(5)
     for name in names:
@@ -249,19 +248,3 @@ def test_the_finding_ends_after_an_hour() -> None:
 
     assert ". Look at weaveipam pools" in splits.problems(it.now)[0].detail
     assert not splits.problems(it.now + 3600)
-
-
-def test_a_mixed_cluster_sees_no_split() -> None:
-    """Members also catch up through a daemon of the previous release."""
-    it = formed(previous="a")
-    it.crash("c")
-    create(it, "a", BLUE)
-    create(it, "b", APART)
-    it.crash("b")
-    it.start("c")
-    it.run(5)
-    it.start("b")
-    it.run(10)
-
-    assert "decisions-split" not in it.events()
-    assert 1 == len({it.running(name)._anti_entropy.fingerprint for name in "abc"})

@@ -5,11 +5,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
+import pytest
+
 from support.cluster import Cluster, MakeCluster, MakePool
+from weaveipam.core.gossip.versions import REPORT_INTERVAL_S
 from weaveipam.core.protocol.codec import WIRE_VERSION, Schema, Wire
 from weaveipam.core.protocol.effects import HangUp, Report
 from weaveipam.core.protocol.messages import Header
-from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
 from weaveipam.core.protocol.values import Endpoint, MemberState
 
 SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
@@ -67,18 +69,42 @@ def test_an_upgrade_and_a_downgrade(cluster: MakeCluster, make_pool: MakePool) -
     assert not {"bad-packet", "wire-version"} & made.events()
 
 
-def test_the_release_before_shares_a_cluster(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Its first packets have a version that this release does not read, and it then sends the next one."""
-    made = three(cluster, make_pool, WIRE_VERSION - 1, PRODUCT)
-    for name, version in (("a", WIRE_VERSION), ("b", WIRE_VERSION - 1)):
-        made.crash(name)
-        start(made, name, version, PRODUCT)
-        made.run(3)
+def advice(cluster: Cluster, name: str) -> set[str]:
+    """The details of the `wire-version` reports of one daemon, up to the colon."""
+    reports = (report for who, report in cluster.reports if (who, report.event) == (name, "wire-version"))
+    return {str(dict(report.fields)["detail"]).partition(":")[0] for report in reports}
 
-    assert spoken(made, "a", "b") == spoken(made, "b", "a") == {WIRE_VERSION - 1}
-    for name, cidr in (("a", "10.8.0.0/24"), ("b", "10.9.0.0/24")):
-        assert isinstance(made.answer(name, ChangePool(name, None, make_pool(name, cidr))), PoolChanged)
-    assert not {"bad-packet", "wire-version"} & made.events()
+
+def test_a_daemon_of_0_2_is_refused(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Neither side accepts the packets of the other, although this release reads wire version 3."""
+    made = three(cluster, make_pool, WIRE_VERSION - 1, PRODUCT)
+    made.crash("a")
+    start(made, "a", WIRE_VERSION, PRODUCT)
+    made.run(30)
+
+    assert advice(made, "a") == {f"{name} runs 0.2.0, and needs 0.3.0 in between" for name in "bc"}
+    assert made.states("b")["a"] is MemberState.DEAD
+    assert made.status("a").members_alive == 1
+
+
+@pytest.mark.slow
+def test_a_daemon_of_0_3_is_reported_until_its_upgrade(cluster: MakeCluster, make_pool: MakePool) -> None:
+    """Current daemons are never reported, although their first packets have wire version 3."""
+    made = three(cluster, make_pool, WIRE_VERSION, PRODUCT)
+    assert WIRE_VERSION - 1 in {send.packet[0] for _, send in made.sent}
+    assert "wire-version" not in made.events()
+    made.outdated = {"c"}
+    for name in "cba":
+        made.start(name)
+    made.run(5)
+    assert advice(made, "a") == advice(made, "b") == {"c runs 0.3.0, and needs 0.4.0 in between"}
+
+    made.outdated = set()
+    made.start("c")
+    made.run(1)
+    made.reports.clear()
+    made.run(REPORT_INTERVAL_S + 5)
+    assert "wire-version" not in made.events()
 
 
 def test_a_downgrade_is_noticed(cluster: MakeCluster, make_pool: MakePool) -> None:

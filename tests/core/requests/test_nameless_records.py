@@ -7,32 +7,16 @@ from dataclasses import replace
 import pytest
 
 from support.cluster import Cluster, pool
-from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.effects import Send
-from weaveipam.core.protocol.messages.names import NameReply
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.requests.conflicts import GetCheck
 from weaveipam.core.requests.name_claims import UNDER_WAY_MAX
 from weaveipam.core.requests.replication import OVERDUE_S
 
 
-class MixedCluster(Cluster):
-    """The replies of the daemon `outdated` arrive as those of 0.3.0 do: without `keeps_durable`."""
-
-    outdated = ""
-
-    def _send(self, name: str, send: Send) -> None:
-        if name == self.outdated:
-            header, sent = codec.decode_packet(send.packet)
-            old = [replace(each, keeps_durable=False) if type(each) is NameReply else each for each in sent]
-            send = replace(send, packet=codec.encode_packet(header, old))
-        super()._send(name, send)
-
-
 @pytest.fixture
-def three() -> MixedCluster:
+def three() -> Cluster:
     """Daemons a, b and c."""
-    made = MixedCluster()
+    made = Cluster()
     made.form("abc", pool("p", "10.0.0.0/22"))
     made.run(5)
     return made
@@ -93,21 +77,6 @@ def test_an_allocation_beyond_the_limit_is_replicated_when_there_is_room(three: 
     assert "at most 2 durable allocations" in reported
 
 
-def test_an_elector_of_the_previous_release_does_not_stop_replication(three: MixedCluster) -> None:
-    """Its replies do not count, so the window must not wait for them. It catches up after its upgrade."""
-    three.outdated = "b"
-    keys = sorted(allocate(three, "c", UNDER_WAY_MAX + 1))
-    three.run(5)
-    assert replicas(three, "a") == keys
-
-    disk = three.hosts["b"].disk  # the next decision would have deleted its records
-    three.hosts["b"].disk = {key: value for key, value in disk.items() if key.kind != "StoredName"}
-    three.outdated = ""
-    three.start("b")
-    three.run(15)
-    assert replicas(three, "b") == keys
-
-
 def test_a_release_raises_the_token_once(three: Cluster) -> None:
     """Each new token is a synchronous write, and news for all members."""
     ring, addresses = three.allocate("c", "", Allocate("vm", durable=True)).ranges[0]
@@ -131,3 +100,15 @@ def test_a_single_daemon_stores_no_replicas() -> None:
     made.run(1)
 
     assert made.running("a")._local.names.size == 0
+
+
+def test_an_elector_of_0_3_does_not_count_as_a_replica(three: Cluster) -> None:
+    """That release deletes such a record at the next decision, so the owner reports it as unreplicated."""
+    three.outdated = {"a", "b"}
+    for name in "ab":
+        three.start(name)
+    three.run(5)
+    allocate(three, "c", 1)
+    three.run(OVERDUE_S + 1)
+
+    assert "vm0" in unreplicated(three, "c")

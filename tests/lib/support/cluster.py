@@ -58,8 +58,14 @@ LATE_S = 2.0
 """The longest delay of a packet that other packets overtake."""
 WAKES_MAX = 500
 """The most timers of a daemon at one moment. With more, a timer is always due."""
-PREVIOUS = codec.Wire(codec.Schema(codec.WIRE_VERSION - 1))
-"""The messages of the previous release. With a seed of that release, the first decision needs all members."""
+_AFTER_0_3 = (
+    "Candidacy.may_stay Candidacy.obeys_absences AdmissionRequest.knows_absences ClusterConfig.absent "
+    "Command.absent NameRequest.query NameReply.keeps_durable NameReply.page"
+)
+OUTDATED = codec.Wire(
+    codec.Schema(since={**codec.SCHEMA.since, **dict.fromkeys(_AFTER_0_3.split(), codec.WIRE_VERSION + 1)})
+)
+"""The messages of 0.3.0, which is unsupported but has the wire version of this release."""
 
 MakeCluster: TypeAlias = "Callable[..., Cluster]"
 MakePool: TypeAlias = "Callable[..., Pool]"
@@ -72,9 +78,8 @@ def pool(name: str, cidr: str, network: str = "default") -> Pool:
 
 
 def messages(send: Send) -> tuple[Message, ...]:
-    """The messages in an unencrypted packet of this release, or of the previous one."""
-    wire = PREVIOUS if send.packet[0] <= PREVIOUS.own.version else codec.WIRE
-    return wire.decode_packet(send.packet)[1]
+    """The messages in an unencrypted packet."""
+    return codec.decode_packet(send.packet)[1]
 
 
 @dataclass
@@ -103,8 +108,8 @@ class Cluster:
         """The keys with which daemons start."""
         self.preset = "test"
         """The durations of daemons that are added."""
-        self.previous: set[str] = set()
-        """The names of daemons that start with the messages of `PREVIOUS`."""
+        self.outdated: set[str] = set()
+        """The names of daemons that start with the messages of `OUTDATED`."""
         self.late = 0.0
         """The probability that a packet is late."""
         self.hosts: dict[str, Host] = {}
@@ -164,8 +169,8 @@ class Cluster:
         host.peer = next((record.peer for record in records if isinstance(record, Identity)), host.peer)
         self._starts += 1
         settings = replace(host.settings, session=self._starts.to_bytes(8, "little"))
-        if name in self.previous:
-            settings = replace(settings, wire=PREVIOUS)
+        if name in self.outdated:
+            settings = replace(settings, wire=OUTDATED)
         host.node = restore(host.peer, settings, Random(self.rng.random()), records, self.now)
 
     def crash(self, name: str) -> None:

@@ -563,24 +563,6 @@ DEFECTS = (
         faults=("away",),
     ),
     defect(
-        "names-not-stored-after-0.2",
-        "In a cluster that 0.2.0 has formed, owners never store their names, not even after a restart.",
-        Mutation(
-            LocalState._pools_of,
-            "genesis.pools",
-            "setattr(self, 'is_of_0_2', not genesis.by_majority) or genesis.pools",
-        ),
-        Mutation(
-            NameClaims.follow,
-            "(self._state, state)",
-            "(self._state, replace(state, config=replace(state.config, by_majority=False))"
-            " if getattr(self._local, 'is_of_0_2', False) else state)",
-        ),
-        caught_by="names",
-        seed=18,
-        faults=("upgrade", "remove"),
-    ),
-    defect(
         "repeat-unanswered",
         "A repeated request gets no answer. Pauses of daemons must not hide that.",
         Mutation(Allocator._attempt, "self._repeats.answer(waiting, existing, now)", "[]"),

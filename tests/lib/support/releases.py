@@ -9,12 +9,12 @@ import pytest
 
 LATE_0_1 = "94d593c8"
 """The commit of late 0.1.0."""
-PREVIOUS = "abb7b3cd"
-"""The commit of the previous release, 0.2.0."""
+RELEASE_0_2 = "abb7b3cd"
+"""The commit of 0.2.0."""
 RELEASE_0_3 = "f4442af3"
 """The commit of 0.3.0."""
-RELEASE_0_4 = "b0373b4b"
-"""The commit of 0.4.0."""
+PREVIOUS = "b0373b4b"
+"""The commit of the previous release, 0.4.0."""
 
 
 def check_out(commit: str, directory: Path, *paths: str) -> Path:

@@ -9,7 +9,7 @@ import pytest
 
 from simulations.checkers.base import Checker
 from simulations.checkers.names import Names
-from simulations.simulator.facts import Mixed, Observed, View
+from simulations.simulator.facts import Observed, View
 
 Tell = Callable[[Checker, str], list[str]]
 
@@ -62,42 +62,6 @@ def test_a_broken_promise_is_found(tell: Tell, story: str) -> None:
 def test_what_cannot_be_promised_is_fine(tell: Tell, story: str) -> None:
     """A name may change after its release, or when all its copies may be lost."""
     assert tell(Names(), story) == []
-
-
-def test_beside_0_2_only_a_released_name_may_come_back(tell: Tell) -> None:
-    """A name in use must keep its address all the same."""
-    released, used = Names(), Names()
-    for checker in (released, used):
-        assert list(checker.hear(Mixed(0.0))) == []
-
-    assert tell(released, RELEASED + AGAIN) == []
-    assert len(tell(used, TOLD + OTHER)) == 1
-
-
-UNDECIDED = TOLD.replace(" 1 n1 n2 n3", " 0 n1 n2 n3")
-
-
-@pytest.mark.parametrize(
-    ("story", "violations"),
-    [
-        (UNDECIDED + "emptied n1 for-good; elected n2 1 n2 n3; ", 0),
-        (UNDECIDED + "ask 2 n4 l name=a; condemned n4; ", 0),
-        (UNDECIDED, 1),
-        (UNDECIDED + "condemned n2; ", 1),
-        (UNDECIDED + "departed n1; condemned n1; ", 1),
-        (UNDECIDED + "elected n2 1 n1 n2 n3; condemned n1; ", 1),
-        (UNDECIDED + "condemned n4; elected n4 1 n1 n2 n3; ask 2 n4 l name=a; ", 1),
-    ],
-)
-def test_before_the_first_decision_a_name_depends_on_its_node(
-    tell: Tell, story: str, violations: int
-) -> None:
-    """It is exempt only beside 0.2.0, and if its node is lost before any daemon knows a decision."""
-    mixed = Names()
-    assert list(mixed.hear(Mixed(0.0))) == []
-
-    assert len(tell(mixed, story + OTHER)) == violations
-    assert len(tell(Names(), story + OTHER)) == 1
 
 
 def test_a_released_name_that_a_daemon_shows_is_found(tell: Tell, view: Callable[..., View]) -> None:

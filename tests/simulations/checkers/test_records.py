@@ -14,7 +14,6 @@ from simulations.simulator.facts import (
     Fact,
     Forgot,
     Holding,
-    Mixed,
     RecordAnswered,
     RecordAsked,
     RecordKind,
@@ -84,9 +83,9 @@ def test_an_unreplicated_statement_is_lost_only_with_its_own_disk() -> None:
     assert tags(*told(1, ONE), Forgot(11, "n2"), healthy(20)) == ["missing/ordinary/replaced"]
 
 
-@pytest.mark.parametrize("earlier", [Forgot(10.5, "n2"), Mixed(10.5)])
-def test_a_loss_without_redundancy_excuses_everything(earlier: Fact) -> None:
-    """After a loss or a downgrade, the cluster needs time to replicate again."""
+def test_a_loss_without_redundancy_excuses_everything() -> None:
+    """After a loss, the cluster needs time to replicate again."""
+    earlier = Forgot(10.5, "n2")
     assert not tags(*REPLICATED, earlier, LOSS, healthy(20))
     assert tags(*REPLICATED, earlier, healthy(10.8, ONE), LOSS, healthy(20))
 

@@ -136,7 +136,7 @@ class Proposal:
     candidacies: dict[Peer, Candidacy] = field(default_factory=dict)
     """Those in the promises, and earlier ones of the other members."""
     ignores_absences: bool = False
-    """COMPAT(0.3.0, running): whether a member that has promised would drop the marks of absent members."""
+    """Whether a member that has promised runs 0.3.0. It is unsupported, but must cause no duplicate IP."""
     asks_names: bool = False
     """Whether the members are asked for the names in use."""
     listed: tuple[NameList, ...] = ()

@@ -35,8 +35,6 @@ class Candidacies:
         self.leaves_cluster = False
         """Whether this daemon is leaving the cluster. The node sets it."""
         self._heard: dict[Peer, Candidacy] = {}
-        self.forgotten_outdated: set[Peer] = set()
-        """COMPAT(0.3.0, running): the owners of addresses that ran 0.3.0 until gossip forgot them."""
         self._told: Candidacy | None = None
         self._was_special = False
         """Whether this process has ever told anything but the default."""
@@ -59,7 +57,7 @@ class Candidacies:
         )
 
     def known(self, now: float) -> dict[Peer, Candidacy]:
-        """The last candidacy of each member, also of this one. COMPAT(0.2.0, running): it sends none."""
+        """The last candidacy of each member, also of this one."""
         return {**self._heard, self._acceptor.me: self.own(now)}
 
     def named(self, now: float) -> frozenset[Peer]:
@@ -108,11 +106,8 @@ class Candidacies:
         self._leaves_until = now + self._named_s
         return []
 
-    def hear(self, member: Peer, candidacy: Candidacy | None) -> bool:
+    def hear(self, member: Peer, candidacy: Candidacy) -> bool:
         """Note the candidacy of another member, and return whether that can change the electors."""
-        if candidacy is None:
-            self._heard.pop(member, None)  # COMPAT(0.2.0, running): it was downgraded
-            return False
         before, self._heard[member] = self._heard.get(member, Candidacy()), candidacy
         return before != candidacy
 
@@ -120,12 +115,8 @@ class Candidacies:
         """Forget the identities that gossip has forgotten, unless they are electors."""
         electors = self._acceptor.state.electors
         for member in self._heard.keys() - electors:
-            if as_identity(member, self._membership) is not None:
-                continue
-            candidacy = self._heard.pop(member)
-            if not candidacy.obeys_absences:
-                self.forgotten_outdated.add(member)
-        self.forgotten_outdated.intersection_update(self._local.rings.owners)
+            if as_identity(member, self._membership) is None:
+                del self._heard[member]
 
     def _to(self, members: Iterable[Peer], message: Candidacy | CandidacyQuery) -> list[SendMessage]:
         found = (as_identity(member, self._membership) for member in members if member != self._acceptor.me)

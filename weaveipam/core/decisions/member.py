@@ -52,8 +52,6 @@ from weaveipam.core.state.settings import AllocationSettings
 
 NOTICE_INTERVAL_S = 1.0
 """Between two notices to removed daemons that still send packets."""
-REPLACE_AGAIN_S = 600.0
-"""Until the same electors are replaced again. COMPAT(0.2.0, running): its members may put them back."""
 SHARED_AT_ONCE_MAX = 32
 """Pools of a configuration that a member gets as soon as it seems to be behind."""
 
@@ -86,9 +84,6 @@ class DecisionMember:
         self._told_at = -math.inf
         """When the last `RemovalNotice` was sent."""
         self._promised_at = -math.inf
-        self._replaced: frozenset[Peer] = frozenset()
-        """The electors that this member has last replaced for a client."""
-        self._replaced_until = -math.inf
         self._behind: dict[str, int] = {}
         """By name: the number of decisions with which a member was last behind this one."""
 
@@ -190,10 +185,8 @@ class DecisionMember:
         # A ballot that waits for missing members would delay new ones.
         missing = attendance.missing_electors() if state.config.by_majority else attendance.absent()
         named = frozenset(elector for elector in state.electors if elector.name in names)
-        is_repeated = named <= self._replaced and now < self._replaced_until
-        if missing or not named or is_repeated or not self.proposer.housekeeping.would_change_electors(now):
+        if missing or not named or not self.proposer.housekeeping.would_change_electors(now):
             return steps
-        self._replaced, self._replaced_until = named, now + REPLACE_AGAIN_S
         return [*steps, *self.proposer.replace_electors(now)]
 
     def announce(self, now: float) -> list[Step]:
@@ -242,7 +235,8 @@ class DecisionMember:
             case Accept():
                 return self._accept(header, message, now)
             case Promise():
-                self.candidacies.hear(header.sender, message.candidacy)
+                if message.candidacy is not None:
+                    self.candidacies.hear(header.sender, message.candidacy)
                 return self.proposer.promised(header, message, now)
             case Accepted():
                 return self.proposer.accepted(header.sender, message, now)

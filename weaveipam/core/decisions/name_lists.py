@@ -55,8 +55,6 @@ class _Lists:
     proposed: int = 0
     """The offer of the proposal."""
     promised: dict[Peer, _Promised] = field(default_factory=dict)
-    fetchers: set[Peer] = field(default_factory=set)
-    """The members that can fetch pages. COMPAT(0.2.0, running): it gets the whole list in one message."""
     is_chosen: bool = False
     """Whether the proposer counts no more promises."""
 
@@ -101,13 +99,13 @@ class NameLists:
         promise, lists, store = self._acceptor.answer(request, now), self._lists, self._local.names
         if not request.names:
             return promise
-        promise = replace(promise, fetches=request.fetches)
-        if lists.own is None or not request.fetches:
+        promise = replace(promise, fetches=True)
+        if lists.own is None:
             own = own_names(self._local)
             first = tuple(islice(own, self._size + 1))
-            if not request.fetches or store.size + len(first) <= self._size:
+            if store.size + len(first) <= self._size:
                 names, ended, listed = store.as_list()
-                return replace(promise, names=(*names, *first, *own), ended=ended, listed=listed)
+                return replace(promise, names=(*names, *first), ended=ended, listed=listed)
             names, ended, listed = store.snapshot()
             pages = chain(
                 map(NameList, in_pages(chain(names, first, own), self._size)),
@@ -138,8 +136,6 @@ class NameLists:
     ) -> list[Step]:
         """Call `count` with the whole promise of a member: at once, or when its last page has come."""
         lists = self._lists
-        if promise.fetches:
-            lists.fetchers.add(member)
         if not promise.offer:
             return count(member, promise, now)
         if (promise.number, promise.ballot) != (lists.config.number + 1, lists.ballot) or lists.is_chosen:
@@ -198,7 +194,7 @@ class NameLists:
     def accept(self, proposal: Proposal, member: Peer) -> Accept:
         """As `Proposal.accept`, with an offer in place of a long list."""
         request, lists = proposal.accept(member), self._lists
-        is_offered = lists.ballot == proposal.ballot and lists.proposed and member in lists.fetchers
+        is_offered = lists.ballot == proposal.ballot and lists.proposed
         return replace(request, names=(), offer=lists.proposed) if request.names and is_offered else request
 
     def is_dropped(self, proposal: Proposal) -> bool:
@@ -209,7 +205,7 @@ class NameLists:
     def is_awaited(self, proposal: Proposal) -> bool:
         """Whether one of the next electors has yet to fetch the pages of the proposal, and to accept."""
         lists, electors = self._lists, proposal.command.electors if proposal.command else ()
-        return bool(lists.proposed and proposal.awaited.intersection(electors, lists.fetchers))
+        return bool(lists.proposed and proposal.awaited.intersection(electors))
 
 
 def without_names(request: Accept) -> Accept:

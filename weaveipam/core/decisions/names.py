@@ -93,7 +93,7 @@ def orphaned(
             continue
         if run.owner not in removed and not is_name_place(record.place) and record.token >= run.token:
             continue  # the receiver has stored it since the transfer
-        # COMPAT(0.2.0, running): its electors keep no ends, so only the owner of an address may reveal one.
+        # COMPAT(0.2.0, stored): its electors kept no ends, so only the owner of an address may reveal one.
         if record.number or all(owner in removed for owner in owners_of(record.kept, rings)):
             found.append(
                 (run.token == record.token, record.kept.since, record.kept)

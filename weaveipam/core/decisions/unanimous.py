@@ -5,7 +5,7 @@ It serves stored data: a configuration without `by_majority`, perhaps with an un
 follows such a configuration cannot miss a decision, and its names have no records at the electors. So all
 members promise and accept once more. The decision sets `by_majority`, unless it repeats a stored proposal.
 
-A cluster that 0.2.0 forms begins with such a configuration too.
+A cluster that 0.2.0 formed began with such a configuration too.
 """
 
 from __future__ import annotations

@@ -17,8 +17,6 @@ from weaveipam.core.forming.other_daemons import Init, OtherDaemons
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, Pool
 
 BIRTH_NONCE_BYTES = 16
-BY_MAJORITY_SINCE = 4
-"""COMPAT(0.2.0, running): the wire version from which seeds know `ClusterGenesis.by_majority`."""
 
 
 class Seeds:
@@ -55,9 +53,7 @@ class Seeds:
     def new_genesis(self, others: Iterable[Peer] = ()) -> ClusterGenesis:
         """The data of a new cluster with this daemon and some others."""
         seeds = tuple(sorted((self._me, *others)))
-        headers = (other.header for other in self._others.others.values() if other.header.sender in seeds)
-        by_majority = all(header.speaks >= BY_MAJORITY_SINCE for header in headers)
-        return ClusterGenesis(self._rng.randbytes(BIRTH_NONCE_BYTES), seeds, self._pools, by_majority)
+        return ClusterGenesis(self._rng.randbytes(BIRTH_NONCE_BYTES), seeds, self._pools, by_majority=True)
 
     def _missing(self, join_others: Sequence[Endpoint]) -> str:
         """Why this daemon cannot form the cluster yet; empty if it can."""

@@ -13,7 +13,8 @@ from collections.abc import Callable
 
 from weaveipam.core.protocol.codec import Dialect, Wire
 from weaveipam.core.protocol.effects import Report
-from weaveipam.core.protocol.messages import Header
+from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.messages.voting import Candidacy, Promise
 from weaveipam.core.protocol.values import Endpoint
 
 KNOWN_MAX = 1 << 14
@@ -26,8 +27,8 @@ REPORT_INTERVAL_S = 60.0
 """Seconds between two reports about one name."""
 REPORTS_MAX = 16
 """Names that are reported in that time."""
-LAST_OF_0_1 = 2
-"""The highest wire version of the releases 0.1.0."""
+VERSION_OF_0_2 = 3
+"""The highest wire version of 0.2.0. The lower versions belong to 0.1.0."""
 
 
 class Versions:
@@ -47,10 +48,20 @@ class Versions:
         """Whether a packet from this endpoint has shown its version."""
         return target in self._dialects
 
+    def is_refused(self, header: Header) -> bool:
+        """
+        Whether the sender of a readable packet runs 0.2.0.
+
+        The packet's own version cannot show that, because 0.4.0 also begins with the version of 0.2.0.
+        """
+        return header.speaks == VERSION_OF_0_2 < self._wire.own.version
+
     def heard(self, header: Header) -> None:
         """Store the version of a packet's sender."""
         wire = self._wire
-        self._dialects[header.endpoint] = wire.common if header.speaks < wire.own.version else wire.own
+        # A refused daemon gets a version that it cannot read, so that it does not act on our packets either.
+        is_older = header.speaks < wire.own.version and not self.is_refused(header)
+        self._dialects[header.endpoint] = wire.common if is_older else wire.own
         if len(self._dialects) > KNOWN_MAX:
             del self._dialects[next(iter(self._dialects))]
 
@@ -63,25 +74,48 @@ class Versions:
         """
         self.heard(header)
         lowest, highest = self._wire.common.version, self._wire.own.version
-        apart = highest < header.speaks - 1 or header.speaks < lowest
+        apart = highest < header.speaks - 1 or header.speaks < lowest or self.is_refused(header)
         if not (self._may_report if apart else self._may_answer)(header.sender.name, now):
             return False, []
-        fields: dict[str, str | int] = {
+        fields = self._fields(header)
+        if not apart:
+            return True, [Report.debug("version-shown", **fields)]
+        detail = "upgrade all daemons to each release in between first"
+        if header.speaks < min(highest, VERSION_OF_0_2):
+            detail = _install_first(header, "0.1.0", "0.2.0")
+        elif self.is_refused(header):
+            detail = _install_first(header, "0.2.0", "0.3.0")
+        return header.speaks < lowest, [Report.error("wire-version", **fields, detail=detail)]
+
+    def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
+        """
+        Report the sender of a message if the message proves that it runs 0.3.0.
+
+        That release has the wire version of this one, and only its candidacy tells it from 0.4.0. Its packets
+        are still processed, because a decision must hear its promise to clear the marks of absent members.
+        """
+        candidacy = message.candidacy if isinstance(message, Promise) else message
+        is_outdated = isinstance(candidacy, Candidacy) and not candidacy.obeys_absences
+        if not is_outdated or not self._may_report(header.sender.name, now):
+            return []
+        detail = _install_first(header, "0.3.0", "0.4.0")
+        return [Report.error("wire-version", **self._fields(header), detail=detail)]
+
+    def _fields(self, header: Header) -> dict[str, str | int]:
+        return {
             "peer": str(header.sender),
             "endpoint": str(header.endpoint),
             "theirs": header.speaks,
-            "ours": highest,
+            "ours": self._wire.own.version,
         }
-        if not apart:
-            return True, [Report.debug("version-shown", **fields)]
-        is_older = header.speaks < lowest
-        detail = "upgrade all daemons to each release in between first"
-        if is_older and header.speaks <= LAST_OF_0_1:
-            detail = (
-                f"{header.sender.name} runs 0.1.0, and needs 0.2.0 in between: install 0.2.0 on all nodes "
-                "first, or stop all daemons and upgrade them together"
-            )
-        return is_older, [Report.error("wire-version", **fields, detail=detail)]
+
+
+def _install_first(header: Header, release: str, next_release: str) -> str:
+    """The advice about a peer whose release is too old to share a cluster with this one."""
+    return (
+        f"{header.sender.name} runs {release}, and needs {next_release} in between: install {next_release} "
+        "on all nodes first and upgrade one release at a time, or stop all daemons and upgrade them together"
+    )
 
 
 def _quota(interval_s: float, names_max: int) -> Callable[[str, float], bool]:

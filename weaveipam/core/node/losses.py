@@ -16,13 +16,11 @@ from weaveipam.core.decisions.member import DecisionMember
 from weaveipam.core.protocol.decisions import SURVIVORS_SKIP, ClusterConfig
 from weaveipam.core.protocol.effects import Notify, SendMessage
 from weaveipam.core.protocol.messages import Header
-from weaveipam.core.protocol.messages.voting import Candidacy, CandidacyQuery
+from weaveipam.core.protocol.messages.voting import CandidacyQuery
 from weaveipam.core.protocol.notifications import Loss
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, display_name
-
-_RAN_OUTDATED = "ran 0.3.0, which does not replicate durable allocations"
 
 
 class LossWatch:
@@ -51,7 +49,7 @@ class LossWatch:
 
     def ask_release(self, header: Header, now: float) -> list[SendMessage]:
         """
-        COMPAT(0.3.0, running): a query to send with the ack to a ping, whose response shows the release.
+        A query for the candidacy of a member, which shows its release. Send it with the ack to a ping.
 
         Members announce their candidacy once, and only to electors. So an elector may have missed it, a
         former elector may have missed an upgrade, and a standby never gets that of the only elector.
@@ -59,7 +57,9 @@ class LossWatch:
         electors = self._decisions.acceptor.state.config.electors
         known = self._decisions.candidacies.known(now).get(header.sender)
         must_know = self._local.me in electors or electors == (header.sender,)
-        if not _replicates(known) and (must_know or known is not None):
+        is_missing = must_know and known is None
+        is_outdated = known is not None and not known.obeys_absences
+        if is_missing or is_outdated:
             return [SendMessage(header.endpoint, CandidacyQuery())]
         return []
 
@@ -70,27 +70,19 @@ class LossWatch:
         reporters = set(before.electors).difference(gone) or after.electors
         if not gone or self._local.me not in reporters:
             return []
-        known = self._decisions.candidacies.known(now)
-        outdated = {peer for peer, candidacy in known.items() if not _replicates(candidacy)}
-        outdated |= self._decisions.candidacies.forgotten_outdated.difference(known)
-        shared_cause = self._shared_cause(before, after, known, outdated)
+        cause = self._shared_cause(before, after, self._decisions.candidacies.known(now))
         losses = []
         for peer in sorted(gone):
-            cause = _RAN_OUTDATED if peer in outdated else shared_cause
             # A member that has left has handed over its records.
             if cause and self._membership.state_of(peer) is not MemberState.LEFT:
                 name = display_name(peer, self._membership)
                 losses.append(Loss("records-may-be-lost", f"{name} ({cause})"))
         return losses
 
-    def _shared_cause(
-        self, before: ClusterConfig, after: ClusterConfig, known: Container[Peer], outdated: set[Peer]
-    ) -> str:
+    def _shared_cause(self, before: ClusterConfig, after: ClusterConfig, known: Container[Peer]) -> str:
         """Explains why any removed member's records may lack a replica, or returns "" without evidence."""
         if not before.by_majority:
             return "removed before the cluster began to replicate"
-        if 2 * len(outdated.intersection(before.electors)) >= len(before.electors):
-            return "removed while half or more of the electors ran 0.3.0"
         if after.number - before.number >= SURVIVORS_SKIP and not self._had_no_records(before, after, known):
             return "removed with half or more of the electors"
         return ""
@@ -104,12 +96,3 @@ class LossWatch:
             return False
         lost = after.former_peers.intersection(before.electors)
         return all(self._decisions.acceptor.heard_at(elector) > -math.inf for elector in lost)
-
-
-def _replicates(candidacy: Candidacy | None) -> bool:
-    """
-    Whether a candidacy shows that its sender replicates durable allocations.
-
-    COMPAT(0.3.0, running): `obeys_absences` came in the same release as that replication.
-    """
-    return candidacy is not None and candidacy.obeys_absences

@@ -393,7 +393,10 @@ class Node:
             return ()  # sent before its sender had joined
         if isinstance(message, Prepare):
             self._manager.rollback.write_off(message.fenced)
-        return self._splits.receive(header, message, now)
+        return [
+            *self._packets.check_release(header, message, now),
+            *self._splits.receive(header, message, now),
+        ]
 
     def _receive_probe(self, header: Header, probe: ProbeMessage, now: float) -> list[Step]:
         steps = self._anti_entropy.follow(self._gossip.receive(header, probe, self._digest(), now))

@@ -87,6 +87,8 @@ class Packets:
         """
         content, key = self._security.open(packet)
         header, messages = self._wire.decode_content(content)
+        if self._versions.is_refused(header):
+            raise codec.VersionError(f"the release of {header.sender.name} is too old", header)
         if header.sender != self._me:
             self._versions.heard(header)
         return header, messages, key
@@ -95,6 +97,10 @@ class Packets:
         """Returns the reports and the reply, if any, for a packet with an unsupported version."""
         answered, reports = self._versions.not_understood(header, now)
         return (*reports, *(self.sends(header.endpoint, ()) if answered else ()))
+
+    def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
+        """Report the sender of a message if the message shows that its release is too old."""
+        return self._versions.check_release(header, message, now)
 
     def sends(self, target: Endpoint, messages: Sequence[Message], *, stream: bool = False) -> Iterator[Send]:
         """

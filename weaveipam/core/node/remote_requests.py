@@ -70,8 +70,6 @@ RELEASES_MAX = 1024
 """How many replies to releases, and to batches of claims, are cached in case of a retransmission."""
 HERE = -1
 """The request ID under which this daemon serves its own share of a forwarded request. No client has it."""
-_PADDING = GetAllocations(key="-", limit=1)
-"""COMPAT(0.2.0, running): it crashes if it knows no field of a request, so newer requests have this too."""
 
 AnswerHere: TypeAlias = Callable[[int, QuickRequest, float], list[Step]]
 """A function that serves a request immediately. Its steps include a `Reply` with the given request ID."""
@@ -164,8 +162,7 @@ class RemoteRequests:
         del inquiry.open[response.request]
         content: MemberReply | None = response.refused or response.replicas or response.claims
         content = content or response.allocations or response.released or response.report or response.history
-        is_padded = isinstance(inquiry.request, GetHistory | GetReplicas | Claims)
-        if content is None or (is_padded and response.allocations is not None):
+        if content is None:
             content = Refused(Reason.INVALID.value, f"{sender.name} runs another release. Upgrade it.")
         return [*self._add(inquiry, sender, content, now), *self._finish(inquiry, now)]
 
@@ -357,13 +354,13 @@ class RemoteRequests:
             case GetHistory():
                 if peer == self._local.me:
                     return [self._read_history(request, number, None)]
-                message = RemoteRequest(number, allocations=_PADDING, history=request)
+                message = RemoteRequest(number, history=request)
             case GetReplicas():
-                message = RemoteRequest(number, allocations=_PADDING, replicas=request)
+                message = RemoteRequest(number, replicas=request)
             case Claims():
                 if peer == self._local.me:
                     return self._claim(ClaimsWanted(request, peer, number, None))
-                message = RemoteRequest(number, allocations=_PADDING, claims=request)
+                message = RemoteRequest(number, claims=request)
         return [SendMessage(member.endpoint, message)]
 
     def _read_history(self, query: GetHistory, number: int, asker: Endpoint | None) -> ReadHistory:

@@ -84,9 +84,7 @@ class Splits:
         return replace(message, history=tuple(map(DecisionDigest._make, self._history.items())))
 
     def summary(self, header: Header) -> list[SendMessage]:
-        """Returns the `ConfigSum` for a member, or nothing if its release does not know this message."""
-        if header.speaks < ConfigSum.SINCE:
-            return []
+        """Returns the `ConfigSum` for a member."""
         state = self._acceptor.state
         return [
             SendMessage(header.endpoint, ConfigSum(state.config.number, self.digest, state.vote is not None))
@@ -94,10 +92,10 @@ class Splits:
 
     def compare(self, header: Header, now: float) -> list[SendMessage]:
         """Returns the `summary` to send with the ack to a ping: periodically, and always after a split."""
-        if self._shown_until <= now < self._compare_at or not (tells := self.summary(header)):
+        if self._shown_until <= now < self._compare_at:
             return []
         self._compare_at = now + self._local.settings.member_check_s / 2
-        return tells
+        return self.summary(header)
 
     # Receiving
 

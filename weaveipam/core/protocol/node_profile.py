@@ -122,8 +122,8 @@ def document_of(profile: NodeProfile) -> dict[str, Any]:
         **{key: list(map(str, values[key])) for key in ("gateways", "silent", "quiet", "deaf")},
         "held": sorted(map(str, profile.held)),
         "links": [[link.name, list(map(str, link.addresses)), *link[2:]] for link in profile.links],
-        # COMPAT(0.2.0, running): it expects a list in the second place.
-        "conflicts": {str(address): [hardware, []] for address, hardware in profile.conflicts.items()},
+        # COMPAT(0.4.0, running): it expects each Ethernet address in a list.
+        "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
     }
     return {key: value for key, value in document.items() if values[key] != _DEFAULTS[key]}

@@ -408,7 +408,7 @@ class ClusterGenesis:
     """
     Whether the cluster begins with decision 1 made, so that no decision needs all members.
 
-    COMPAT(0.2.0, running): the founder sets it unless a seed runs that release, which would drop it.
+    COMPAT(0.2.0, stored): it is False if that release or an earlier one was among the seeds.
     """
 
 

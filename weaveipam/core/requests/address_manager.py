@@ -322,11 +322,7 @@ class AddressManager:
             ]
         for addresses in change.gained:
             # A cordoned member also transfers addresses in cooldown.
-            # COMPAT(0.2.0, running): it does not mark the address of a name.
-            is_of_name = addresses.size == 1 and self.allocator.shortage.may_bring_names(now)
-            if is_of_name or any(
-                self.local.cordons.has(run.author, now) for run in trusted.within(addresses)
-            ):
+            if any(self.local.cordons.has(run.author, now) for run in trusted.within(addresses)):
                 self.local.start_cooldown(ownership.ring, addresses, now)
         return [*change.writes, *self.local.announce(change, now)]
 

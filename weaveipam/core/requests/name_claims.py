@@ -307,7 +307,7 @@ class NameClaims:
         elif has_skipped or (is_small and before.electors != state.electors):
             self._store_all()  # the replica marks are outdated
         elif before.electors != state.electors:
-            self._local.allocations.mark_durable()  # no promise lists them, and 0.3.0 does not pass them on
+            self._local.allocations.mark_durable()  # no promise lists them
             for place in self.replication.pending:
                 self._stored.pop(place, None)
                 self._local.allocations.mark_changed(place)
@@ -390,7 +390,6 @@ class NameClaims:
             for had in new
             if not self._is_used(had.name_place) and losses.untold(had.name_place) is None
         ]
-        self.replication.note_reply(elector, keeps_durable=reply.keeps_durable)
         in_use = frozenset(reply.in_use)
         for number in reply.done:
             place = self._places.get(number)
@@ -415,8 +414,6 @@ class NameClaims:
         if not RULES.is_name_stored(electors, under_way.answered):
             return
         silent = self._receivers(entry) - under_way.answered
-        if not is_name_place(entry.record.place) and len(self._nameless) > 1:
-            silent -= self.replication.outdated  # the last entry is repeated, and so detects their upgrade
         waited = (now - under_way.sent_at) / self._local.settings.donor_timeout_s
         is_awaited = any(map(self._is_present, silent))
         is_only_here = under_way.answered == {self._local.me}

@@ -47,15 +47,12 @@ class Replication:
         """
         self._blocked_since = math.inf
         """Since when changed records have been blocked by too many unacknowledged ones, or `math.inf`."""
-        self.outdated: set[Peer] = set()
-        """The holders that run 0.3.0, and so do not keep allocations without a name."""
         self.is_limited = False
         """Whether some allocations are not replicated, because this daemon has more than `names_max`."""
 
     def follow(self, electors: frozenset[Peer]) -> None:
         """Updates the electors after a decision."""
         self._electors = electors
-        self.outdated &= electors
         if not self._needs_standby:
             self.standby = None
 
@@ -132,14 +129,6 @@ class Replication:
     def note_queue(self, now: float, *, is_blocked: bool) -> None:
         """Registers whether changed records are queued behind unacknowledged ones."""
         self._blocked_since = min(self._blocked_since, now) if is_blocked else math.inf
-
-    def note_reply(self, member: Peer, *, keeps_durable: bool) -> None:
-        """Note the release of a holder. After its upgrade, it gets all records again."""
-        if not keeps_durable:
-            self.outdated.add(member)
-        elif member in self.outdated:
-            self.outdated.remove(member)
-            self._skipped.add(member)
 
     def note_skipped(self, members: Iterable[Peer]) -> None:
         """Registers that some holders have missed a record, so that they get all records on their return."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Sequence
 
 from ring.address import Range
@@ -38,8 +37,6 @@ class Shortage:
         self._searches = searches
         self._block_limits = block_limits
         self._names = names
-        self._names_until = -math.inf
-        """Until when a grant with the addresses of a name may arrive, long after its client has gone."""
 
     def search(self, query: AddressQuery, waiting: WaitingClient, now: float) -> list[Step]:
         """Queues a request and starts a search for its query, or rejects it if all searches have failed."""
@@ -48,7 +45,6 @@ class Shortage:
             return overloaded
         if is_name_address(query.within):
             self._names.want((query.ring, query.within[0]), now)
-            self._names_until = max(self._names_until, waiting.deadline + self._local.settings.cooldown_s)
         if not self._local.readiness.admitted:
             return []
         for pool_slice in query.slices:
@@ -92,10 +88,6 @@ class Shortage:
             is_certain = place is not None and self._names.is_in_use(place)
             why = why_away(self._local, waiting, holder, self._searches.reachable(), is_certain=is_certain)
         return Refusal(Reason.NOT_READY, why)
-
-    def may_bring_names(self, now: float) -> bool:
-        """Whether an address that this node gains may belong to a name that a client here has asked for."""
-        return now < self._names_until
 
     def is_elsewhere(self, query: AddressQuery) -> bool:
         """Returns whether a query is for a name that another node holds, or that is still in transit."""

@@ -49,9 +49,6 @@ from weaveipam.core.state.sticky_names import can_move
 from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.donor import Donor, refuse
 
-ENDS_NAMES_SINCE = 4
-"""The first wire version in which a daemon can be told that the sticky name of its key was released."""
-
 FEW = 64
 """The number of foreign allocations above which changes to them are handled in batches."""
 
@@ -220,11 +217,7 @@ class Reclaimer:
         if self._donor.grants.answered(header.sender, request.request):
             return []
         allocation = self._local_allocation(loan)
-        if (
-            allocation is None
-            and header.speaks >= ENDS_NAMES_SINCE
-            and self._is_released_name(request.name, loan)
-        ):
+        if allocation is None and self._is_released_name(request.name, loan):
             return refuse(header, request, RefusalReason.NONE_FREE)
         ready = (
             self._local.readiness.serving

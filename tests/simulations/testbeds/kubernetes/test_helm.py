@@ -27,7 +27,7 @@ from support.kubernetes_page import (
     sections,
 )
 from support.management import until
-from support.releases import RELEASE_0_3, check_out
+from support.releases import PREVIOUS, check_out
 from weaveipam import __version__
 
 pytestmark = [
@@ -41,8 +41,8 @@ pytestmark = [
 
 ROLLOUT = "kubectl -n kube-system rollout status daemonset/weaveipam --timeout=10m"
 DAEMONSET = "kubectl -n kube-system get daemonset weaveipam"
-NEW_FLAG = "--release-durable"
-"""A flag of `peer remove` that 0.3.0 lacks. It tells the images apart even if their versions are equal."""
+NEW_FLAG = "--from-replicas"
+"""A flag of `backup` that 0.4.0 lacks. It tells the images apart even if their versions are equal."""
 OBJECTS = """
 apiVersion: weaveipam.io/v1
 kind: WeavePool
@@ -245,8 +245,8 @@ def test_what_is_in_git_is_what_runs(user: User) -> None:
 
 
 def load_previous_release(user: User) -> None:
-    """Checks out 0.3.0 as `previous`, and loads its image under the default name."""
-    previous = check_out(RELEASE_0_3, user.checkout / "previous")
+    """Checks out 0.4.0 as `previous`, and loads its image under the default name."""
+    previous = check_out(PREVIOUS, user.checkout / "previous")
     archive = user.checkout / "previous.tar"
     subprocess.run([sys.executable, "-c", _SAVE_IMAGE, archive], cwd=previous, check=True)
     for node in user.nodes:
@@ -255,10 +255,9 @@ def load_previous_release(user: User) -> None:
 
 def count_upgraded(user: User) -> int:
     """The number of daemons that run these sources. Fails unless every node has a running daemon."""
-    # The kubectl plugin needs `env`, which the test image of 0.3.0 lacks.
     pods = user.run("kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o name").split()
     assert len(user.nodes) == len(pods)
-    command = "-c weaveipam -- weaveipam peer remove --help"
+    command = "-c weaveipam -- weaveipam backup --help"
     return sum(NEW_FLAG in user.run(f"kubectl -n kube-system exec {pod} {command}") for pod in pods)
 
 

@@ -24,7 +24,7 @@ class RemoteRequest:
     Asks a member for something that its own clients can ask as well.
 
     Exactly one field besides `request` is set. A new kind of request is a new last field. A release that
-    lacks it finds none set, and refuses. 0.2.0 would stop, so new kinds come with `allocations`.
+    lacks it finds none set, and refuses.
     """
 
     request: int

@@ -116,7 +116,7 @@ class Prepare:
     follows: Annotated[int, Since(4)] = 0
     """The digest of the proposer's configuration. A member with another one does not promise. 0: not told."""
     fetches: Annotated[bool, Since(4)] = False
-    """Whether the proposer can fetch the names in pages."""
+    """Whether the proposer can fetch the names in pages. COMPAT(0.4.0, running): only it reads this."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,7 +168,7 @@ class Promise:
     candidacy: Annotated[Candidacy | None, Since(4)] = None
     """That of the sender."""
     fetches: Annotated[bool, Since(4)] = False
-    """Whether the sender can fetch the names of the proposal in pages."""
+    """Whether the sender can fetch names in pages. COMPAT(0.4.0, running): only it reads this."""
     offer: Annotated[int, Since(4), Mark.NEEDED] = 0
     """If not 0, `names` and `ended` must be fetched with this number."""
 

@@ -213,7 +213,7 @@ class Release:
     """
     Releases the addresses of a key, or an address. Releasing twice is no error.
 
-    With both, it is refused as not found unless the key has the address here. 0.2.0 ignores the address then.
+    With both, it is refused as not found unless the key has the address here.
     """
 
     key: str | None = None

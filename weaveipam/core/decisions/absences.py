@@ -1,13 +1,15 @@
 """
-Lets removals finish while other members are down.
+Lets the removal of a member finish while other members are down.
 
-A decision *marks* a member that has been unreachable for a while as absent. Whoever knows that decision
-transfers nothing to the member, and renews the tokens of its own addresses with the decision's number as
-generation. A daemon can only own such an address if it knows the decision, so the address cannot reach the
-absent member, not even through a third one. A removal therefore takes it without that member's promise.
+Normally a removal needs a promise from every remaining member, because any of them may have received
+addresses from the removed member. To avoid waiting for a member that has been unreachable for a while, a
+decision *marks* it as absent. Every daemon that knows this decision transfers nothing to the marked member,
+and renews the tokens of its own addresses with the decision's number as their generation. Only a daemon that
+knows the decision can own an address with such a token, so the address cannot reach the marked member, not
+even through a third daemon. A removal can therefore reclaim the address without the marked member's promise.
 
-The mark ends with the first decision for which the member promises, and the member proposes one as soon as it
-learns of its mark. `docs/design/safety.md` has the argument.
+The first decision for which the member promises clears its mark, and the member proposes such a decision as
+soon as it learns of the mark. `docs/design/safety.md` has the full argument.
 """
 
 from __future__ import annotations
@@ -24,23 +26,34 @@ from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.settings import AllocationSettings
 
 LOOKS_MIN = 2
-"""Successive looks at which a member must be unreachable before it is marked. A restart takes less time."""
+"""
+The minimum number of consecutive housekeeping checks that must find a member unreachable to mark it.
+
+A restart takes less time than that.
+"""
 MEMBERS_PER_LOOK = 8
-"""Larger clusters wait longer, because every member announces its renewed tokens to all others."""
+"""
+The number of members for which one more check is required.
+
+Larger clusters wait longer, because every member announces its renewed tokens to all others.
+"""
 LOOKS_MAX = 40
+"""The maximum number of required checks, however large the cluster is."""
 
 
 def next_absences(
     config: ClusterConfig, number: int, silent: Collection[Peer], overdue: Collection[Peer]
 ) -> tuple[Absence, ...]:
     """
-    The marks after a decision, sorted by member.
+    Returns the marks that apply after a decision, sorted by member.
+
+    A member that has promised loses its mark. Any other marked member keeps its original mark.
 
     Args:
         config: The configuration before the decision.
         number: The number of the decision.
         silent: The remaining members that have not promised.
-        overdue: The members to mark if they are silent.
+        overdue: The members to mark if they have not promised.
     """
     since = dict.fromkeys(overdue, number) | config.absent_since
     return tuple(Absence(peer, since[peer]) for peer in sorted(silent) if peer in since)
@@ -53,7 +66,12 @@ def freeable(
     rings: Mapping[RingId, Ring],
     rules: Rules = RULES,
 ) -> frozenset[Peer]:
-    """Those of the `closed` members whose addresses cannot have reached any of the `silent` members."""
+    """
+    Returns the `closed` members whose addresses can be reclaimed without the `silent` members' promises.
+
+    That is safe if all silent members are marked as absent, and all addresses of the closed member have been
+    renewed since the latest of those marks. None of them can then have reached a silent member.
+    """
     since = config.absent_since
     if not closed or not all(member in since for member in silent):
         return frozenset()
@@ -67,7 +85,7 @@ def freeable(
 def sharing_owners(
     kept: Iterable[Allocation], rings: Mapping[RingId, Ring], reachable: Collection[Peer]
 ) -> frozenset[Peer]:
-    """The owners of those allocations that are partly owned by a member that is not `reachable`."""
+    """Returns all owners of each allocation that is at least partly owned by a member outside `reachable`."""
     found: set[Peer] = set()
     for allocation in kept:
         owners = set(owners_of(allocation, rings))
@@ -77,30 +95,33 @@ def sharing_owners(
 
 
 class AbsenceWatch:
-    """Decides when to mark other members, and when this member asks to have its own mark ended."""
+    """Decides when to mark other members as absent, and when to ask for this member's mark to be cleared."""
 
     def __init__(self, settings: AllocationSettings, rng: Random) -> None:
         self._settings = settings
         self._rng = rng
         self._looks: dict[Peer, int] = {}
-        """The number of successive looks at which each member was unreachable."""
+        """For each unreachable member, the number of consecutive checks that have found it unreachable."""
         self.overdue: frozenset[Peer] = frozenset()
         """The members that have been unreachable for long enough to be marked."""
         self.return_at = math.inf
-        """Seconds on the monotonic clock: when this member proposes a decision that ends its mark."""
+        """
+        When this member proposes a decision that clears its own mark, in seconds on the monotonic clock.
+        """
 
     def count(self, unreachable: Collection[Peer], member_count: int) -> None:
-        """Note the result of a look."""
+        """Records which members a housekeeping check has found unreachable, and updates `overdue`."""
         needed = min(LOOKS_MIN + member_count // MEMBERS_PER_LOOK, LOOKS_MAX)
         self._looks = {member: self._looks.get(member, 0) + 1 for member in unreachable}
         self.overdue = frozenset(member for member, looks in self._looks.items() if looks >= needed)
 
     def schedule_return(self, me: Peer, config: ClusterConfig, now: float) -> None:
         """
-        Choose `return_at` again.
+        Sets `return_at` to a new random time, or to infinity if this member is not marked.
 
-        One ballot ends the marks of all members that take part in it. So if a whole zone returns, its members
-        spread their attempts, and each postpones its own when it hears of another one's ballot.
+        One ballot clears the marks of all members that take part in it. So if a whole zone returns, its
+        members spread their attempts over time, and each postpones its attempt when it sees another member's
+        ballot.
         """
         since = config.absent_since
         if me not in since:

@@ -1,11 +1,13 @@
 """
 The Paxos acceptor and learner of a member.
 
-`AcceptorState` holds the promise and the vote for the next decision. It is immutable, so that the explorer
-can run the same code: each method returns the next state, which must be on stable storage before the response
-is sent. Electors (the voting members) also store the roster of all members that they have admitted.
+`AcceptorState` holds the promise and the *vote* (the accepted proposal) for the next decision. It is
+immutable, so that the model checker can run the same code: each method returns the next state, which must be
+on stable storage before the response is sent. Electors (the voting members) also store the *roster*, which
+lists all members that they have admitted.
 
 `Acceptor` persists that state, and applies each complete decision to this daemon's rings and pools.
+`weaveipam.core.rules` has the safety rules, and defines the terms *fenced*, *closed* and *withhold*.
 """
 
 from __future__ import annotations
@@ -54,14 +56,16 @@ from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.grant_contents import forget_departed
 
 HEARD_MAX = 20_000
-"""Identities whose last packet is noted: several times the daemons of the largest cluster."""
+"""The maximum number of identities whose last packet time is kept: several times the largest cluster."""
 USES_MAX = 20
-"""Addresses in use that one promise lists: enough to say why a range cannot be removed."""
+"""The maximum number of used addresses in one promise: enough to explain why a range cannot be removed."""
 
 Known: TypeAlias = Mapping[RingId, Ring]
-"""Rings by id.  Rings of which nothing is known can be missing."""
+"""The rings that a member knows, by ID. A ring about which it knows nothing may be missing."""
 RunsDigest: TypeAlias = Callable[[RingRuns], int]
-"""A keyed digest of 64 bits: the sum of the digests of the runs."""
+"""
+A function that returns a keyed 64-bit digest of some runs, which is the sum of their individual digests.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,30 +76,30 @@ class AcceptorState:
     config: ClusterConfig
     """The result of all decisions that this member knows to be complete."""
     roster: frozenset[Peer] = frozenset()
-    """Admitted members that this member knows.  All electors together know all of them."""
+    """The admitted members that this member knows. Together, the electors know all admitted members."""
     admitted: bool = False
     """Whether this member may own addresses."""
     promised: Ballot | None = None
-    """The highest ballot in which it takes part, for the next decision."""
+    """The highest ballot that this member has promised for the next decision."""
     fenced: frozenset[Peer] = frozenset()
-    """Members that it ignores since a promise, as they are being removed. They are not closed yet."""
+    """The members that this member has promised to ignore: they are being removed, and are not closed yet."""
     roster_grew: bool = False
-    """Whether it has admitted a member since its promise."""
+    """Whether this member has admitted another member since its promise."""
     withholds: tuple[RingRanges, ...] = ()
-    """Addresses that it has promised not to give out until the next decision."""
+    """The addresses that this member has promised not to allocate until the next decision."""
     vote: Vote | None = None
-    """The proposal that it has accepted for the next decision."""
+    """The proposal that this member has accepted for the next decision."""
     freezes_names: bool = False
-    """Whether it has promised to store and use no new names until the next decision."""
+    """Whether this member has promised to neither store nor use new names until the next decision."""
 
     @classmethod
     def new(cls, me: Peer, genesis: ClusterGenesis) -> Self:
-        """The state before the first decision.  The daemons that formed the cluster are admitted."""
+        """Returns the state before the first decision, in which only the founding members are admitted."""
         return cls(me, first_config(genesis), frozenset(genesis.seeds), me in genesis.seeds)
 
     @classmethod
     def restore(cls, me: Peer, genesis: ClusterGenesis, records: Iterable[Record]) -> Self:
-        """The state that is on disk."""
+        """Reconstructs the state from the stored records."""
         state = cls.new(me, genesis)
         roster = set[Peer]()
         for record in records:
@@ -123,7 +127,7 @@ class AcceptorState:
 
     @property
     def accepted_number(self) -> int:
-        """The number of the last decision that this member has accepted, complete or not."""
+        """The number of the last decision that this member has accepted, whether or not it is complete."""
         return self.config.number + (self.vote is not None)
 
     @property
@@ -134,17 +138,17 @@ class AcceptorState:
     @property
     def withheld(self) -> tuple[RingRanges, ...]:
         """
-        Addresses that this member does not give out now: those it promised, and those its vote removes.
+        The addresses that this member must not allocate: `withholds`, plus those that its vote removes.
 
-        If an address of a vote could be in use, a proposer could not tell whether all others have accepted
-        it.
+        If this member could allocate an address that its vote removes from a pool, a proposer could not
+        conclude from the address being in use that the proposal has failed.
         """
         return self.withheld_among(lambda _put, _drop: self.pools)
 
     def withheld_among(
         self, concerned: Callable[[Sequence[Pool], Sequence[str]], tuple[Pool, ...]]
     ) -> tuple[RingRanges, ...]:
-        """As `withheld`, with a function like `Pools.concerned`."""
+        """Computes `withheld` from only the pools that the vote affects, which `concerned` must return."""
         if self.vote is None:
             return self.withholds
         put, drop = self.vote.command.put, self.vote.command.drop
@@ -153,16 +157,16 @@ class AcceptorState:
 
     @property
     def electors(self) -> frozenset[Peer]:
-        """The members that admit new ones."""
+        """The voting members, which make decisions and admit new members."""
         return frozenset(self.config.electors)
 
     @property
     def ignored(self) -> frozenset[Peer]:
         """
-        The members whose statements this one ignores, as the next decision may take their addresses.
+        The members whose statements this member ignores, because the next decision may take their addresses.
 
-        Closed members count only during a ballot. It may take weeks until their addresses are taken, and new
-        members must learn their statements meanwhile.
+        Closed members are ignored only during a ballot. It can take weeks until their addresses are
+        reclaimed, and new members must be able to learn their statements in the meantime.
         """
         return self.fenced if self.promised is None else self.fenced.union(self.config.closed)
 
@@ -172,13 +176,13 @@ class AcceptorState:
         self, request: Prepare, heard: Collection[Peer], rules: Rules = RULES
     ) -> tuple[AcceptorState, Declined | None]:
         """
-        Take part in a ballot, or return the reason why not.
+        Handles `Prepare` (phase 1). Returns the next state, and the objection if this member declines.
 
         Args:
-            request: The message of the proposer.
-            heard: Members that the ballot would remove, and that this member has heard from lately.
-                Only the proposer refuses. Others name them in their promise.
-            rules: The explorer leaves out single ones.
+            request: The proposer's message.
+            heard: The members that the ballot would remove, and from which this member has recently heard.
+                Only the proposer declines for this reason. Other members report them in their promise.
+            rules: The safety rules. The model checker disables individual rules.
         """
         declined = self._wrong_number(request.number, request.ballot)
         if declined is not None:
@@ -192,7 +196,8 @@ class AcceptorState:
             return self, Declined(request.number, request.ballot, Objection.HEARD, self.promised, running)
         fenced = self.fenced.union(request.fenced)
         same = request.ballot == self.promised
-        roster_grew = self.roster_grew and same  # an earlier answer in this ballot may still be under way
+        # The proposer may still count an earlier promise of this ballot, which lacks the new member.
+        roster_grew = self.roster_grew and same
         withholds = request.vacates
         lasting = self.config.by_majority and rules.withholds_until_decided()
         if self.withholds and (lasting or rules.keeps_withholding(same_ballot=same)):
@@ -205,11 +210,12 @@ class AcceptorState:
         return after, None
 
     def accept(self, request: Accept, rules: Rules = RULES) -> tuple[AcceptorState, Declined | None]:
-        """Accept a proposal, or return the reason why not."""
+        """Handles `Accept` (phase 2). Returns the next state, and the objection if this member declines."""
         declined = self._wrong_number(request.number, request.ballot)
         if declined is not None:
             return self, declined
-        if request.ballot != self.promised:  # also if it is higher: the proposal lacks what this member knows
+        # A higher ballot is declined too, because its proposal was chosen without this member's promise.
+        if request.ballot != self.promised:
             return self, self._declined(request, Objection.BALLOT)
         if not rules.may_accept(roster_grew=self.roster_grew):
             return self, self._declined(request, Objection.ROSTER_GREW)
@@ -224,13 +230,13 @@ class AcceptorState:
         ballot: Ballot | None = None,
     ) -> bool:
         """
-        Whether a complete decision is the proposal that this member has accepted.
+        Returns whether a complete decision is known to be the proposal that this member has accepted.
 
         Args:
             number: The number of the decision.
-            config: Its result, if that is known.
-            rules: The explorer leaves out single ones.
-            ballot: The ballot that made it, if that is known.
+            config: The configuration that results from the decision, if it is known.
+            rules: The safety rules. The model checker disables individual rules.
+            ballot: The ballot that made the decision, if it is known.
         """
         if self.vote is None or number != self.accepted_number + self.vote.command.skips:
             return False
@@ -239,22 +245,22 @@ class AcceptorState:
         return rules.may_complete(admitted=self.admitted, same=self.leads_to(config))
 
     def leads_to(self, config: ClusterConfig | None) -> bool:
-        """Whether this member has accepted a proposal with this result."""
+        """Returns whether this member has accepted a proposal that results in `config`."""
         return self.vote is not None and config == self.config.after(self.vote.command)
 
     @property
     def may_miss_decisions(self) -> bool:
-        """Whether members can have made decisions without this one, and without removing it."""
+        """Whether the other members can have made decisions without this member, and without removing it."""
         voted = self.vote is not None and self.vote.command.by_majority
         return not self.admitted or self.config.by_majority or voted
 
     def complete(self, rules: Rules = RULES) -> AcceptorState:
-        """The state after the decision that this member has accepted is complete."""
+        """Returns the state after the proposal that this member has accepted has become the decision."""
         assert self.vote is not None, "only an accepted decision can be complete"
         command = self.vote.command
         config = self.config.after(command)
         elector = self.me in config.electors
-        # The next decision must ask the new owners too.
+        # Add the new owners to the roster, because the next ballot must ask them too.
         owners = {run.owner for statement in command.statements for run in statement.runs} if elector else ()
         return replace(
             self._without_ballot(config),
@@ -264,7 +270,7 @@ class AcceptorState:
         )
 
     def adopt(self, config: ClusterConfig) -> AcceptorState:
-        """The state after this member has learned the result of decisions from another one."""
+        """Returns the state after this member has received a newer configuration from another member."""
         former, elector = config.former_peers, self.me in config.electors
         return replace(
             self._without_ballot(config),
@@ -274,7 +280,7 @@ class AcceptorState:
         )
 
     def found(self) -> AcceptorState:
-        """The first state in a cluster whose founding counts as the decision that sets `by_majority`."""
+        """Returns the first state of a cluster whose genesis counts as the decision to set `by_majority`."""
         return replace(self, config=replace(self.config, number=1, by_majority=True))
 
     def _without_ballot(self, config: ClusterConfig) -> AcceptorState:
@@ -289,14 +295,18 @@ class AcceptorState:
         )
 
     def stores_names(self) -> bool:
-        """Whether this member stores records now: as an elector, or as the standby of the only elector."""
+        """Returns whether this member now stores name records, as an elector or a sole elector's standby."""
         is_holder = stores_records(self.me, self.config.electors)
         return self.config.by_majority and is_holder and not self.freezes_names
 
     # Admission
 
     def add_to_roster(self, newcomer: Peer, rules: Rules = RULES) -> tuple[AcceptorState, bool]:
-        """Admit a new member if this one is an elector, and return whether it is on the roster."""
+        """
+        Admits a new member if this member is an elector and may do so now.
+
+        Returns the next state, and whether the new member is on the roster.
+        """
         if self.me not in self.config.electors or newcomer in self.fenced:
             return self, False
         if newcomer in self.roster:
@@ -306,14 +316,14 @@ class AcceptorState:
         return replace(self, roster=self.roster | {newcomer}, roster_grew=self.promised is not None), True
 
     def admit(self) -> AcceptorState:
-        """The state after a majority of the electors has admitted this member."""
+        """Returns the state after a quorum of the electors has admitted this member."""
         return replace(self, admitted=True)
 
-    # Disk
+    # Persistence
 
     def records_since(self, before: AcceptorState) -> tuple[list[Record], list[RecordKey]]:
-        """The records to write and to delete on a disk that has the state `before`."""
-        first = self.config.number > 0 == before.config.number  # the first roster is not on disk
+        """Returns the records to write and the keys to delete in a store that has the state `before`."""
+        first = self.config.number > 0 == before.config.number  # the initial roster is not on disk
         known = frozenset[Peer]() if first else before.roster
         put: list[Record] = [RosterEntry(peer) for peer in sorted(self.roster - known)]
         delete = [RosterEntry(peer).record_key for peer in sorted(before.roster - self.roster)]
@@ -341,7 +351,7 @@ class AcceptorState:
         return put, delete
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
-        """Keys of the records to delete when this daemon takes a new identity."""
+        """Returns the keys of the records to delete when this daemon takes a new identity."""
         keys = [RosterEntry(peer).record_key for peer in sorted(self.roster)]
         vote = () if self.vote is None else (Voted(self.vote).record_key,)
         promised = Promised(None, (), roster_grew=False).record_key
@@ -358,7 +368,7 @@ class AcceptorState:
 
 
 def still_running(heard: Iterable[Peer], request: Prepare, rules: Rules = RULES) -> tuple[Peer, ...]:
-    """The members whose removal must wait because they were heard from lately, sorted."""
+    """Returns the `heard` members whose removal must wait because it is not forced, sorted."""
     waiting = (peer for peer in heard if rules.refuses_removal([peer], forced=peer in request.forced))
     return tuple(sorted(waiting))
 
@@ -367,14 +377,14 @@ def statements_about(
     known: Known, fenced: Collection[Peer], spans: Iterable[RingRanges]
 ) -> tuple[RingRuns, ...]:
     """
-    The known runs within `spans`, and those that fenced members own or have stated; by ring.
+    Returns the known runs that are within `spans`, or whose owner or author is fenced, grouped by ring.
 
-    Cost: if members are fenced, linear in the runs of all rings.
+    If any member is fenced, the cost is linear in the number of runs in all rings.
     """
     ranges = {span.ring: span.ranges for span in spans}
     found = []
     ring_ids = set(ranges)
-    if fenced:  # their statements can be in any ring
+    if fenced:  # fenced members can have statements in any ring
         ring_ids.update(known)
     for ring in sorted(ring_ids):
         runs = known.get(ring, EMPTY)
@@ -394,7 +404,11 @@ def promise_reply(
     uses: Iterable[AddressUse] = (),
     foreign_uses: tuple[RingRanges, ...] = (),
 ) -> Promise:
-    """The `Promise` of a member, with its statements about the addresses that the ballot concerns."""
+    """
+    Builds a member's `Promise`, with its statements about the addresses that the ballot concerns.
+
+    The statements are omitted if their digest shows that the proposer already has the same ones.
+    """
     statements = statements_about(known, {*request.fenced, *state.config.closed}, request.spans)
     same = sum(map(digest, statements)) % TOTALS == request.digest
     elector = state.me in state.config.electors
@@ -412,7 +426,7 @@ def promise_reply(
 
 
 class Acceptor:
-    """The acceptor of this daemon: its state on disk, and its effects on rings and pools."""
+    """This daemon's acceptor, which persists `AcceptorState` and applies decisions to the rings and pools."""
 
     def __init__(self, me: Peer, settings: AllocationSettings, local: LocalState) -> None:
         self.me = me
@@ -422,28 +436,28 @@ class Acceptor:
         self._key = b""
         self.state = AcceptorState.new(me, ClusterGenesis(b"", (), ()))
         self._removed: frozenset[Peer] = frozenset()
-        """Members that decisions have removed, as far as the configuration names them."""
+        """The members that decisions have removed, as far as the configuration still lists them."""
         self._withheld: tuple[RingRanges, ...] = ()
-        """That of `state`."""
+        """The cached value of `state.withheld`."""
         self._heard: dict[Peer, float] = {}
-        """When each member was last heard."""
+        """When the last packet from each member arrived."""
         self.proposed: ClusterConfig | None = None
-        """The result of the last decision that a ballot of this member has made."""
+        """The configuration that resulted from the last decision that this member proposed."""
 
     def restore(self, genesis: ClusterGenesis, records: Sequence[Record]) -> None:
-        """Load the state from the records of the store."""
+        """Loads the state from the stored records."""
         self._key = digest_key(genesis)
         self._set_state(AcceptorState.restore(self.me, genesis, records))
         self._withheld = self.state.withheld
 
     @property
     def rings(self) -> Known:
-        """All rings of this daemon, by id."""
+        """All rings of this daemon, by ID."""
         return self._local.rings.all()
 
     @property
     def pools(self) -> Pools:
-        """The pools of the configuration, with their indexes. The object follows later decisions."""
+        """The pools of the configuration, with their indexes. Later decisions update this object in place."""
         return self._local.pools
 
     @property
@@ -453,33 +467,33 @@ class Acceptor:
 
     @property
     def needs_name_list(self) -> bool:
-        """As `NameStore.needs_list`."""
+        """Whether this member has so many tombstones that a ballot should replace them with a name list."""
         return self._local.names.needs_list
 
     @property
     def is_settled(self) -> bool:
-        """Whether this daemon knows an owner of each address, and none of them was removed."""
-        rings = self._local.rings  # they have no addresses outside of the pools
+        """Whether this daemon knows the owner of every address, and none of the owners has been removed."""
+        rings = self._local.rings  # the rings contain no addresses outside the pools
         return rings.size == self._local.pools.size and not self.has_removed_owners
 
     @property
     def has_removed_owners(self) -> bool:
-        """Whether a removed member owns addresses, because only an absent member knew of the transfer."""
+        """Whether a removed member still owns addresses, because only an absent member knew of a transfer."""
         return not self._removed.isdisjoint(self._local.rings.owners)
 
     def save(self, state: AcceptorState, now: float) -> list[Step]:
-        """Switch to a new state. Perform the returned writes before any message that depends on it."""
-        steps = self.adoption.finish(now)  # a promise speaks for all allocations of this daemon
+        """Switches to a new state. The returned writes must precede any message that depends on the state."""
+        steps = self.adoption.finish(now)  # a promise must cover all of this daemon's allocations
         persist = self._change_state(state, now)
         return [*steps, persist] if persist.put or persist.delete else steps
 
     def save_vote(self, state: AcceptorState, request: Accept, now: float) -> list[Step]:
-        """As `save`, after this member has accepted.  The names of the request are written first."""
+        """Like `save`, for a state with a new vote. The name records in the request are written first."""
         write = self._local.names.take_list if request.lists_names else self._local.names.store
         return [*write(request.names, request.number), *self.save(state, now)]
 
     def complete(self, now: float) -> list[Step]:
-        """Apply the decision that this member has accepted, with its effects on rings, in one write."""
+        """Applies the decision that this member has accepted, including its ring changes, in one write."""
         vote = self.state.vote
         assert vote is not None, "only an accepted decision can be complete"
         state = self.state.complete()
@@ -488,13 +502,14 @@ class Acceptor:
         return self._apply(state, vote.command.statements, vote.command.removes, now)
 
     def adopt(self, config: ClusterConfig, now: float) -> list[Step]:
-        """As `complete`, for the result of decisions that another member has sent."""
+        """Applies a configuration that another member has sent, in a single write like `complete`."""
         removed = [removal.peer for removal in config.removed if removal.peer not in self._removed]
         return self._apply(self.state.adopt(config), RULES.missed_statements(config.statements), removed, now)
 
     def _apply(
         self, state: AcceptorState, statements: Iterable[RingRuns], removed: Sequence[Peer], now: float
     ) -> list[Step]:
+        """Applies a decision to the acceptor state and the rings, and starts to adopt allocations."""
         earlier = self.adoption.finish(now)
         before, name_space = self.state, self._local.pools.name_space()
         owners_before = dict(self.rings) if state.config.kept else {}
@@ -506,7 +521,8 @@ class Acceptor:
         for statement in statements:
             changes.append(change := self._local.apply_decision(statement, now))
             writes.append(change.persist)
-            # No gossip: members that know the decision have the statements, and others would ignore them.
+            # Do not gossip these statements. Members that know the decision already have them, and other
+            # members would ignore them.
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
         gained = gained_ranges(self._local, changes, frozenset(removed)) if state.config.kept else {}
         kept = inherited(self._local, state.config.still_kept, gained)
@@ -519,7 +535,8 @@ class Acceptor:
         kept, outdated = keep_newest(self._local, kept, from_disk, owners_before, removed, now)
         holders = holder_names(self._local, kept, owners_before, removed)
         after += [*outdated, *self.adoption.begin(state.config, holders, gained, now)]
-        writes += [step for step in after if isinstance(step, Persist)]  # nothing repeats them after a crash
+        # These writes must be atomic with the decision, because nothing would repeat them after a crash.
+        writes += [step for step in after if isinstance(step, Persist)]
         others = [step for step in after if not isinstance(step, Persist)]
         is_news = before.admitted or before.vote is not None
         return [
@@ -530,7 +547,7 @@ class Acceptor:
         ]
 
     def _forget_names(self, before: ClusterConfig, space_before: Iterable[RingRanges]) -> list[Persist]:
-        """Delete the records that a decision has made obsolete."""
+        """Deletes the name records that a decision has made obsolete."""
         names, size = self._local.names, self._settings.names_per_page
         config = self.state.config
         if not self.state.stores_names():
@@ -540,26 +557,26 @@ class Acceptor:
         return names.drop(EndedNames(config, self._local.pools.range_at)) if is_due else []
 
     def digest(self, statement: RingRuns) -> int:
-        """The sum of the digests of all runs."""
+        """Returns the sum of the keyed digests of the statement's runs."""
         return sum(map(run_digests(statement.ring, self._key), statement.runs))
 
     def hear(self, sender: Peer, now: float) -> None:
-        """Note a packet of a member."""
+        """Records that a packet from `sender` has arrived."""
         if len(self._heard) >= HEARD_MAX and sender not in self._heard:
             del self._heard[next(iter(self._heard))]
         self._heard[sender] = now
 
     def heard_lately(self, peers: Collection[Peer], now: float) -> list[Peer]:
-        """Those of `peers` that have sent a packet within `recently_heard_s`, sorted."""
+        """Returns the `peers` that have sent a packet within the last `recently_heard_s`, sorted."""
         since = now - self._settings.recently_heard_s
         return sorted(peer for peer in peers if self.heard_at(peer) > since)
 
     def heard_at(self, peer: Peer) -> float:
-        """Seconds on the monotonic clock: when the last packet of a member came."""
+        """Returns the monotonic time of the last packet from `peer`, or `-math.inf` if it is unknown."""
         return self._heard.get(peer, -math.inf)
 
     def answer(self, request: Prepare, now: float) -> Promise:
-        """The answer to a proposer after this member has promised. `NameLists` adds the names."""
+        """Returns the `Promise` to send after this member has promised. `NameLists` adds the name records."""
         uses = self._local.uses(request.vacates)
         foreign_uses = self._local.foreign_uses(request.spans)
         reply = promise_reply(self.state, self.rings, request, self.digest, uses, foreign_uses)
@@ -571,14 +588,14 @@ class Acceptor:
         put, delete = state.records_since(before)
         persist = Persist(tuple(put), tuple(delete), Durability.HOST)
         self._set_state(state)
-        # A state with other pools has no vote, so the present pools are those that a vote changes.
+        # A state with different pools has no vote, so any vote refers to the current pools.
         was_withheld, self._withheld = self._withheld, state.withheld_among(self._local.pools.concerned)
         if state.pools is before.pools and self._withheld == was_withheld:
             return persist
         return combine(persist, self._local.set_pools(state.pools, self._withheld, now))
 
     def _set_state(self, state: AcceptorState) -> None:
-        if state.config is not self.state.config:  # electors change the state often, but rarely this part
+        if state.config is not self.state.config:  # an elector's state changes often, but its config rarely
             self._removed = state.config.removed_peers
         self.state = state
         self._local.trust.update(state.ignored, state.config.closed, self._removed, state.config.number)
@@ -586,7 +603,7 @@ class Acceptor:
 
 
 def _report_decision(before: ClusterConfig, after: ClusterConfig, removed: Sequence[Peer]) -> list[Step]:
-    """Tell log and daemon what decisions have changed, with the names of members and of pools."""
+    """Logs which members and pools the decisions have changed, and notifies the rest of the daemon."""
     pools = differences(before.pools, after.pools)
     was_absent, absent = before.absent_since.keys(), after.absent_since.keys()
     decided = DecisionsApplied(

@@ -1,4 +1,9 @@
-"""Gets a new daemon admitted: it asks each elector, until a majority has put it on the roster."""
+"""
+Requests a new daemon's admission to the cluster.
+
+A daemon may own addresses only after a quorum of the electors (voting members) has added it to their
+*roster*, the stored list of members. This ensures that no later removal overlooks the daemon.
+"""
 
 from __future__ import annotations
 
@@ -13,25 +18,26 @@ from weaveipam.core.state.settings import AllocationSettings
 
 
 class Admission:
-    """The admission of this daemon.  It does nothing once the daemon is admitted."""
+    """Asks each elector to admit this daemon and counts the votes, until the daemon is admitted."""
 
     def __init__(self, settings: AllocationSettings, membership: MembershipView) -> None:
         self._settings = settings
         self._membership = membership
         self._number = -1
-        """The number of decisions when `admitted_by` answered. The next decision may change the electors."""
+        """The decision number for which `admitted_by` is valid. A later decision may change the electors."""
         self.admitted_by: frozenset[Peer] = frozenset()
+        """The electors that have added this daemon to their roster."""
         self.wake_at = math.inf
-        """Seconds on the monotonic clock: when to ask again."""
+        """When to send the next requests, in seconds on the monotonic clock."""
         self.replaces: Peer | None = None
-        """The identity of this daemon that has left before this one, see `AdmissionRequest.earlier`."""
+        """This daemon's previous identity, if it has left the cluster. See `AdmissionRequest.earlier`."""
 
     def start(self, now: float) -> None:
-        """Ask the electors from the next `wake` on."""
+        """Starts sending requests at the next call of `wake`."""
         self.wake_at = now
 
     def wake(self, state: AcceptorState, now: float) -> list[SendMessage]:
-        """Ask the electors that have not answered."""
+        """Sends a request to each elector that has not yet admitted this daemon, if the requests are due."""
         if now < self.wake_at:
             return []
         if state.admitted:
@@ -48,13 +54,13 @@ class Admission:
         return requests
 
     def add_vote(self, elector: Peer, vote: AdmissionVote, state: AcceptorState) -> None:
-        """Count an elector that has admitted this daemon."""
+        """Counts an elector's vote, unless it refers to a different decision number."""
         self._forget_old_votes(state)
         if vote.number == state.config.number:
             self.admitted_by |= {elector}
 
     def why(self, state: AcceptorState, advise: Advise) -> str:
-        """A sentence that names the electors which have not answered, with advice."""
+        """Returns a message that lists the electors that have not responded, with advice."""
         silent = state.electors - self.admitted_by
         names = ", ".join(display_name(elector, self._membership) for elector in sorted(silent))
         waits = f"waiting for a majority of the electors to admit this daemon; not heard yet: {names}"

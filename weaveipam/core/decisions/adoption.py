@@ -1,12 +1,14 @@
 """
-Adopts the allocations that a decision keeps. Large numbers are adopted in slices, so pods need not wait.
+Adopts a removed member's allocations at its heir, in slices if there are many, so that pods need not wait.
 
-The write that applies the decision only takes the inherited addresses out of the free space, and stores an
-`Adopting` record. Each later write adopts one slice, and the last one returns the remaining addresses.
-The allocations themselves are in the stored configuration, so a restarted daemon finishes the work.
+A removal preserves sticky names and durable allocations, and `inheritance.py` determines which of them this
+daemon inherits. If there are many, the write that applies the decision only takes the inherited addresses out
+of the free space, and stores an `Adopting` record. Each later write adopts one slice, and at the end the
+unused addresses return to the pool. The allocations themselves are in the stored configuration, so a daemon
+that restarts can finish the work.
 
-Until then the daemon knows only some of its allocations. So it serves nothing but pods (`Node`), and it
-finishes the adoption before it promises or applies anything else (`Acceptor`).
+During an adoption the daemon knows only some of its allocations. So `Node` serves only pods, and `Acceptor`
+finishes the adoption before it promises or applies another decision.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from weaveipam.core.state.local_state import LocalState
 
 
 class Adoption:
-    """The inherited allocations that this daemon has yet to store."""
+    """The process of storing the allocations that this daemon has inherited."""
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
@@ -32,7 +34,7 @@ class Adoption:
         self._work: Iterator[list[Step]] | None = None
         self._now = 0.0
         self.keys: frozenset[str] = frozenset()
-        """The keys of all allocations of the adoption in progress."""
+        """The keys of all allocations in the adoption that is in progress."""
 
     @property
     def is_pending(self) -> bool:
@@ -47,12 +49,15 @@ class Adoption:
         now: float,
     ) -> list[Step]:
         """
-        Adopt a few allocations immediately, or start to adopt many. Write the result with the decision.
+        Adopts a few allocations immediately, or starts to adopt many in slices.
+
+        The returned writes must be committed together with the decision.
 
         Args:
             config: The configuration after the decision.
-            holders: By index in `config.still_kept`: the name of the removed member that had the allocation.
-            gained: The ranges that contain the inherited addresses; sorted and disjoint.
+            holders: Maps the index of each inherited allocation in `config.still_kept` to the name of the
+                removed member that had it.
+            gained: For each ring, the ranges that contain the inherited addresses; sorted and disjoint.
             now: Seconds on the monotonic clock.
         """
         if len(holders) <= self._size:
@@ -64,7 +69,7 @@ class Adoption:
         return [Persist((record,), (), Durability.HOST)]
 
     def restore(self, config: ClusterConfig, records: Sequence[Record], now: float) -> list[Step]:
-        """Finish the adoption that a stop has interrupted, if the records of the store show one."""
+        """Finishes an adoption that a restart has interrupted, if the stored records contain one."""
         record = next((record for record in records if isinstance(record, Adopting)), None)
         if record is None:
             return []
@@ -82,20 +87,20 @@ class Adoption:
         self._work = self._writes(record, kept)
 
     def advance(self, now: float) -> list[Step]:
-        """Adopt the next slice. Call it only while `is_pending`."""
+        """Adopts the next slice. Call it only while `is_pending` is true."""
         assert self._work is not None, "an adoption is in progress"
         self._now = now
         return next(self._work)
 
     def finish(self, now: float) -> list[Step]:
-        """Adopt everything that is left."""
+        """Adopts all remaining allocations."""
         steps: list[Step] = []
         while self.is_pending:
             steps += self.advance(now)
         return steps
 
     def _writes(self, record: Adopting, kept: Sequence[Allocation]) -> Iterator[list[Step]]:
-        """Do the work, and yield the steps for each write."""
+        """Adopts the allocations in batches, then frees the unused addresses. Yields each batch's steps."""
         local, slices = self._local, list(record.slices)
         closed = {span.ring: span.ranges for span in record.closed}
         while slices:
@@ -120,12 +125,17 @@ class Adoption:
         yield [Persist((), (record.record_key,), Durability.HOST)]
 
     def _reopen(self, ring: RingId, ranges: Sequence[Range]) -> None:
+        """Returns inherited addresses to their pool with a cooldown, unless they are allocated."""
         for addresses in ranges:
             self._local.start_cooldown(ring, addresses, self._now, withheld=True)
 
 
 def _slices(holders: Mapping[int, str], size: int) -> tuple[KeptSlice, ...]:
-    """Ascending indexes as slices of at most `size`, with the first slice last."""
+    """
+    Groups ascending indexes into slices of at most `size` consecutive indexes that have the same holder.
+
+    The slices are returned in reverse order, so that `pop` takes the first.
+    """
     slices: list[KeptSlice] = []
     start, stop, holder = 0, 0, ""
     for index, name in holders.items():

@@ -1,8 +1,15 @@
 """
-Tracks which members can take part in a decision now.
+Estimates which members can currently take part in a decision.
 
-All of this comes from gossip, and may be wrong.  It decides when to begin a ballot and how long to wait, but
-never what a decision may take.
+The proposer uses this estimate to choose when to start a ballot, and how long to wait for promises. The
+estimate is based on gossip and on recent ballots, and can be wrong, so it never determines which addresses a
+decision may take.
+
+In this module, *present* and *absent* mean that gossip considers a member reachable or unreachable. An absent
+member is not necessarily *marked* as absent by a decision (see `absences.py`).
+
+A pool change that removes addresses needs a promise from each of their owners. An address is *unconfirmed* if
+a ballot wanted to remove it from its pool, but no promising member reported that it owns the address.
 """
 
 from __future__ import annotations
@@ -23,38 +30,48 @@ from weaveipam.core.state.membership_view import MembershipView, is_present, rea
 from weaveipam.core.state.settings import AllocationSettings
 
 UNCONFIRMED_PAUSE_MAX = 256
-"""Times `repeat_s`: the longest pause between two ballots for addresses that no member confirms."""
+"""The longest delay between two ballots for unconfirmed addresses, as a multiple of `repeat_s`."""
 
 
 class Attendance:
-    """The members that are present and absent, as this one sees them."""
+    """This member's view of which members are reachable, and which are likely to respond to a ballot."""
 
     def __init__(self, acceptor: Acceptor, settings: AllocationSettings, membership: MembershipView) -> None:
         self._settings = settings
         self._acceptor = acceptor
         self._membership = membership
         self._asked: frozenset[Peer] = frozenset()
-        """The members of the last ballot.  Only electors know all members before they have asked."""
+        """The members that the last ballot asked. Only electors know all members before they run a ballot."""
         self._silent_since: dict[Peer, float] = {}
-        """Since when each of them has not promised. Gossip needs longer to find out that it is away."""
+        """
+        For each member that did not promise in the last ballot, when it first failed to promise.
+
+        A ballot notices an unreachable member sooner than gossip does.
+        """
         self._unconfirmed: tuple[RingRanges, ...] = ()
-        """Addresses that recent ballots could not take, as no member that promised has them."""
+        """
+        The addresses that recent ballots could not remove from their pools, because no owner confirmed them.
+        """
         self._unconfirmed_by: frozenset[Peer] = frozenset()
-        """The members that did not promise in the last of them."""
+        """
+        The members that the last such ballot was still waiting for. Any of them may hold those addresses.
+        """
         self._confirming = Retry(settings.repeat_s, UNCONFIRMED_PAUSE_MAX * settings.repeat_s, at=-math.inf)
-        """When the next ballot for these addresses may begin."""
+        """The backoff timer for the next ballot that tries to remove the unconfirmed addresses."""
 
     def note(self, proposal: Proposal, now: float) -> None:
-        """Record the members that have not promised. Call it when the proposer stops waiting for them."""
+        """Records which members have not promised. Call it when the proposer stops waiting for them."""
         self._asked = proposal.quorum
         silent = proposal.quorum - proposal.promised
         self._silent_since = {member: self._silent_since.get(member, now) for member in silent}
 
     def note_unconfirmed(self, proposal: Proposal, now: float) -> None:
         """
-        Note that a ballot lacks owners, so that changes of these addresses wait longer each time.
+        Records that a ballot has failed because of unconfirmed addresses, and delays the next attempt.
 
-        The ring may show a present owner, while its grant is still with a member that is away.
+        This can happen even if all owners appear to be reachable: the ring can name a reachable owner that
+        has not received the range yet, because the donor is down. The delay doubles with each failure that
+        soon follows another.
         """
         spans = subtract_spans(proposal.vacates, proposal.withheld)
         is_again = now < self._confirming.at + self._settings.member_check_s
@@ -66,32 +83,40 @@ class Attendance:
             self._confirming.start(now)
 
     def is_present(self, identity: Peer) -> bool:
-        """Whether an identity seems to run."""
+        """Returns whether an identity is this member, or is reachable according to gossip."""
         return identity == self._acceptor.me or is_present(identity, self._membership)
 
     def present(self) -> frozenset[Peer]:
-        """This member, and all that seem to run."""
+        """Returns this member and all members that are reachable according to gossip."""
         return reachable(self._acceptor.me, self._membership)
 
     def absent(self) -> frozenset[Peer]:
-        """The members that cannot answer, among those on the roster, all owners, and the last ballot's."""
+        """
+        Returns the unreachable members, except those that are being removed or have been removed.
+
+        It considers the roster, the electors, all address owners, and the members of the last ballot.
+        """
         state = self._acceptor.state
         members = state.roster.union(state.electors, self.owners(), self._asked)
         return members - state.fenced - state.config.former_peers - self.present()
 
     def can_free(self) -> bool:
-        """Whether the present members could take the addresses of at least one closed member."""
+        """
+        Returns whether the reachable members could reclaim the addresses of at least one closed member.
+
+        A member is *closed* if its removal is decided, but its addresses have not been reclaimed yet.
+        """
         absent, config = self.absent(), self._acceptor.state.config
         return not absent or bool(freeable(frozenset(config.closed), absent, config, self._acceptor.rings))
 
     def missing_electors(self) -> frozenset[Peer]:
-        """The absent electors, if the present ones are no majority; otherwise empty."""
+        """Returns the unreachable electors if the quorum is lost, and otherwise an empty set."""
         state = self._acceptor.state
         present = frozenset(filter(self.is_present, state.electors))
         return frozenset() if RULES.is_majority(state.electors, present) else state.electors - present
 
     def quorum(self) -> Quorum:
-        """The electors that seem to run, and whether they suffice."""
+        """Returns which electors are reachable and unreachable, and whether the quorum is lost."""
         electors = self._acceptor.state.electors
         present = frozenset(filter(self.is_present, electors))
         return Quorum(
@@ -99,11 +124,15 @@ class Attendance:
         )
 
     def owners(self) -> set[Peer]:
-        """The identities that own addresses."""
+        """Returns the identities that own addresses."""
         return set(self._acceptor.owners)
 
     def is_expected(self, member: Peer, now: float) -> bool:
-        """Whether a member will probably answer within a moment."""
+        """
+        Returns whether a member is likely to respond soon.
+
+        The member must be reachable. If it has recently failed to promise, it must have sent a packet since.
+        """
         since = self._silent_since.get(member, -math.inf)
         is_silent = self._acceptor.heard_at(member) < since and now < since + self._settings.recently_heard_s
         return not is_silent and self.is_present(member)
@@ -112,9 +141,11 @@ class Attendance:
         self, requests: Iterable[DecisionRequest], now: float
     ) -> dict[Peer, tuple[RingRanges, ...]]:
         """
-        The absent members for which changes wait outside of a ballot, each with the addresses it may own.
+        Returns the unavailable members whose promise the pool changes in `requests` would need.
 
-        A change that this member has accepted does not wait.
+        The result maps each such member to the addresses that it may own and that a change removes. The
+        proposer starts no ballot for a change while the result is not empty. A change that this member has
+        already accepted is skipped, because it no longer waits for owners.
         """
         state = self._acceptor.state
         command = None if state.vote is None else state.vote.command
@@ -123,15 +154,19 @@ class Attendance:
             return {}
         owners = self._owners_of(spans)
         former = owners.keys() & state.config.former_peers
-        # Closed members may have given their addresses to any other one.
+        # A closed member may have transferred its addresses to any other member, so every unreachable member
+        # is a possible owner of those addresses.
         unknown = [span for owner in former for span in owners.pop(owner)]
         found = {owner: owners[owner] for owner in owners if not self.is_expected(owner, now)}
         if unknown:
             for member in self.absent():
                 found[member] = [*found.get(member, ()), *unknown]
+        # Unconfirmed addresses may be with any member that did not respond to the failed ballot. Wait until
+        # one of those members is back, or until the backoff timer expires.
         holders = self._unconfirmed_by - state.config.former_peers
         if now < self._confirming.at and not any(self.is_expected(member, now) for member in holders):
             explained = [span for theirs in found.values() for span in theirs]
+            # The requested addresses that are unconfirmed, and not yet attributed to a member above.
             unconfirmed = subtract_spans(spans, (*explained, *subtract_spans(spans, self._unconfirmed)))
             if unconfirmed:
                 for member in holders:
@@ -139,6 +174,7 @@ class Attendance:
         return {member: merge_spans(found[member]) for member in found}
 
     def _owners_of(self, spans: Iterable[RingRanges]) -> dict[Peer, list[RingRanges]]:
+        """Returns the parts of `spans` that each member owns according to the local rings."""
         found: dict[Peer, list[RingRanges]] = {}
         for span in spans:
             ring = self._acceptor.rings.get(span.ring, EMPTY)

@@ -1,4 +1,4 @@
-"""How long a proposer pauses after another one has overtaken its ballot, so that one of them wins."""
+"""Randomized backoff for a proposer whose ballot was preempted, so that one of the competitors wins."""
 
 from __future__ import annotations
 
@@ -8,41 +8,47 @@ from weaveipam.core.retry import Retry
 from weaveipam.core.state.settings import AllocationSettings
 
 ROUND_TRIPS = 3
-"""The round trips that the winner needs to finish its ballot."""
+"""The number of round trips that the winning proposer needs to finish its ballot."""
 SPREAD = 8
-"""A pause is up to this many times the shortest one. So the losers do not all begin again at once."""
+"""
+The ratio between the longest and the shortest random delay, so that the losers do not all retry together.
+"""
 
 
 class Backoff:
     """
-    The pause grows with the round trip, and with each lost ballot.
+    Chooses the delay before the next ballot. It grows with the round-trip time, and with each lost ballot.
 
-    A decision ends the pause. So a long one delays a request only if the winner does not finish.
+    A decision ends the delay early, so a long delay holds up a request only if the winner fails to finish.
     """
 
     def __init__(self, settings: AllocationSettings, rng: Random) -> None:
         self._settings = settings
         self._rng = rng
         self._asked_at: float | None = None
-        """When the last ballot began; None once a member has answered."""
+        """When the last ballot started; None once a member has responded."""
         self._shortest = Retry(settings.repeat_s, settings.member_check_s)
 
     def ask(self, now: float) -> None:
-        """Note the beginning of a ballot."""
+        """Records the start of a ballot."""
         self._asked_at = now
 
     def hear(self, now: float) -> None:
-        """Note an answer to that ballot. A very late one tells of a partition, and not of the round trip."""
+        """
+        Records a response to the ballot, and measures the round-trip time if it is the first response.
+
+        A very late response is not measured, because it indicates a network partition rather than latency.
+        """
         if self._asked_at is not None and now < self._asked_at + self._settings.recently_heard_s / 2:
             self._shortest.first_s = self._settings.repeat_s + ROUND_TRIPS * (now - self._asked_at)
         self._asked_at = None
 
     def next_pause_s(self) -> float:
-        """Seconds until the next ballot, after a lost one. The longest is `2 * member_check_s`."""
+        """Returns the seconds to wait after a lost ballot, which are at most `2 * member_check_s`."""
         least_s = self._shortest.pause_s
         self._shortest.slow_down()
         return self._rng.uniform(least_s, min(SPREAD * least_s, 2 * self._shortest.longest_s))
 
     def reset(self) -> None:
-        """Begin with short pauses again. Call it after each decision."""
+        """Returns to the shortest delay. Call it after each decision."""
         self._shortest.doublings = 0

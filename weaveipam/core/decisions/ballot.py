@@ -2,11 +2,13 @@
 One Paxos ballot, as its proposer sees it.
 
 The proposer collects promises (phase 1), chooses a `Command`, and collects acceptances (phase 2). `Proposal`
-is immutable, so that the explorer can run the same code: each method returns the next state.
+is immutable, so that the model checker can run the same code: each method returns the next state.
 
-The proposer asks every member that is not fenced, and each elector's promise can reveal more members. A
-majority of the electors is a quorum, but the command may take addresses only from members that have promised,
-or from fenced members if every member that could have received their addresses has promised.
+The proposer asks every member that is not *fenced* (being removed), and each elector's promise can reveal
+more members. A majority of the electors is a quorum, but the command may take addresses only from members
+that have promised, or from fenced members if every member that could have received their addresses has
+promised. A removed member whose addresses cannot be reclaimed yet stays *closed* until a later decision
+reclaims them.
 
 Nothing here is persisted. After a restart, the proposer starts a higher ballot.
 """
@@ -49,45 +51,49 @@ class DecisionRequest:
 
     removes: frozenset[Peer] = frozenset()
     forced: frozenset[Peer] = frozenset()
-    """Those of `removes` that are removed although members have heard from them lately."""
+    """The members in `removes` that are removed even if other members have recently heard from them."""
     survivors: frozenset[str] | None = None
-    """The names of all members that remain, if an operator gave them."""
+    """The names of all remaining members, if an operator has listed them."""
     retired: frozenset[Peer] = frozenset()
-    """Members that count as leaving when the electors are chosen, whatever their candidacies say."""
+    """Members to treat as leaving when the electors are chosen, regardless of their candidacies."""
     away: frozenset[Peer] = frozenset()
-    """Electors that have been unreachable for a while.  Others replace them, unless they promise."""
+    """Electors that have been unreachable for a while. They are replaced unless they promise."""
     marks: frozenset[Peer] = frozenset()
     """Members to mark as absent, unless they promise."""
     ends_absences: bool = False
-    """Whether to stop marking members, because a daemon of 0.3.0 asks to be admitted."""
+    """Whether to stop marking members as absent, because a 0.3.0 daemon requests admission."""
     name_space: tuple[RingRanges, ...] = ()
-    """All addresses that stand for names."""
+    """All name addresses: the hidden addresses that represent sticky names and cluster-wide keys."""
     may_have_records: bool = False
-    """Whether the electors may have records although there is no `name_space`: of durable allocations."""
+    """Whether the electors may have records of durable allocations even if `name_space` is empty."""
     names_of: frozenset[Peer] = frozenset()
-    """Members whose unused name addresses the proposer takes, unless they promise."""
+    """Members whose unused name addresses the proposer takes, unless those members promise."""
     wanted_names: tuple[Place, ...] = field(default=(), compare=False)
-    """The names for which the proposer's clients wait."""
+    """The name addresses for which the proposer's clients are waiting."""
     gaps_max: int = field(default=sys.maxsize, compare=False)
-    """How many ranges of unused name addresses to take, besides those of `wanted_names`."""
+    """The maximum number of unused name address ranges to take, in addition to those for `wanted_names`."""
     lists_names: bool = False
-    """Whether to give the electors the list of all names, so that they can forget those that have ended."""
+    """Whether to send the electors a list of all names in use, so that they can delete their tombstones."""
     put: tuple[Pool, ...] = ()
+    """The pools to create or replace."""
     drop: tuple[str, ...] = ()
+    """The names of the pools to delete."""
     open: tuple[str, ...] = ()
+    """The networks to create."""
     close: tuple[str, ...] = ()
+    """The networks to delete."""
     new_space: tuple[RingRanges, ...] = ()
-    """Addresses that were in no pool before."""
+    """The addresses that the change adds, which were in no pool before."""
     vacates: tuple[RingRanges, ...] = ()
-    """Addresses that will be in no pool, so they must not be in use."""
+    """The addresses that the change removes from the pools, and that therefore must not be in use."""
 
     @property
     def changes_pools(self) -> bool:
-        """Whether pools or networks are to change."""
+        """Whether the request changes any pools or networks."""
         return bool(self.put or self.drop or self.open or self.close)
 
     def is_made_by(self, command: Command | None) -> bool:
-        """Whether a command makes the requested changes of pools or networks; False if there are none."""
+        """Returns whether a command makes exactly the requested pool or network changes; False if none."""
         if command is None or not self.changes_pools:
             return False
         made = (command.put, command.drop, command.open, command.close)
@@ -99,52 +105,56 @@ class Proposal:
     """The state of one ballot at its proposer. Immutable: each change returns the next state."""
 
     state: AcceptorState
-    """The proposer's own state when the ballot began."""
+    """The proposer's own acceptor state when the ballot started."""
     request: DecisionRequest
     ballot: Ballot
     fenced: frozenset[Peer]
-    """The members to remove, besides the closed ones.  If there are more, it needs another ballot."""
+    """The members to remove, not counting closed members. Fencing more members requires a new ballot."""
     known: dict[RingId, Ring]
-    """All statements about addresses of fenced members, merged from the promises."""
+    """All statements about the addresses of fenced members, merged from the promises."""
     spans: tuple[RingRanges, ...]
     """
-    The addresses that the proposer asks about.
+    The addresses that the proposer asks the members about.
 
-    They are those of removed members, those whose owner it does not know, and those that are new in a pool:
-    these can still be allocated from an earlier pool.
+    These are the addresses of removed members, the addresses whose owner the proposer does not know, and the
+    addresses that are being added to a pool, which may still be allocated from an earlier pool.
     """
     quorum: frozenset[Peer]
-    """All members that remain, as far as they are known."""
+    """All remaining members that are known so far. Despite the name, this is not only a majority."""
     asked: int = 1
     """The number of `Prepare` rounds in this ballot so far."""
     promised: frozenset[Peer] = frozenset()
-    """Members that have promised in the current round."""
+    """The members that have promised in the current round."""
     heard: frozenset[tuple[Peer, Peer]] = frozenset()
-    """Pairs of a member that has promised, and a member to remove that it has just heard from."""
+    """Pairs of a member that has promised, and a member to remove from which it has recently heard."""
     owned: frozenset[tuple[Peer, RingRanges]] = frozenset()
-    """Pairs of a member that has promised, and the addresses of `vacates` that it owns."""
+    """Pairs of a member that has promised, and the addresses in `vacates` that it owns."""
     differs: bool = False
     """Whether a promise contained statements that the proposer did not know."""
     votes: tuple[Vote, ...] = ()
     """The proposals that members have accepted in earlier ballots."""
     vacates: tuple[RingRanges, ...] = ()
-    """Addresses that members promise not to give out."""
+    """The addresses that the current round asks the members to withhold (stop allocating)."""
     uses: dict[Peer, tuple[AddressUse, ...]] = field(default_factory=dict)
-    """The addresses of `vacates` that are in use, by member."""
+    """For each member, the addresses in `vacates` that it has in use."""
     foreign_uses: dict[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
-    """The addresses of `spans` that are allocated at members which do not own them, by member."""
+    """For each member, the addresses in `spans` that it has allocated but does not own."""
     candidacies: dict[Peer, Candidacy] = field(default_factory=dict)
-    """Those in the promises, and earlier ones of the other members."""
+    """Each member's candidacy from its promise, or else the last candidacy that the proposer has received."""
     ignores_absences: bool = False
-    """Whether a member that has promised runs 0.3.0. It is unsupported, but must cause no duplicate IP."""
+    """
+    Whether a member that has promised runs 0.3.0, and so would drop the absence marks.
+
+    That release is unsupported, but it must not cause a duplicate IP.
+    """
     asks_names: bool = False
     """Whether the members are asked for the names in use."""
     listed: tuple[NameList, ...] = ()
-    """The names in each promise."""
+    """The name records from each promise."""
     names: tuple[NameRecord, ...] = ()
-    """The newest record of each of them, once the command is chosen."""
+    """The newest record of each name in use, once the command has been chosen."""
     command: Command | None = None
-    """The value of the proposal; None while promises are missing."""
+    """The proposed value, or None while the ballot is in phase 1."""
     accepted: frozenset[Peer] = frozenset()
 
     @classmethod
@@ -159,15 +169,15 @@ class Proposal:
         is_settled: bool = False,
     ) -> Self:
         """
-        A new ballot.
+        Creates a new ballot.
 
         Args:
-            state: The state of the proposer, before it promises to take part in its own ballot.
-            known: The rings of the proposer.
-            request: What to decide, if no earlier proposal has to be repeated.
-            ballot_round: Higher than in each ballot that the proposer began or promised.
-            more: Fenced members that others have named.
-            is_settled: As `Acceptor.is_settled`. It saves a search through all rings.
+            state: The proposer's acceptor state, before it promises its own ballot.
+            known: The proposer's rings.
+            request: What to decide, unless an earlier proposal has to be repeated.
+            ballot_round: A higher round than that of any ballot that the proposer has started or promised.
+            more: Additional fenced members that other members have reported.
+            is_settled: The value of `Acceptor.is_settled`. If true, a scan of all rings can be skipped.
         """
         ignored = request.removes.union(state.fenced, more, state.config.closed)
         fenced = ignored.difference(state.config.closed)
@@ -190,42 +200,48 @@ class Proposal:
 
     def with_survivors(self, survivors: Iterable[Peer]) -> Proposal:
         """
-        Ask the members that an operator named too.  Maybe no elector that knew them is left.
+        Returns the ballot extended to the operator's survivors, which perhaps no remaining elector knows.
 
-        Removed members are not asked.  They could take the call as proof that their last vote was decided.
+        Removed members are not asked, because they could mistake a `Prepare` for proof that their last vote
+        was decided.
         """
         return replace(self, quorum=self.quorum.union(survivors) - self.gone)
 
     def with_candidacies(self, candidacies: dict[Peer, Candidacy]) -> Proposal:
-        """Choose the next electors by these candidacies."""
+        """Returns the ballot with the candidacies from which the next electors are chosen."""
         return replace(self, candidacies=candidacies)
 
     def withholding_later(self) -> Proposal:
-        """Leave `vacates` out of the first round: only a decision of a majority ends withholding."""
+        """
+        Returns the ballot with `vacates` postponed until a quorum has promised.
+
+        Only a decision ends withholding, so members without a quorum would withhold the addresses until their
+        partition heals.
+        """
         return replace(self, vacates=())
 
     @property
     def number(self) -> int:
-        """The number of the decision, unless it skips some."""
+        """The number of the decision, unless the decision skips numbers."""
         return self.state.config.number + 1
 
     @property
     def ignored(self) -> frozenset[Peer]:
-        """The members whose statements are ignored after a promise: fenced and closed ones."""
+        """The members whose statements are ignored after a promise: the fenced and the closed members."""
         return self.fenced.union(self.state.config.closed)
 
     @property
     def gone(self) -> frozenset[Peer]:
         """
-        The members whose addresses the decision may take: ignored ones, and those removed before.
+        The members whose addresses the decision may take: the `ignored` and the previously removed members.
 
-        A new member may not know who got the addresses of an earlier removal.  If no remaining member knows
-        it, the decision gives them to other members.
+        A new member may not know who received the addresses in an earlier removal. If no remaining member
+        knows that either, the decision reassigns those addresses.
         """
         return self.ignored.union(self.state.config.removed_peers)
 
     def prepare(self, digest: RunsDigest) -> Prepare:
-        """The `Prepare` message of the current round."""
+        """Returns the `Prepare` message of the current round."""
         statements = statements_about(self.known, self.ignored, self.spans)
         return Prepare(
             self.number,
@@ -241,7 +257,7 @@ class Proposal:
         )
 
     def add_promise(self, member: Peer, promise: Promise) -> Proposal:
-        """Count a promise, and merge what the member knows.  Late ones change nothing."""
+        """Counts a promise and merges what the member reports, unless the promise has arrived too late."""
         expected = (self.number, self.ballot, self.asked)
         if (promise.number, promise.ballot, promise.asked) != expected or self.command:
             return self
@@ -250,7 +266,7 @@ class Proposal:
             known[statement.ring] = merge(known.get(statement.ring, EMPTY), Ring.of(statement.runs)).ring
         uses = {member: promise.uses} if promise.uses else {}
         foreign_uses = {member: promise.foreign_uses} if promise.foreign_uses else {}
-        # A majority of the next electors must accept a repeated proposal, so they are asked too.
+        # A quorum of the next electors must accept a repeated proposal, so they are asked too.
         chosen = promise.vote.command.electors if promise.vote else ()
         names = NameList(promise.names, promise.ended, promise.listed)
         told = promise.candidacy
@@ -275,38 +291,38 @@ class Proposal:
 
     @property
     def awaited(self) -> frozenset[Peer]:
-        """The members whose answers are missing, or that must answer once more."""
+        """The members that have not responded yet, or that must respond again."""
         if self.command is None:
             return self.quorum - self._unreserved
         return self.asked_to_accept - self.accepted
 
     @property
     def asked_to_accept(self) -> frozenset[Peer]:
-        """The members that get the command.  The roster that comes with it has all that they admitted."""
+        """The members that receive the command. Its roster includes every member that they have admitted."""
         return self.quorum & self.promised
 
     @property
     def withheld(self) -> tuple[RingRanges, ...]:
-        """The addresses of `vacates` whose owners have promised."""
+        """The addresses in `vacates` whose owners have promised to withhold them."""
         return merge_spans(span for _, span in self.owned)
 
     @property
     def _unreserved(self) -> frozenset[Peer]:
-        """The members that have promised, and have not heard from a member to remove."""
+        """The members that have promised without reporting that a member to remove is still running."""
         return self.promised.difference(member for member, _ in self.heard) if self.heard else self.promised
 
     def needs_all(self, rules: Rules = RULES) -> bool:
-        """Whether every remaining member must promise and accept."""
+        """Returns whether every remaining member must promise and accept."""
         vote = self._vote(rules)
         is_stored_way_back = vote is not None and not vote.command.by_majority  # COMPAT(0.2.0, stored)
         return is_stored_way_back or self._needs_survivors(rules)
 
     def all_promised(self, rules: Rules = RULES) -> bool:
-        """Whether every remaining member has promised."""
+        """Returns whether every remaining member has promised."""
         return rules.is_quorum(self.quorum, self._unreserved)
 
     def is_promised(self, rules: Rules = RULES) -> bool:
-        """Whether enough members have promised for a decision, and no command is chosen yet."""
+        """Returns whether enough members have promised for a decision, and no command has been chosen yet."""
         if self.command is not None or self.needs_all(rules):
             return self.command is None and self.all_promised(rules)
         vote = self._vote(rules)
@@ -314,15 +330,16 @@ class Proposal:
         return can_finish and rules.is_majority(self.state.electors, self.promised)
 
     def _needs_survivors(self, rules: Rules) -> bool:
+        """Returns whether the current electors, or those of any vote, lose their quorum through fencing."""
         electorates = [self.state.config.electors, *(vote.command.electors for vote in self.votes)]
         return not all(rules.electors_suffice(self.fenced, electorate) for electorate in electorates)
 
     def survivors_problem(self, rules: Rules = RULES) -> str:
         """
-        Why an operator must name the survivors, or which names are wrong; empty if all is well.
+        Explains why the operator must list the survivors, or which names are wrong; empty if neither.
 
-        The proposer has checked the list before it fenced any member. A member that only others knew must
-        promise too, but does not end the ballot.
+        The proposer has already checked the list before it fenced any member. An unlisted member that only
+        other members knew must promise too, but does not end the ballot.
         """
         if not self._needs_survivors(rules):
             return ""
@@ -331,24 +348,24 @@ class Proposal:
             return ask_for_survivors(known)
         return wrong_survivors(self.request.survivors - known)
 
-    # Reasons to ask for promises again, in the same ballot
+    # Further rounds of phase 1 within the same ballot
 
     def with_next_question(self, rules: Rules = RULES) -> Proposal | None:
-        """The ballot with another round of `Prepare`; None if the promises suffice to choose a command."""
+        """Returns the ballot in its next `Prepare` round, or None if the promises suffice for a command."""
         more = self.with_more_spans() if self._takes_addresses(rules) else None
-        # Members withhold until the decision, so an earlier proposal needs no new promises.
+        # Members withhold addresses until the decision, so repeating a proposal needs no new promises.
         is_asked = self.vacates == self.request.vacates
         return more or (None if is_asked else replace(self.again(), vacates=self.request.vacates))
 
     def with_more_spans(self) -> Proposal | None:
-        """The next round, if the promises show further addresses of removed members; otherwise None."""
+        """Returns the next round if the promises reveal more addresses of removed members, or else None."""
         spans = owned_by(self.gone, self.known)
         if not subtract_spans(spans, self.spans):
             return None
         return replace(self.again(), spans=merge_spans((*self.spans, *spans)))
 
     def again(self) -> Self:
-        """The ballot with another round of `Prepare`. Earlier promises no longer count."""
+        """Returns the ballot in a new `Prepare` round, in which earlier promises no longer count."""
         nobody: frozenset[Any] = frozenset()
         return replace(
             self,
@@ -361,14 +378,14 @@ class Proposal:
             uses={},
         )
 
-    # The proposal
+    # Choosing the command, and phase 2
 
     def is_blocked(self, rules: Rules = RULES) -> bool:
-        """Whether the proposal would remove addresses from pools while they are in use."""
+        """Returns whether the proposal would remove addresses from pools while they are in use."""
         return self._vote(rules) is None and not rules.may_vacate(in_use=bool(self.uses))
 
     def lacks_owners(self, rules: Rules = RULES) -> bool:
-        """Whether it would remove addresses from pools whose possible owner has not promised."""
+        """Returns whether the proposal would remove pool addresses whose owner may not have promised."""
         if self._vote(rules) is not None or self.all_promised(rules):
             return False
         return not rules.owners_suffice(subtract_spans(self.vacates, self.withheld))
@@ -382,9 +399,13 @@ class Proposal:
         names: tuple[NameRecord, ...] | None = None,
     ) -> Proposal:
         """
-        Choose the command to propose.  `rings` are the proposer's, and `is_settled` is as in `begin`.
+        Returns the ballot with its command chosen: an earlier proposal if it must be repeated, or a new one.
 
-        `names` are those in use by `listed`, if the caller has merged them.
+        Args:
+            rings: The proposer's rings.
+            rules: The safety rules. The model checker disables individual rules.
+            is_settled: The value of `Acceptor.is_settled`.
+            names: The names in use according to `listed`, if the caller has already merged those lists.
         """
         vote, names = self._vote(rules), names_in_use(self.listed, rules) if names is None else names
         command = (
@@ -394,9 +415,9 @@ class Proposal:
 
     def with_names_question(self, rules: Rules = RULES) -> Proposal | None:
         """
-        Ask for the names in use; None if the decision does not depend on them, or they are known.
+        Returns a round that asks for the names in use, or None if they are not needed or already known.
 
-        New names wait from then on, so the proposer asks this last.
+        Members cannot use new names from then until the decision, so the proposer asks this question last.
         """
         if self.asks_names or not (self.request.name_space or self.request.may_have_records):
             return None
@@ -410,37 +431,39 @@ class Proposal:
         return replace(self.again(), asks_names=True) if lists else None
 
     def accept(self, member: Peer) -> Accept:
-        """The request to one member to accept the command.  Electors also get the whole roster."""
+        """Returns the `Accept` message for one member. Electors also receive the complete roster."""
         assert self.command is not None, "promises come first"
         elector = member in self.command.electors or member in self.state.config.electors
         lists = self.asks_names and stores_records(member, self.command.electors)
         names = self.names if lists else ()
         if not elector:
             return Accept(self.number, self.ballot, self.command, (), names, lists)
-        # A repeated command may name owners that no elector of this ballot knew.
+        # A repeated command may specify owners that no elector in this ballot knew.
         statements = self.command.statements
         roster = self.quorum.union(run.owner for statement in statements for run in statement.runs)
         return Accept(self.number, self.ballot, self.command, tuple(sorted(roster)), names, lists)
 
     def add_accepted(self, member: Peer) -> Proposal:
-        """Count a member that has accepted."""
+        """Counts a member's acceptance."""
         return replace(self, accepted=self.accepted | {member})
 
     def is_decided(self, rules: Rules = RULES) -> bool:
-        """Whether enough members have accepted."""
+        """Returns whether enough members have accepted for the decision to be complete."""
         if self.command is None or self.needs_all(rules):
             return self.command is not None and rules.is_quorum(self.quorum, self.accepted)
         old, new = self.state.electors, self.command.electors
         return rules.is_majority(old, self.accepted) and rules.has_roster(new, self.accepted)
 
     def is_overtaken(self, state: AcceptorState) -> bool:
-        """Whether the proposer must not complete the ballot, as it has promised another one since."""
+        """Returns whether the proposer has since promised another ballot, so it must abandon this one."""
         return state.promised != self.ballot
 
     def _vote(self, rules: Rules) -> Vote | None:
+        """Returns the vote whose command this ballot must repeat, or None if it is free to choose."""
         votes = self.votes
         if votes and self._skips(rules):
-            # No survivor has completed a ballot of the lost electors, and after its promise none will.
+            # Ballots of the lost electors can be ignored, because no survivor has completed one, and after
+            # its promise none will.
             votes = tuple(vote for vote in votes if vote.command.skips)
         return rules.vote_to_repeat(votes)
 
@@ -454,13 +477,13 @@ class Proposal:
         return self._frees(rules) or bool(self._freeable(self.known, rules))
 
     def _freeable(self, rings: Known, rules: Rules) -> frozenset[Peer]:
-        """The ignored members whose addresses may be taken although marked members have not promised."""
+        """Returns the ignored members whose addresses can be reclaimed without the marked members."""
         if not self.ignored or self._next_absences(rules) is None:
             return frozenset()
         return freeable(self.ignored, self.quorum - self._unreserved, self.state.config, rings, rules)
 
     def _next_absences(self, rules: Rules) -> tuple[Absence, ...] | None:
-        """The marks after this decision; None if a member runs a release that does not know them."""
+        """Returns the absence marks after this decision, or None if a member's release lacks such marks."""
         config, silent = self.state.config, self.quorum - self.promised
         if self.ignores_absences or self.request.ends_absences:
             return None
@@ -472,7 +495,11 @@ class Proposal:
     def _losers(
         self, rings: Known, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
     ) -> tuple[frozenset[Peer], Known]:
-        """The members whose addresses the decision takes, and then the owners of all addresses."""
+        """
+        Returns the members whose addresses the decision takes, and the current owners of all addresses.
+
+        The second value is empty if there is nothing to take.
+        """
         if self._frees(rules):
             takes_nothing = is_settled and not self.ignored and not owned_by(self.gone, self.known)
             if takes_nothing:
@@ -481,13 +508,15 @@ class Proposal:
         losers = self._freeable(self.known, rules)
         if not losers:
             return losers, {}
-        # Since its promise, the proposer may have heard of further addresses, about which nobody was asked.
+        # Since its own promise, the proposer may have learned of more addresses, which the ballot has not
+        # asked the members about.
         owners = self._owners(rings)
         losers &= self._freeable(owners, rules)
         losers = frozenset(
             peer for peer in losers if not subtract_spans(owned_by([peer], owners), self.spans)
         )
-        # An heir can only adopt a whole allocation.
+        # An heir can adopt only a whole allocation, so a member keeps its addresses for now if it shares an
+        # allocation with an owner that neither has promised nor loses its addresses.
         while shared := losers & sharing_owners(
             orphaned(names, owners, losers), owners, losers | self.promised
         ):
@@ -536,19 +565,20 @@ class Proposal:
         return next_electors(remaining, self.asked_to_accept, self.candidacies, request.retired, request.away)
 
     def _owners(self, rings: Known) -> Known:
-        """The owners of all addresses, by the proposer's rings and the promises."""
+        """Returns the owners of all addresses, according to the proposer's rings and the promises."""
         return {
             ring: merge(rings.get(ring, EMPTY), self.known.get(ring, EMPTY)).ring
             for ring in rings.keys() | self.known.keys()
         }
 
     def _freed(self, takeover: Takeover, rings: Known, rules: Rules) -> Iterable[RingRuns]:
+        """Yields, for each ring, the statements that reassign the addresses of the removed members."""
         ignored, gone = self.ignored.intersection(takeover.removed), self.gone
         for ring, owners in sorted(rings.items()):
             taken = takeover.removed_space(ring, owners)
             if self.differs or not self.all_promised(rules):
-                # Not all members know what the fenced ones transferred last, and from now on all ignore
-                # these.
+                # Some members may not know the last transfers that the fenced members made, and from now on
+                # all ignore statements from those members. So the decision repeats these transfers.
                 runs = self.known.get(ring, EMPTY)
                 last = (run for run in runs if run.author in ignored and run.owner not in gone)
                 taken = merge(Ring.of(last), taken).ring

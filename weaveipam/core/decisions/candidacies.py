@@ -1,8 +1,9 @@
 """
-Tells the electors which members suit as electors: their zones, control planes, and nodes that will be gone.
+Tells the electors how suitable each member is as an elector (voting member).
 
-A member sends its `Candidacy` to the electors when it changes, with its ack to an elector's ping, and with
-each promise. The first elector asks for those that it lacks. Nothing here is on disk.
+A member's `Candidacy` contains its zone, whether its node is in the control plane, and whether the node is
+about to be deleted. The member sends it to the electors when it changes, with its ack to an elector's ping,
+and with each promise. The first elector requests the candidacies that it lacks. Nothing here is persisted.
 """
 
 from __future__ import annotations
@@ -21,11 +22,11 @@ from weaveipam.core.state.membership_view import MembershipView, as_identity
 ZONE_LABEL = "topology.kubernetes.io/zone"
 CONTROL_PLANE_LABEL = "node-role.kubernetes.io/control-plane"
 NAMED_CHECKS = 3
-"""Times `member_check_s`: how long a daemon counts as leaving after a client has named it."""
+"""How long a daemon counts as leaving after a client has reported that, as a multiple of `member_check_s`."""
 
 
 class Candidacies:
-    """The candidacy of this member, and those of others as far as it has heard them."""
+    """This member's candidacy, and the candidacies that it has received from other members."""
 
     def __init__(self, acceptor: Acceptor, local: LocalState, membership: MembershipView) -> None:
         self._acceptor = acceptor
@@ -37,15 +38,17 @@ class Candidacies:
         self._heard: dict[Peer, Candidacy] = {}
         self._told: Candidacy | None = None
         self._was_special = False
-        """Whether this process has ever told anything but the default."""
+        """Whether this process has ever announced a candidacy other than the default."""
         self._named: frozenset[Peer] = frozenset()
-        """The members that a client of this daemon has named as leaving."""
+        """The members that a client of this daemon has reported as leaving."""
         self._named_until = -math.inf
         self._leaves_until = -math.inf
-        """When this member no longer counts as leaving because a client of any daemon has named it."""
+        """
+        The time until which this member counts as leaving, because a client of any daemon has reported so.
+        """
 
     def own(self, now: float) -> Candidacy:
-        """The candidacy of this member."""
+        """Returns this member's current candidacy."""
         labels = self._local.node_labels
         cordons, is_told = self._local.cordons, self.leaves_cluster or now < self._leaves_until
         return Candidacy(
@@ -57,15 +60,15 @@ class Candidacies:
         )
 
     def known(self, now: float) -> dict[Peer, Candidacy]:
-        """The last candidacy of each member, also of this one."""
+        """Returns the last known candidacy of each member, including this member."""
         return {**self._heard, self._acceptor.me: self.own(now)}
 
     def named(self, now: float) -> frozenset[Peer]:
-        """The members that a client of this daemon has named as leaving."""
+        """Returns the members that a client of this daemon has recently reported as leaving."""
         return self._named if now < self._named_until else frozenset()
 
     def name(self, names: Collection[str], now: float) -> list[SendMessage]:
-        """Note that the hosts of these daemons will be gone soon, and tell them."""
+        """Records that the hosts of these daemons are about to be deleted, and notifies the daemons."""
         me = self._acceptor.me
         others = [member for member in map(self._membership.get, sorted(names)) if member is not None]
         self._named = frozenset(member.peer for member in others)
@@ -78,7 +81,7 @@ class Candidacies:
         ]
 
     def announce(self, now: float) -> list[SendMessage] | None:
-        """The messages to the electors if this member's candidacy has changed; otherwise None."""
+        """Returns the messages that announce a changed candidacy to the electors, or None if none is due."""
         own = self.own(now)
         if own == self._told or not self._acceptor.state.admitted:
             return None
@@ -86,7 +89,7 @@ class Candidacies:
         return self._to(self._acceptor.state.config.electors, own)
 
     def repeat(self, header: Header) -> list[SendMessage]:
-        """The candidacy to send with the ack to a ping. It makes up for an announcement that was lost."""
+        """Repeats the candidacy with the ack to an elector's ping, in case an announcement was lost."""
         if not self._was_special or self._told is None:
             return []
         return (
@@ -96,23 +99,23 @@ class Candidacies:
         )
 
     def ask(self, members: Collection[Peer]) -> list[SendMessage]:
-        """Ask those of these members whose candidacy is not known."""
+        """Requests the candidacy of each of the `members` for which none is known."""
         return self._to(sorted(set(members).difference(self._heard)), CandidacyQuery())
 
     def answer(self, header: Header, query: CandidacyQuery, now: float) -> list[SendMessage]:
-        """Answer a query, or note that this member leaves."""
+        """Responds with this member's candidacy, or records that it is leaving if the query says so."""
         if not query.leaves:
             return [SendMessage(header.endpoint, self.own(now))]
         self._leaves_until = now + self._named_s
         return []
 
     def hear(self, member: Peer, candidacy: Candidacy) -> bool:
-        """Note the candidacy of another member, and return whether that can change the electors."""
+        """Records another member's candidacy, and returns whether the change can affect the electors."""
         before, self._heard[member] = self._heard.get(member, Candidacy()), candidacy
         return before != candidacy
 
     def forget_gone(self) -> None:
-        """Forget the identities that gossip has forgotten, unless they are electors."""
+        """Forgets the candidacies of identities that gossip has forgotten, except those of electors."""
         electors = self._acceptor.state.electors
         for member in self._heard.keys() - electors:
             if as_identity(member, self._membership) is None:

@@ -1,7 +1,9 @@
 """
-Changes of pools and networks that clients wait for, or that this daemon needs itself.
+The queue of pool and network changes that this member's proposer has yet to get decided.
 
-They are decided in the order of their requests, but one that waits for a member or drains lets others pass.
+A change comes from a waiting client, or from the daemon itself. Changes are decided in the order of their
+arrival, with two exceptions: later changes can overtake a change that waits for an unreachable member, or
+that is *draining* (waiting for the addresses that it removes to be released).
 """
 
 from __future__ import annotations
@@ -25,35 +27,35 @@ from weaveipam.core.protocol.requests.pools import (
 from weaveipam.core.state.pools import Pools
 
 CHANGES_MAX = 64
-"""Changes that may wait.  Further ones are refused."""
+"""The maximum number of queued changes. Further changes are rejected."""
 
 
 @dataclass(slots=True, eq=False)
 class QueuedChange:
-    """A change that is not decided yet."""
+    """A change that has not been decided yet."""
 
     request_id: int | None
-    """None: no client waits for it."""
+    """The ID of the client's request, or None if no client waits for the change."""
     change: Change
     deadline: float
     index: Pools | None
     is_draining: bool = False
-    """Whether a ballot has found its addresses in use."""
+    """Whether a ballot has found that addresses which the change removes are in use."""
     _last: tuple[ClusterConfig, DecisionRequest | Refusal | None] | None = None
 
     def request(self, config: ClusterConfig) -> DecisionRequest | Refusal | None:
-        """The result of `request_for`. It is cached, as a pool may have many ranges."""
+        """Returns the result of `request_for`, which is cached because a pool can have many ranges."""
         if self._last is None or self._last[0] is not config:
             self._last = config, request_for(self.change, config, self.index)
         return self._last[1]
 
     def reply(self, response: Response) -> list[Reply]:
-        """The reply to its client, if it has one."""
+        """Returns the reply to the waiting client, if there is one."""
         return [] if self.request_id is None else [Reply(self.request_id, response)]
 
 
 class ChangeQueue:
-    """The changes that are not decided yet."""
+    """The changes that have not been decided yet, in the order in which they are proposed."""
 
     def __init__(self) -> None:
         self._queue: list[QueuedChange] = []
@@ -66,46 +68,46 @@ class ChangeQueue:
 
     @property
     def first(self) -> QueuedChange | None:
-        """The change that is decided next."""
+        """The change to propose next, or None if the queue is empty."""
         return self._queue[0] if self._queue else None
 
     @property
     def drains(self) -> bool:
-        """Whether the first change waits until its addresses are not in use any more."""
+        """Whether the first change waits for its addresses to be released, instead of being rejected."""
         first = self._queue[0].change if self._queue else None
         return isinstance(first, ChangePool) and first.drain
 
     def late_at(self, besides: QueuedChange | None) -> float:
-        """The earliest deadline, in seconds on the monotonic clock.  `besides` is left out."""
+        """Returns the earliest deadline of any change except `besides`, in seconds on the monotonic clock."""
         deadlines = (queued.deadline for queued in self._queue if queued is not besides)
         return min(deadlines, default=math.inf)
 
     def add(
         self, request_id: int | None, change: Change, now: float, index: Pools | None = None
     ) -> QueuedChange:
-        """Add a change at the end. `index` is as in `request_for`, and follows the configuration."""
+        """Appends a change. `index` is passed to `request_for`, and must always have the current pools."""
         self._queue.append(QueuedChange(request_id, change, now + max(0.0, change.wait_s), index))
         return self._queue[-1]
 
     def refuse_last(self, refusal: Refusal) -> list[Reply]:
-        """Remove the change that was added last, and return the reply to its client."""
+        """Removes the most recently added change, and returns the reply to its client."""
         return self._queue.pop().reply(refusal)
 
     def cancel(self, request_id: int) -> None:
-        """Remove a change, as its client has gone."""
+        """Removes the change of a client that has disconnected."""
         self._queue = [queued for queued in self._queue if queued.request_id != request_id]
 
     def request(self, config: ClusterConfig) -> DecisionRequest:
-        """The request for the first change. It is empty if there is nothing to decide."""
+        """Returns the request for the first change, or an empty request if there is nothing to decide."""
         request = self._queue[0].request(config) if self._queue else None
         return request if isinstance(request, DecisionRequest) else DecisionRequest()
 
     def postpone_first(self) -> None:
-        """Move the first change to the end."""
+        """Moves the first change to the end of the queue."""
         self._queue = [*self._queue[1:], *self._queue[:1]]
 
     def let_pass(self, config: ClusterConfig, can_begin: Callable[[DecisionRequest], bool]) -> QueuedChange:
-        """Move the first change, which drains, behind those that can begin. Return the new first one."""
+        """Lets changes that can begin overtake the draining first change. Returns the new first change."""
         draining = self._queue[0]
         draining.is_draining = True
         ready = [
@@ -118,7 +120,7 @@ class ChangeQueue:
         return self._queue[0]
 
     def advance(self, config: ClusterConfig, can_begin: Callable[[DecisionRequest], bool]) -> bool:
-        """Move the first change that can begin to the front, and return whether there is one."""
+        """Moves the first change that can begin to the front, and returns whether there is such a change."""
         for index, queued in enumerate(self._queue):
             request = queued.request(config)
             if not isinstance(request, DecisionRequest) or can_begin(request):
@@ -127,7 +129,7 @@ class ChangeQueue:
         return False
 
     def requests(self, config: ClusterConfig) -> list[DecisionRequest]:
-        """The `DecisionRequest` of each change that is possible and not made yet."""
+        """Returns the `DecisionRequest` of each change that is valid and not yet in effect."""
         requests = (queued.request(config) for queued in self._queue)
         return [request for request in requests if isinstance(request, DecisionRequest)]
 
@@ -140,13 +142,13 @@ class ChangeQueue:
         besides: QueuedChange | None,
     ) -> list[Reply]:
         """
-        Remove the changes that are made, impossible or late, and return the replies to their clients.
+        Removes the changes that are in effect, invalid or overdue, and returns the replies to their clients.
 
         Args:
-            config: The current configuration of the cluster.
-            explain: Returns why a change is not decided yet.
+            config: The current cluster configuration.
+            explain: Returns the reason why a request has not been decided yet.
             now: Seconds on the monotonic clock.
-            besides: A change that goes on after its deadline, as it may still be decided.
+            besides: A change that stays queued after its deadline, because it may still be decided.
         """
         replies: list[Reply] = []
         kept = []
@@ -165,7 +167,7 @@ class ChangeQueue:
         return replies
 
     def refuse_first(self, refusal: Refusal) -> list[Reply]:
-        """Remove the first change, and return the reply to its client."""
+        """Removes the first change, and returns the reply to its client."""
         return self._queue.pop(0).reply(refusal) if self._queue else []
 
 

@@ -1,10 +1,12 @@
 """
-Chooses the electors: the few members that admit new ones, and whose majority decides.
+Chooses the electors: the few voting members that make decisions and admit new members.
 
-A decision chooses them among the members that take part in it. Electors stay unless they will be gone soon,
-are away, or another choice is clearly better. Each change sends all names to the new electors.
+Each decision chooses the next electors among the members that take part in it. Changing the electors is
+expensive, because the new electors must receive all name records. So an elector stays unless it is about to
+leave, it is unreachable, or another choice is clearly better.
 
-The choice rests on hints. A wrong one can stop decisions, but never makes one unsafe.
+The choice is based on hints, mainly the `Candidacy` in which a member reports its zone and the state of its
+node. A wrong hint can block decisions, but never makes a decision unsafe.
 """
 
 from __future__ import annotations
@@ -19,13 +21,15 @@ from weaveipam.core.protocol.messages.voting import Candidacy
 from weaveipam.core.rules import RULES
 
 RACKS = 3
-"""Without zones, each third of the sorted names counts as a rack that may fail as a whole."""
+"""
+If no zones are known, each third of the sorted member names is treated as a rack that can fail as a whole.
+"""
 TOLERANT_MIN = 3
-"""The fewest electors that tolerate a failure."""
+"""The smallest number of electors that tolerates a failure."""
 
 
 def elector_count(member_count: int) -> int:
-    """How many electors so many members should have: the largest odd number, up to `ELECTORS_MAX`."""
+    """Returns the ideal number of electors: the largest odd number within `member_count` and the maximum."""
     return min(ELECTORS_MAX, (member_count - 1) // 2 * 2 + 1)
 
 
@@ -37,15 +41,17 @@ def next_electors(
     away: frozenset[Peer] = frozenset(),
 ) -> tuple[Peer, ...]:
     """
-    The electors after a decision, sorted. Silent ones stay, unless the others would be no majority.
+    Returns the electors after a decision, sorted.
+
+    Electors that have not responded stay, unless the responding electors would then not be a quorum.
 
     Args:
-        current: The electors before it, but for those that it removes.
-        answering: The members that take part in it.
-        candidacies: The last candidacy of each member. Any of them may be missing.
-        retired: Members that count as leaving.
-        away: Electors that have long been silent. They stay only if no other member can take their place,
-            and the others tolerate as many failures as they would without them.
+        current: The electors before the decision, except those that it removes.
+        answering: The members that take part in the decision.
+        candidacies: The last known candidacy of each member. Any member may be missing.
+        retired: Members to treat as leaving, regardless of their candidacies.
+        away: Electors that have been unreachable for a long time. They stay only if no other member can
+            replace them, and if keeping them does not reduce the number of failures that the others tolerate.
     """
     known = {**candidacies}
     for member in retired:
@@ -57,7 +63,8 @@ def next_electors(
     for base in (reachable, chosen):  # a cordoned member is a better elector than an unreachable one
         if len(base) < TOLERANT_MIN and (filled := _with_cordoned(base, current, answering, known)):
             return filled
-    # An even number depends on its first elector. A leaving member helps, if the others can do without it.
+    # With an even number of electors, ties depend on the first elector. Add a leaving member to make the
+    # number odd, provided that the others still form a quorum without it.
     leaving = {member for member in answering.difference(chosen) if known.get(member, _UNKNOWN).leaving}
     if len(chosen) % 2 or not leaving:
         return chosen
@@ -72,10 +79,10 @@ def _with_cordoned(
     candidacies: Mapping[Peer, Candidacy],
 ) -> tuple[Peer, ...]:
     """
-    Add cordoned members until the electors tolerate a failure; empty if there are too few of them.
+    Adds cordoned members until the electors tolerate a failure. Returns () if there are too few of them.
 
-    If those members vanish together, the controller names the survivors. If a sole elector fails instead,
-    nothing is decided until a person acts.
+    Cordoned electors are the smaller risk. If they all disappear, the controller lists the survivors, whereas
+    the failure of a sole elector blocks all decisions until an operator intervenes.
     """
     others = {member: candidacies.get(member, _UNKNOWN) for member in answering if member not in chosen}
     if not any(candidacy.may_stay for candidacy in others.values()):
@@ -92,10 +99,11 @@ def _choose(
     candidacies: Mapping[Peer, Candidacy],
     away: Collection[Peer] = (),
 ) -> tuple[Peer, ...]:
+    """Chooses electors among `members`, and keeps the current electors unless a new selection is better."""
     answering = set(members).difference(away)
     leaving = {member for member, candidacy in candidacies.items() if candidacy.leaving}
     if answering <= leaving:
-        leaving = set()  # some must decide
+        leaving = set()  # even if all members are leaving, some must be electors
     remaining = frozenset(current).intersection(members)
     field = _Field(sorted(answering - leaving), candidacies, remaining)
     count = min(len(field.members), max(elector_count(len(field.members)), len(remaining)))
@@ -110,15 +118,15 @@ def _choose(
 
 @dataclass(frozen=True, slots=True)
 class _Field:
-    """The members that can be electors, and where they are."""
+    """The members that are eligible as electors, with their failure domains (zones or assumed racks)."""
 
     members: Sequence[Peer]
-    """Sorted."""
+    """The eligible members, sorted."""
     candidacies: Mapping[Peer, Candidacy]
     current: frozenset[Peer]
 
     def pick(self, count: int, kept: Collection[Peer] = ()) -> set[Peer]:
-        """Add members to `kept` until there are `count`, each from a group that has the fewest electors."""
+        """Returns `kept` extended to `count` members, each taken from a group with the fewest electors."""
         chosen, groups = set(kept), self._groups(count)
         while len(chosen) < count:
             offers = (
@@ -130,7 +138,7 @@ class _Field:
         return chosen
 
     def pick_anew(self) -> set[Peer]:
-        """The best electors. They are fewer than usual if they then survive the loss of any zone."""
+        """Selects electors from scratch, and fewer than usual if only that survives the loss of any zone."""
         count = elector_count(len(self.members))
         usual = self.pick(count)
         if not self._has_zones or not self._is_exposed(usual):
@@ -139,12 +147,12 @@ class _Field:
         return next((electors for electors in fewer if not self._is_exposed(electors)), usual)
 
     def flaws(self, electors: set[Peer]) -> tuple[bool, int, int]:
-        """A key by which better electors are lower. It is coarse, so that few joins change the electors."""
+        """Returns a sort key that is lower for better electors. It is coarse, so joins rarely change them."""
         control_planes = sum(self._of(elector).control_plane for elector in electors)
         return self._is_exposed(electors), -elector_count(len(electors)), -control_planes
 
     def _is_exposed(self, electors: set[Peer]) -> bool:
-        """Whether the loss of one zone or rack would leave no majority."""
+        """Returns whether the loss of a single zone or rack could cost these electors their quorum."""
         if self._has_zones:
             zones = {self._of(elector).zone for elector in electors} - {""}
             losses = [[elector for elector in electors if self._of(elector).zone == zone] for zone in zones]
@@ -155,7 +163,7 @@ class _Field:
         return not all(RULES.electors_suffice(lost, electors) for lost in losses)
 
     def _groups(self, count: int) -> list[list[Peer]]:
-        """The members by zone, or in `count` slices of the sorted names. The best of each comes first."""
+        """Groups the members by zone, or else into `count` slices by name, each sorted best first."""
         if self._has_zones:
             zones: dict[str, list[Peer]] = {}
             for member in sorted(self.members, key=self._rank):
@@ -166,7 +174,11 @@ class _Field:
         return [sorted(names, key=lambda member: not self._of(member).control_plane) for names in slices]
 
     def _rank(self, member: Peer) -> tuple[bool, bool, int]:
-        """Control planes come first, then electors, then old identities: incarnations begin as times."""
+        """
+        Returns a sort key that prefers control-plane nodes, then current electors, then older identities.
+
+        An incarnation number starts as a timestamp, so a lower number indicates an older identity.
+        """
         return not self._of(member).control_plane, member not in self.current, member.incarnation
 
     def _of(self, member: Peer) -> Candidacy:

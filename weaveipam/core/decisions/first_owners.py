@@ -1,8 +1,8 @@
 """
-Chooses the first owners of addresses that were in no pool before, as part of a decision.
+Chooses the first owners of addresses that a decision adds to the pools.
 
-A large range is divided among all members, so that each can serve the pool at once. The others stay with the
-proposer or with a few members, so that many small pools do not make the rings large.
+A large range is divided among all members, so that each of them can allocate from the pool immediately. All
+other ranges go to the proposer or to a few members, so that many small pools do not bloat the rings.
 """
 
 from __future__ import annotations
@@ -18,30 +18,30 @@ from weaveipam.core.protocol.values import NAMES, Order, Pool, RingId, RingRuns
 from weaveipam.core.state.home_ranges import only_host
 
 SHARE_MIN = 32
-"""With much fewer addresses, a member would ask for more at once."""
+"""The smallest share for one member. With far fewer addresses, the member would immediately request more."""
 FIRST_OWNERS_MAX = 5
-"""Among how many members the smaller ranges of a manual pool are divided."""
+"""The number of members among which the smaller ranges of a manual pool are divided."""
 DIVIDED_RANGES_MAX = 64
-"""How many of these ranges are each divided among them. The others are divided as a whole."""
+"""The number of those ranges that are divided individually. The remaining ranges are divided as one set."""
 
 
 def first_owners(
     takeover: Takeover, span: RingRanges, pools: Sequence[Pool], members: Sequence[Peer]
 ) -> RingRuns:
     """
-    The statements for the new addresses of one ring.
+    Returns the ownership statements for the new addresses of one ring.
 
     Args:
-        takeover: That of the decision.
+        takeover: The decision's `Takeover`, which creates the statements.
         span: The new addresses.
         pools: The pools that the decision creates or changes.
-        members: Those that can get addresses, beginning with the proposer.
+        members: The members that can receive addresses, starting with the proposer.
     """
     shares = _shares(span, pools, len(members))
     groups: list[tuple[tuple[Range, ...], Sequence[Peer]]]
     groups = [((share,), [member]) for share, member in zip(shares, members, strict=False)]
-    # A controller allocates from manual pools, which have a range for each of its objects. It moves to
-    # another node if its own is lost, so no range may depend on one member.
+    # A controller allocates from manual pools, which have one range for each of its objects. The controller
+    # moves to another node if its node fails, so no range may depend on a single member.
     few = members[: FIRST_OWNERS_MAX if pools and all(pool.manual for pool in pools) else 1]
     others = subtract(span.ranges, shares)
     apart = [part for part in others if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
@@ -51,7 +51,11 @@ def first_owners(
 
 
 def _shares(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
-    """A share for each member of the range with the most usable addresses in a row; empty if it is small."""
+    """
+    Divides the range with the most consecutive usable addresses into `count` shares.
+
+    Returns an empty list if the shares would be too small.
+    """
     usable = [
         (piece, pool)
         for pool in filter(_is_for_all, pools)
@@ -62,7 +66,7 @@ def _shares(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
     if not usable:
         return []
     piece, pool = max(usable, key=lambda pair: pair[0].size)
-    # Each share has one or two aligned units, so it needs no more routes than that.
+    # Each share consists of one or two aligned CIDR blocks (units), so it needs at most two routes.
     unit = 1 << piece.size.bit_length()
     while unit > 1 and len(_units(piece, unit)) < count:
         unit //= 2
@@ -76,10 +80,10 @@ def _shares(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
 
 
 def _units(addresses: Range, size: int) -> range:
-    """The numbers of the aligned units of which at least half is in a range."""
+    """Returns the indexes of the aligned blocks of `size` addresses that are at least half in the range."""
     return range((addresses.start + size // 2) // size, (addresses.stop + size // 2) // size)
 
 
 def _is_for_all(pool: Pool) -> bool:
-    """Whether each member should have addresses of a pool, and any will do."""
+    """Returns whether every member should get a share of the pool, and it does not matter which share."""
     return not (pool.per_node or pool.kind or only_host(pool.node_selector)) and pool.order is Order.SPREAD

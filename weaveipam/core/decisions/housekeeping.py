@@ -1,21 +1,25 @@
 """
-Decisions that no client asks for: unfinished ballots and removals, members that have left, and electors.
+Finds the decisions that no client requests, such as finishing a ballot or replacing an elector.
 
-Any member may finish a ballot that another one began. To keep several from doing so at once, each waits until
-it has seen the same unfinished ballot several times:
+Each member runs a periodic check. Below, the *first elector* is the reachable elector whose identity sorts
+first.
 
-- the proposer itself, after a restart: once;
-- the first elector that is present, or every member if the proposer is gone: twice;
-- all others: six times, in case they are the only ones that know of that ballot.
+Any member may finish a ballot that another member has started. So that they do not all try at the same time,
+each member waits until a number of consecutive checks have found the same unfinished ballot:
 
-A member that has left needs no operator.  The first elector proposes its removal, or another elector later.
-If a daemon takes a new identity seconds after it left, maybe no elector has heard that it left.  So the new
-identity proposes the removal too, and names the earlier one when it asks the electors to admit it.
+- one check for the proposer itself, after a restart;
+- two checks for the first elector, or for every member if the proposer is unreachable;
+- six checks for all other members, which may be the only ones that know of the ballot.
 
-The first elector that is present also proposes a decision if it would choose other electors, if the addresses
-of closed members can be taken, if a member should be marked as absent, and if the configuration lacks
-`by_majority`.  Each elector does so if electors are away or leaving, because the first one may not have
-admitted the member that can replace them.
+A member that has left the cluster is removed without an operator. The first elector proposes the removal, and
+the other electors do so later. If a daemon takes a new identity within seconds of leaving, it is possible
+that no elector has learned that it left. So the new identity proposes the removal too, and reports its
+earlier identity when it requests admission.
+
+The first elector also proposes a decision if it would choose different electors, if the addresses of closed
+members can be reclaimed, if a member should be marked as absent, or if the configuration lacks `by_majority`.
+If electors are unreachable or leaving, every elector proposes replacing them, because the first elector may
+not have admitted the member that can replace them.
 """
 
 from __future__ import annotations
@@ -41,15 +45,17 @@ from weaveipam.core.state.settings import AllocationSettings
 LOOKS_OF_PROPOSER = 1
 LOOKS_OF_FIRST_ELECTOR = 2
 LOOKS_OF_ANYBODY = 6
-"""How often a member sees the same unfinished ballot before it finishes it."""
+"""The number of checks that must find the same unfinished ballot before a member finishes it, by role."""
 LOOKS_AT_AWAY = 2
-"""How often an elector is seen to be away before it is replaced.  A restart takes less time."""
+"""The number of checks that must find an elector unreachable before it is replaced. A restart is quicker."""
 LOOK_SOON = 0.2
-"""Times `member_check_s`: how soon after a new member or a changed candidacy the electors are checked."""
+"""
+The delay of the check that follows a new member or a changed candidacy, as a multiple of `member_check_s`.
+"""
 
 
 class Housekeeping:
-    """Finds the decisions that this member should propose on its own. Each periodic check is a *look*."""
+    """Runs the periodic check for decisions that this member should propose on its own initiative."""
 
     def __init__(
         self,
@@ -68,49 +74,54 @@ class Housekeeping:
         self._rng = rng
         self._next_look = Retry(settings.member_check_s, settings.member_check_s)
         self.own_earlier: Peer | None = None
-        """The identity of this daemon that left last, by its own disk."""
+        """This daemon's most recent identity that has left the cluster, according to its own disk."""
         self.replaced: dict[str, Peer] = {}
-        """By name, the identity that left last. The next identity on the same disk has reported it."""
+        """By daemon name: the last identity that has left, as reported by its successor on the same disk."""
         self._seen: tuple[int, Ballot | None, Ballot | None] | None = None
-        """The unfinished ballot at the last look: number of decisions, promised and accepted ballot."""
+        """The decision number, promised ballot and accepted ballot at the last check."""
         self._looks = 0
-        """The number of successive looks that found it unchanged."""
+        """The number of consecutive checks that have found the same unfinished ballot."""
         self._looks_at_left = 0
-        """How often in a row there was a member that has left and is not removed."""
+        """The number of consecutive checks that have found a member that has left but is not yet removed."""
         self._has_asked = False
         """Whether this member has asked for candidacies since it became the first elector."""
         self._looks_at_away: dict[Peer, int] = {}
-        """How often in a row each elector was away."""
+        """For each unreachable elector, the number of consecutive checks that have found it unreachable."""
         self._saw_leaving_elector = False
-        """Whether an elector was leaving at the last look, so that the first elector has had its turn."""
+        """Whether an elector was already leaving at the last check, so the first elector has had its turn."""
         self.absences = AbsenceWatch(settings, rng)
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when to call `look_later`, and then `look`."""
+        """When to call `look_later` and then `look`, in seconds on the monotonic clock."""
         return self._next_look.at
 
     def start(self, now: float) -> None:
-        """Schedule the first look. It is sooner while the next decision needs all members."""
+        """Schedules the first check, which comes sooner while decisions still have to be unanimous."""
         if not self._acceptor.state.config.by_majority:
             self._next_look.first_s = self._settings.repeat_s / 2
         self.schedule_return(now)
         self.look_later(now)
 
     def schedule_return(self, now: float) -> None:
-        """Schedule or postpone the ballot that ends this member's mark as absent, if it has one."""
+        """Schedules or postpones the ballot that clears this member's mark, if it is marked as absent."""
         self.absences.schedule_return(self._acceptor.me, self._acceptor.state.config, now)
 
     def look_later(self, now: float) -> None:
-        """Schedule the next look. The pauses double up to `member_check_s`."""
+        """Schedules the next check. The interval doubles up to `member_check_s`, and has random jitter."""
         self._next_look.again(now, stretch=self._rng.uniform(1, 2))
 
     def look_soon(self, now: float) -> None:
-        """Check the electors soon. If the only one loses its disk or its host, no daemon can join."""
+        """
+        Brings the next check forward, so that the electors are reconsidered soon.
+
+        This is urgent while there is only one elector, because no daemon can join if that elector loses its
+        disk or its host.
+        """
         self._next_look.at = min(self.wake_at, now + self._settings.member_check_s * LOOK_SOON)
 
     def ask_for_candidacies(self, now: float) -> list[SendMessage]:
-        """The queries of the first elector for the candidacies that it lacks. Call it after each look."""
+        """Requests the missing candidacies if this member is the first elector. Call it after each check."""
         self._candidacies.forget_gone()
         had_asked, self._has_asked = self._has_asked, self._is_first()
         if self._has_asked and not had_asked:
@@ -118,7 +129,7 @@ class Housekeeping:
         return self._candidacies.ask(self._able()) if self._has_asked else []
 
     def would_change_electors(self, now: float) -> bool:
-        """Whether a decision of the members that are present would choose other electors."""
+        """Returns whether a decision by the reachable members would choose different electors."""
         state, known = self._acceptor.state, self._candidacies
         current = state.electors - state.fenced
         chosen = next_electors(current, self._able(), known.known(now), known.named(now), self.away)
@@ -126,22 +137,22 @@ class Housekeeping:
 
     @property
     def away(self) -> frozenset[Peer]:
-        """The electors that have been away for so long that others should replace them."""
+        """The electors that have been unreachable for so long that they should be replaced."""
         state = self._acceptor.state
         long = (peer for peer, looks in self._looks_at_away.items() if looks >= LOOKS_AT_AWAY)
         return (state.electors - state.fenced).intersection(long)
 
     def look(self, now: float, *, busy: bool) -> DecisionRequest | None:
         """
-        The request to propose now; None if there is nothing to decide.
+        Runs one check, and returns the request to propose now, or None if there is nothing to decide.
 
-        Most requests are returned only if enough members seem to be present. Otherwise the ballot would wait
-        for them, and delay new members. The proposer of an unfinished ballot goes on in any case, as it would
-        without its restart.
+        Most requests are returned only if enough members appear to be reachable. Otherwise the ballot would
+        wait for them, and would delay the admission of new members. The proposer of an unfinished ballot
+        always resumes it, because it would have continued if it had not restarted.
 
         Args:
             now: Seconds on the monotonic clock.
-            busy: Whether this member proposes something already, and can finish that.
+            busy: Whether this member is already proposing something that it can finish.
         """
         state = self._acceptor.state
         self._count(state)
@@ -149,7 +160,7 @@ class Housekeeping:
         self._looks_at_away = {elector: self._looks_at_away.get(elector, 0) + 1 for elector in away}
         present = self._attendance.present()
         has_majority = state.config.by_majority and RULES.is_majority(state.electors, present)
-        # A member in a minority must not mark the others when the partition heals.
+        # A member on the minority side of a partition must not mark the others when the partition heals.
         self.absences.count(self._attendance.absent() if has_majority else (), len(present))
         if busy or not state.admitted:
             return None
@@ -159,7 +170,8 @@ class Housekeeping:
         left = self._left_members(state, present, first=first) | self.unremoved(state)
         finishes = self._looks >= self._looks_needed(present, first=first)
         if finishes and state.withholds:
-            # This may wait for ever, but each member that promises gives out the withheld addresses again.
+            # This ballot may wait indefinitely, but each member that promises can allocate the withheld
+            # addresses again.
             return DecisionRequest()
         is_due = finishes or bool(left) or self._wants_other_electors(now, first=first)
         if has_majority and (is_due or (first and self._has_work_without_absent(now))):
@@ -169,25 +181,26 @@ class Housekeeping:
         return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
 
     def _has_work_without_absent(self, now: float) -> bool:
-        """Whether a decision would mark an absent member, or free addresses without those that are marked."""
+        """Returns whether a decision would mark a member, or reclaim addresses without the marked members."""
         config = self._acceptor.state.config
         return bool(self.to_mark(now)) or (bool(config.closed) and self._attendance.can_free())
 
     def to_mark(self, now: float) -> frozenset[Peer]:
-        """The members that the next decision should mark as absent. Empty while a member runs 0.3.0."""
+        """Returns the members that the next decision should mark as absent; none while any runs 0.3.0."""
         state = self._acceptor.state
         overdue = self.absences.overdue.difference(state.config.absent_since)
         overdue = frozenset(member for member in overdue if not self._attendance.is_present(member))
         if not overdue or state.config.absent is not None:
             return overdue - state.config.former_peers
         known, members = self._candidacies.known(now), state.roster | state.electors | overdue
-        # An unreachable member whose release is unknown counts as supported, or it could never be marked.
+        # An unreachable member whose release is unknown is assumed to support marks, because it could
+        # otherwise never be marked.
         is_unasked = any(map(self._attendance.is_present, members.difference(known)))
         is_outdated = any(not known[member].obeys_absences for member in members.intersection(known))
         return frozenset() if is_unasked or is_outdated else overdue
 
     def restart_count(self) -> None:
-        """Reset the count of looks at an unfinished ballot. Call it when its proposer is heard."""
+        """Resets the count of checks that found an unfinished ballot. Call it when its proposer is active."""
         self._looks = 0
 
     def _count(self, state: AcceptorState) -> None:
@@ -199,7 +212,7 @@ class Housekeeping:
 
     @property
     def _proposer(self) -> Peer | None:
-        """The proposer of the ballot that this member has promised."""
+        """The proposer of the ballot that this member has promised, or None if it has not promised."""
         promised = self._acceptor.state.promised
         return None if promised is None else promised.proposer
 
@@ -207,12 +220,16 @@ class Housekeeping:
         return LOOKS_OF_FIRST_ELECTOR if first or self._proposer not in present else LOOKS_OF_ANYBODY
 
     def _is_first(self) -> bool:
-        """Whether this member is the first elector that is present."""
+        """Returns whether this member is the first of the reachable electors."""
         electors = filter(self._attendance.is_present, self._acceptor.state.config.electors)
         return self._acceptor.me == min(electors, default=None)
 
     def _able(self) -> frozenset[Peer]:
-        """The admitted members that would take part in a decision. Only electors know which are admitted."""
+        """
+        Returns the admitted members that would take part in a decision.
+
+        Only electors know which members are admitted, so other members count every reachable member.
+        """
         state, present = self._acceptor.state, self._attendance.present()
         admitted = state.roster | state.electors if state.me in state.electors else present
         return (admitted & present) - state.fenced - state.config.former_peers
@@ -231,14 +248,14 @@ class Housekeeping:
     def _left_members(
         self, state: AcceptorState, present: Collection[Peer], *, first: bool
     ) -> frozenset[Peer]:
-        """Members that have left, if this one has to propose their removal."""
+        """Returns the members that have left, if it is this member's turn to propose their removal."""
         is_elector = self._acceptor.me in state.electors
         left = self.left(state.roster.difference(present)) if is_elector else frozenset()
         self._looks_at_left = self._looks_at_left + 1 if left else 0
         return left if first or self._looks_at_left >= LOOKS_OF_ANYBODY else frozenset()
 
     def left(self, members: Collection[Peer]) -> frozenset[Peer]:
-        """Those of `members` that have announced that they left, and own no addresses."""
+        """Returns the `members` that have announced that they left the cluster, and own no addresses."""
         left = [member for member in members if self._has_left(member)]
         owners = self._attendance.owners() if left else ()
         return frozenset(peer for peer in left if peer not in owners)
@@ -248,7 +265,7 @@ class Housekeeping:
         return state is MemberState.LEFT or self.replaced.get(member.name) == member
 
     def unremoved(self, state: AcceptorState) -> frozenset[Peer]:
-        """The earlier identity of this daemon, if it has left and is not removed yet."""
+        """Returns this daemon's earlier identity, as a set, if it has left but has not been removed yet."""
         earlier = self.own_earlier
         if earlier is None or earlier in state.config.former_peers or earlier in self._attendance.owners():
             return frozenset()

@@ -1,4 +1,16 @@
-"""The heir's side of a removal: it adopts the sticky names and durable allocations that a decision keeps."""
+"""
+Determines which allocations this daemon inherits when members are removed, and stores them.
+
+A decision that removes a member preserves the member's sticky names and durable allocations, which the
+electors have replicated. The decision lists these *kept* allocations, and assigns their addresses to a
+remaining member, the *heir*. When `Acceptor` applies the decision, it uses this module in four steps:
+
+1. `gained_ranges` finds the addresses that this daemon has gained.
+2. `inherited` selects the kept allocations within those addresses.
+3. `keep_newest` resolves conflicts with this daemon's own disk. They can arise if the removed member is an
+earlier identity of this daemon, for example after the disk was restored from a snapshot.
+4. `inherit` stores the allocations. `Adoption` calls it, in slices if there are many.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +33,12 @@ from weaveipam.core.transfer.grant_contents import keep_allocation
 def gained_ranges(
     local: LocalState, changes: Sequence[RingChange], removed: Collection[Peer]
 ) -> dict[RingId, tuple[Range, ...]]:
-    """The addresses that a decision has just brought here, or whose grant it has made void."""
+    """
+    Returns the addresses that this daemon has gained through a decision, by ring.
+
+    They include addresses that a `removed` member was transferring to this daemon, because their grant will
+    never arrive.
+    """
     gained = [(change.ring, addresses) for change in changes for addresses in change.gained]
     if removed:
         gained += (
@@ -34,14 +51,16 @@ def inherited(
     local: LocalState, kept: Sequence[Allocation], gained: Mapping[RingId, Sequence[Range]]
 ) -> dict[int, Allocation]:
     """
-    The allocations of `kept` that are in the `gained_ranges`, by their index.
+    Returns the `kept` allocations that this daemon inherits, keyed by their index in `kept`.
 
-    Those that were on their way from here together with their key come back with the grant (`Donor`).
+    An allocation is inherited if its last address, under which the electors file its record, is in `gained`
+    (the result of `gained_ranges`). An allocation that this daemon was itself transferring together with its
+    key is left out, because `Donor` restores it from the unacknowledged grant.
     """
     if not gained:
         return {}
     sent = {record_place(lease) for lease in local.grants.allocations() if not lease.waits}
-    # This runs for every kept allocation in one step, so it avoids creating rings and ranges.
+    # The loop runs over all kept allocations in one step, so it avoids creating `RingId` and `Range` objects.
     bounds: dict[tuple[str, Family], list[int]] = {
         ring: [bound for part in ranges for bound in (part.start, part.stop)]
         for ring, ranges in gained.items()
@@ -49,6 +68,7 @@ def inherited(
     found = {}
     for index, allocation in enumerate(kept):
         last = allocation.addresses[-1]
+        # Starts and stops alternate in `bounds`, so an odd insertion point is inside a range.
         is_gained = bisect_right(bounds.get((allocation.network, last.family), ()), last.range.start) % 2
         if is_gained and not (sent and record_place(allocation) in sent):
             found[index] = allocation
@@ -64,36 +84,55 @@ def keep_newest(
     now: float,
 ) -> tuple[dict[int, Allocation], list[Step]]:
     """
-    Where the records of an earlier identity of this daemon contradict its disk, keep the newer statement.
+    Resolves conflicts between inherited allocations and this daemon's disk in favour of the newer version.
+
+    A daemon that takes a new identity keeps the allocations on its disk. When its earlier identity is
+    removed, it can inherit the electors' records of that identity, and such a record can have the same key or
+    address as a different allocation on the disk:
+
+    - If the disk has a newer durable allocation, the record is discarded.
+    - If the record is newer than all conflicting allocations, they are deleted. As an exception, an idle
+      sticky name replaces only durable allocations.
+    - Otherwise both stay, and `inherit` handles the conflict.
 
     Args:
         local: The state of this daemon, after the decision.
         kept: The result of `inherited`.
-        from_disk: The allocations that were foreign before the decision.
+        from_disk: The allocations that this daemon had before the decision without owning their addresses,
+            such as those made by an earlier identity.
         owners: The rings before the decision.
-        removed: The members that it has removed.
+        removed: The members that the decision has removed.
         now: Seconds on the monotonic clock.
 
     Returns:
-        The records to adopt, and the steps that delete outdated allocations.
+        The entries of `kept` to adopt, and the steps that delete the outdated local allocations.
     """
     if not from_disk:
         return kept, []
     by_place = {record_place(record): record for record in kept.values()}
 
     def is_comparable(allocation: Allocation) -> bool:
-        """If it has a record too, the other one may be an equal key that was inherited from another node."""
+        """
+        Returns whether a local allocation may be an older or newer version of an inherited record.
+
+        An allocation that has its own record in `kept` is not. A second record with the same key may then
+        belong to an unrelated allocation that was inherited from another node.
+        """
         return allocation in from_disk and not is_same(allocation, by_place.get(record_place(allocation)))
 
     adopted: dict[int, Allocation] = {}
     steps: list[Step] = []
     for index, record in kept.items():
         if local.is_earlier(_former_holder(record, owners, removed)) and not _is_here(local, record):
+            # `others` are the conflicting local allocations that are newer, or that are not comparable.
             older, others = rivals_of(local, record, is_comparable)
             if any(is_comparable(allocation) and is_durable_record(allocation) for allocation in others):
-                local.allocations.mark_changed(record_place(record))  # its end was lost
+                # The record is stale: its allocation was released, but the electors missed the tombstone.
+                # Have the electors updated instead of adopting the record.
+                local.allocations.mark_changed(record_place(record))
                 continue
-            # A container from the disk may still run, so it gives way to a machine, but not to an idle name.
+            # A container whose allocation is on the disk may still be running. Its allocation therefore
+            # yields to a durable record, such as a machine's, but not to an idle sticky name.
             if not others and (is_durable_record(record) or all(map(is_durable_record, older))):
                 steps += drop_outdated(local, older, now, record_place(record))
         adopted[index] = record
@@ -103,7 +142,11 @@ def keep_newest(
 def holder_names(
     local: LocalState, kept: Mapping[int, Allocation], owners: Mapping[RingId, Ring], removed: Sequence[Peer]
 ) -> dict[int, str]:
-    """For each inherited allocation, the name of the member that had it. See `keep_newest` for arguments."""
+    """
+    Returns the name of the member that had each inherited allocation, under the same index as in `kept`.
+
+    `owners` are the rings before the decision, and `removed` are the members that the decision has removed.
+    """
     if len(removed) == 1:
         return dict.fromkeys(kept, removed[0].name)
     return {index: (_former_holder(each, owners, removed) or local.me).name for index, each in kept.items()}
@@ -111,11 +154,13 @@ def holder_names(
 
 def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: float) -> list[Step]:
     """
-    Adopt allocations of removed members, and report those whose addresses another key has.
+    Stores inherited allocations at this daemon, and reports those that cannot be kept.
+
+    An allocation is lost if another key uses one of its addresses, or if no pool contains them any more.
 
     Args:
         local: The state of this daemon, after the decision.
-        kept: The allocations, each with the name of the member that had it.
+        kept: The allocations, each with the name of the removed member that had it.
         now: Seconds on the monotonic clock.
     """
     stored: list[Leased] = []
@@ -125,7 +170,9 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
             if not _is_here(local, allocation):
                 reports.append(lose_name(local, allocation))
         elif allocation.waits:
-            local.receive_allocation(idle := local.dated(allocation, now))  # its pod may have run until now
+            # A sticky name without a container counts as idle from now on, because its pod may have been
+            # running until the removal.
+            local.receive_allocation(idle := local.dated(allocation, now))
             stored.append(Leased(idle))
         else:
             adopted, conflicts = keep_allocation(local, as_inherited(allocation, holder), holder)
@@ -135,7 +182,7 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
 
 
 def _is_here(local: LocalState, allocation: Allocation) -> bool:
-    """Whether this daemon has the allocation already, because it has returned with its old store."""
+    """Returns whether this daemon already has the allocation, because it has rejoined with its old store."""
     if allocation.name:
         return has_name(local, allocation)
     ring, address = record_place(allocation)
@@ -145,6 +192,12 @@ def _is_here(local: LocalState, allocation: Allocation) -> bool:
 def _former_holder(
     allocation: Allocation, owners: Mapping[RingId, Ring], removed: Sequence[Peer]
 ) -> Peer | None:
+    """
+    Returns the removed member that had an allocation, or None if `removed` is empty.
+
+    If several members were removed, it prefers the owner of the allocation's address in the rings `owners`,
+    then the author of that statement, and finally the first removed member.
+    """
     if len(removed) == 1:
         return removed[0]
     ring, address = record_place(allocation)

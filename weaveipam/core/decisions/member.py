@@ -1,7 +1,8 @@
 """
-One member's part in decisions: passes messages on to its acceptor, its proposer and its admission.
+The entry point for consensus, which dispatches messages to the acceptor, the proposer and the admission.
 
-`docs/design/safety.md` explains how members decide, and why that is safe.
+It also helps members that have missed decisions to catch up. `docs/design/safety.md` explains how the members
+make decisions, and why that is safe.
 """
 
 from __future__ import annotations
@@ -51,13 +52,13 @@ from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.settings import AllocationSettings
 
 NOTICE_INTERVAL_S = 1.0
-"""Between two notices to removed daemons that still send packets."""
+"""The minimum number of seconds between two notices to removed daemons that still send packets."""
 SHARED_AT_ONCE_MAX = 32
-"""Pools of a configuration that a member gets as soon as it seems to be behind."""
+"""The maximum number of pools for which a member gets the configuration as soon as it appears to lag."""
 
 
 class DecisionMember:
-    """The acceptor, the proposer and the admission of this daemon.  Call `restore` first."""
+    """This daemon's part in decisions: its acceptor, its proposer and its admission. Call `restore` first."""
 
     def __init__(
         self,
@@ -73,7 +74,7 @@ class DecisionMember:
         self._membership = membership
         self._local = local
         self._readiness = readiness
-        """Until the node is `voting`, its disk may be older than its promises, so it takes no part."""
+        """The node takes no part until it is `voting`, because its disk may be older than its promises."""
         self.acceptor = Acceptor(me, settings, local)
         self.admission = Admission(settings, membership)
         self.candidacies = Candidacies(self.acceptor, local, membership)
@@ -85,10 +86,10 @@ class DecisionMember:
         """When the last `RemovalNotice` was sent."""
         self._promised_at = -math.inf
         self._behind: dict[str, int] = {}
-        """By name: the number of decisions with which a member was last behind this one."""
+        """By member name: the decision number that the member reported when it last lagged behind."""
 
     def restore(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
-        """Take part in the cluster's decisions, with the state on disk. Store the result with `genesis`."""
+        """Loads the stored state and starts taking part in decisions. Persist the result with `genesis`."""
         self.acceptor.restore(genesis, records)
         is_founded = genesis.by_majority and not self.number
         steps = self.acceptor.save(self.acceptor.state.found(), now) if is_founded else []
@@ -109,15 +110,16 @@ class DecisionMember:
         """
         Whether this member must not leave the cluster yet.
 
-        It may have accepted an incomplete decision, or the other electors could not decide without it.
-        Or its earlier identity is not removed yet: with two of them, no member would remove the first one.
+        It must stay if it has accepted a proposal that is not decided yet, or if the other electors would
+        have no quorum without it. It must also stay until its earlier identity is removed, because if two of
+        its identities had left, no member would remove the first.
         """
         state = self.acceptor.state
         needed = state.vote is not None or self._is_needed_as_elector()
         return needed or bool(self.proposer.housekeeping.unremoved(state))
 
     def _is_needed_as_elector(self) -> bool:
-        """Whether this member is an elector, and too few others would be left to decide."""
+        """Returns whether this member is an elector without which the other electors would have no quorum."""
         electors = self.acceptor.state.electors
         present = {member.peer for member in self._membership.alive()}
         gone = {self._me, *self._local.departing, *(electors - present)}
@@ -125,20 +127,20 @@ class DecisionMember:
 
     @property
     def number(self) -> int:
-        """How many decisions this member knows to be complete."""
+        """The number of the last decision that this member knows to be complete."""
         return self.acceptor.state.config.number
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         if not self._readiness.voting:
             return math.inf
         return min(self.proposer.wake_at, self.admission.wake_at, self._lists.wake_at)
 
     def wake(self, now: float) -> list[Step]:
-        """Repeat requests that have no answer yet."""
+        """Runs the timers that are due, such as those that retransmit requests."""
         if not self._readiness.voting:
-            return []  # a new member does not know yet where the electors are
+            return []  # a new member does not know the electors' endpoints yet
         return [
             *self.admission.wake(self.acceptor.state, now),
             *self._lists.wake(now),
@@ -146,7 +148,7 @@ class DecisionMember:
         ]
 
     def view(self, now: float) -> DecisionProgress:
-        """The progress of the decision that this member proposes."""
+        """Returns the progress of the decision that this member is proposing."""
         proposal, request = self.proposer.proposal, self.proposer.request
         state = self.acceptor.state
         fenced = state.fenced.union(state.config.closed, () if proposal is None else proposal.fenced)
@@ -163,26 +165,27 @@ class DecisionMember:
         )
 
     def why_stalled(self, now: float) -> str:
-        """The absent members for which a change or the ballot waits, with advice; empty if there are none."""
+        """Lists the unreachable members that block a change or the ballot, with advice; empty if none do."""
         return self.proposer.progress.why_stalled(self.proposer.proposal, now, busy=self.proposer.busy)
 
     def resign_as_elector(self, now: float) -> list[Step]:
-        """Choose other electors if this member leaves and the others could not decide without it."""
+        """Proposes new electors if this member is leaving and the others would have no quorum without it."""
         if not self._readiness.voting or self.proposer.busy or not self._is_needed_as_elector():
             return []
         leaving = frozenset((self._me, *self._local.departing))
         staying = self.acceptor.state.roster - leaving
-        # A ballot waits only for these. Without one, an only elector would choose itself after each input.
+        # A ballot waits only for the members that are expected to respond. Without such a member, a sole
+        # elector would re-elect itself after every input.
         is_expected = any(self.proposer.attendance.is_expected(member, now) for member in staying)
         return self.proposer.replace_electors(now, leaving) if is_expected else []
 
     def replace_electors(self, names: Collection[str], now: float) -> list[Step]:
-        """Choose other electors than these daemons, whose hosts will be gone soon."""
+        """Proposes replacing the named daemons as electors, because their hosts are about to be deleted."""
         steps: list[Step] = [*self.candidacies.name(names, now)]
         state, attendance = self.acceptor.state, self.proposer.attendance
         if not (self._readiness.voting and state.admitted) or self.proposer.busy:
             return steps
-        # A ballot that waits for missing members would delay new ones.
+        # A ballot that waits for unreachable members would delay the admission of new members.
         missing = attendance.missing_electors() if state.config.by_majority else attendance.absent()
         named = frozenset(elector for elector in state.electors if elector.name in names)
         if missing or not named or not self.proposer.housekeeping.would_change_electors(now):
@@ -190,7 +193,7 @@ class DecisionMember:
         return [*steps, *self.proposer.replace_electors(now)]
 
     def announce(self, now: float) -> list[Step]:
-        """Tell the electors if this member's candidacy has changed."""
+        """Notifies the electors if this member's candidacy has changed."""
         tells = self.candidacies.announce(now)
         if tells is not None and self.candidacies.own(now) != Candidacy():
             self.proposer.housekeeping.look_soon(now)
@@ -198,9 +201,10 @@ class DecisionMember:
 
     def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
         """
-        Take the unused name addresses of absent members, unless another ballot has just begun.
+        Proposes to take the unused name addresses of unreachable members, unless a ballot has just started.
 
-        A ballot that lists the names gets more time while its proposer runs: there may be many thousands.
+        Another member's ballot that lists the names gets more time while its proposer is reachable, because
+        there may be many thousands of names.
         """
         settings, state, own = self._settings, self.acceptor.state, self.proposer.proposal
         if not state.admitted or (own is not None and own.asks_names and own.ballot == state.promised):
@@ -216,7 +220,7 @@ class DecisionMember:
     # Messages
 
     def heard(self, header: Header, now: float) -> list[Step]:
-        """Note a packet of a daemon. A removed one gets a `RemovalNotice`, at a limited rate."""
+        """Records a packet from a daemon. A removed daemon gets a rate-limited `RemovalNotice`."""
         self.acceptor.hear(header.sender, now)
         if not self._local.trust.is_excluded(header.sender) or now < self._told_at + NOTICE_INTERVAL_S:
             return []
@@ -226,10 +230,10 @@ class DecisionMember:
     def receive(  # noqa: C901 - a case for each kind of message
         self, header: Header, message: DecisionMessage, now: float
     ) -> list[Step]:
-        """Answer a message of another member."""
+        """Handles a message from another member."""
         match message:
             case Prepare() | Accept() | AdmissionRequest() if not self._readiness.voting:
-                return []  # the sender repeats it
+                return []  # the sender will retransmit it
             case Prepare():
                 return self._prepare(header, message, now)
             case Accept():
@@ -270,11 +274,11 @@ class DecisionMember:
         return []
 
     def learns_from(self, sender: Peer) -> bool:
-        """Whether this member accepts decisions and owners from the sender."""
+        """Returns whether this member accepts decisions and ownership statements from the sender."""
         return self._local.trust.learns_from(sender)
 
     def missing_config(self, header: Header, number: int) -> list[SendMessage]:
-        """The configuration, for a member that knows fewer decisions than this one."""
+        """Sends the configuration to a member whose last decision, `number`, is older than this member's."""
         if number >= self.number:
             return []
         return [SendMessage(header.endpoint, ConfigShare(self.acceptor.state.config), stream=True)]
@@ -297,7 +301,8 @@ class DecisionMember:
             return self._stop(header.sender, request.fenced)
         steps: list[Step] = []
         if self.acceptor.state.has_accepted(request.number - 1):
-            steps += self._complete(now)  # the proposer would not ask for the next decision otherwise
+            # A proposer starts the next decision only after the previous one is complete.
+            steps += self._complete(now)
         heard = self.acceptor.heard_lately(request.fenced, now)
         after, declined = self.acceptor.state.promise(request, heard)
         if declined is not None:
@@ -316,7 +321,7 @@ class DecisionMember:
         state = self.acceptor.state
         accepted = SendMessage(header.endpoint, Accepted(request.number, request.ballot))
         if (state.accepted_number, state.vote and state.vote.ballot) == (request.number, request.ballot):
-            return [accepted]  # the proposer has repeated its request
+            return [accepted]  # a retransmitted request
         after, declined = state.accept(request)
         if declined is not None:
             return self._decline(header, declined)
@@ -345,7 +350,8 @@ class DecisionMember:
         busy = busy or now < self._lists.pages.moves_until
         fresh = header.sender not in state.roster
         after, on_roster = state.add_to_roster(header.sender)
-        if not on_roster or (busy and fresh):  # otherwise the ballot would have to begin again
+        # Admitting a new member during a ballot would force the ballot to restart.
+        if not on_roster or (busy and fresh):
             return []
         if fresh:
             self.proposer.housekeeping.look_soon(now)
@@ -389,17 +395,17 @@ class DecisionMember:
         return [TakeNewIdentity(f"{why}: it was removed, or its disk went back in time")]
 
     def replace_config(self, header: Header, config: ClusterConfig, now: float) -> list[Step]:
-        """Take the configuration of a member in place of this one's, which has the same number."""
+        """Resolves a split brain by adopting a member's different configuration with the same number."""
         if RULES.must_stop(self._me, config.former_peers):
             return self._stop(header.sender, (self._me,))
         return [*self.acceptor.adopt(config, now), *self.proposer.completed(now)]
 
     def _help_behind(self, header: Header, number: int) -> SendMessage:
         """
-        The configuration for a member that knows only `number` decisions; or a request to say that again.
+        Sends the configuration to a member that is still at decision `number`, or asks it to confirm that.
 
-        While decisions follow each other quickly, most such members have caught up by now. So a large
-        configuration goes only to a member that names the same number twice.
+        When decisions follow each other quickly, most such members have caught up in the meantime. So a large
+        configuration is sent only to a member that reports the same number twice.
         """
         is_large = len(self.acceptor.state.pools) > SHARED_AT_ONCE_MAX
         if not is_large or self._behind.get(header.sender.name) == number:
@@ -416,7 +422,7 @@ class DecisionMember:
         return [*self.acceptor.complete(now), *self.proposer.completed(now)]
 
     def _stop(self, sender: Peer, removed: Collection[Peer]) -> list[Step]:
-        """Take a new identity, if this member is among the removed ones."""
+        """Takes a new identity if this member is among the `removed` members."""
         if self._me not in removed:
             return []
         why = f"{sender.name} reports that this daemon was removed; other daemons own its addresses now"

@@ -1,7 +1,12 @@
 """
-The names in promises and proposals. A short list is in the message, and a long one follows in pages.
+Attaches lists of name records to promises and proposals.
 
-A promise counts, and a proposal is accepted, only with its last page. So ballots see whole lists.
+The electors store a record for each sticky name, cluster-wide key and durable allocation. Some ballots
+collect these records with the promises, and send the merged list to the next electors with the proposal. A
+short list travels in the message itself, and a long list follows in pages (see `name_pages.py`).
+
+A promise counts, and a proposal is accepted, only after its last page has arrived. So the rest of the
+protocol sees only complete lists.
 """
 
 from __future__ import annotations
@@ -27,12 +32,12 @@ from weaveipam.core.state.name_store import ListIntake, NameList, NameStore, in_
 from weaveipam.core.state.sticky_names import own_names
 
 MERGED_PAGES = 8
-"""Pages that are merged at a time. That takes about as long as decoding one."""
+"""The number of pages to merge in one step, which takes about as long as decoding one page."""
 
 
 @dataclass(slots=True)
 class _Promised:
-    """The latest promise of a member, and the pages of its list so far."""
+    """A member's latest promise, and the records from the pages of its list that have arrived so far."""
 
     promise: Promise
     names: list[NameRecord] = field(default_factory=list)
@@ -45,22 +50,22 @@ class _Promised:
 
 @dataclass(slots=True)
 class _Lists:
-    """All that ends with a ballot."""
+    """The state that belongs to one ballot, and is discarded when that ballot ends."""
 
     config: ClusterConfig
     ballot: Ballot | None
     pages: NamePages
     own: tuple[int, int] | None = None
-    """`offer` and `listed` of this member's promises."""
+    """The `offer` and `listed` fields for this member's promises, once it has offered a list."""
     proposed: int = 0
-    """The offer of the proposal."""
+    """The offer number of the proposal's list, or 0 if there is none."""
     promised: dict[Peer, _Promised] = field(default_factory=dict)
     is_chosen: bool = False
-    """Whether the proposer counts no more promises."""
+    """Whether the proposer has started to choose the command, and so counts no more promises."""
 
 
 class NameLists:
-    """One member's side of these lists: as an acceptor, and as the proposer."""
+    """Sends and receives this member's name lists, both as an acceptor and as the proposer."""
 
     def __init__(
         self, acceptor: Acceptor, local: LocalState, membership: MembershipView, rng: Random
@@ -73,6 +78,7 @@ class NameLists:
 
     @property
     def _lists(self) -> _Lists:
+        """The state for the currently promised ballot. A new promise or a decision resets it."""
         state = self._acceptor.state
         if self._latest.config is not state.config or self._latest.ballot != state.promised:
             self._latest = _Lists(state.config, state.promised, self._new_pages())
@@ -80,22 +86,22 @@ class NameLists:
 
     @property
     def pages(self) -> NamePages:
-        """Those of the ballot that this member has promised."""
+        """The paginated lists of the ballot that this member has promised."""
         return self._lists.pages
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return -math.inf if self._local.names.has_garbage else self.pages.wake_at
 
     def wake(self, now: float) -> list[Step]:
-        """Go on with the lists, and delete a page of the records that a former elector has on disk."""
+        """Continues processing the lists. A former elector also deletes a batch of its stored records."""
         return [*self._local.names.sweep(MERGED_PAGES * self._size), *self.pages.wake(now)]
 
     # As an acceptor
 
     def answer(self, request: Prepare, now: float) -> Promise:
-        """The answer to a proposer after this member has promised."""
+        """Returns the `Promise` to send after this member has promised, with its names if requested."""
         promise, lists, store = self._acceptor.answer(request, now), self._lists, self._local.names
         if not request.names:
             return promise
@@ -115,7 +121,11 @@ class NameLists:
         return replace(promise, offer=lists.own[0], listed=lists.own[1])
 
     def store(self, request: Accept, accept: Callable[[Accept, float], list[Step]]) -> list[Step]:
-        """Fetch and store the list of a proposal in the promised ballot. Then call `accept` without it."""
+        """
+        Fetches and stores the list of a proposal, and then calls `accept` without the list.
+
+        The proposal must belong to the ballot that this member has promised.
+        """
         lists, proposer = self._lists, request.ballot.proposer
         if lists.proposed:
             return lists.pages.remind(proposer)
@@ -134,7 +144,7 @@ class NameLists:
     def collect(
         self, member: Peer, promise: Promise, count: Callable[[Peer, Promise, float], list[Step]], now: float
     ) -> list[Step]:
-        """Call `count` with the whole promise of a member: at once, or when its last page has come."""
+        """Calls `count` with a member's complete promise, immediately or after its last page arrives."""
         lists = self._lists
         if not promise.offer:
             return count(member, promise, now)
@@ -159,9 +169,9 @@ class NameLists:
         self, proposal: Proposal, vote: Callable[[Proposal, Accept, float], list[Step]], now: float
     ) -> list[Step]:
         """
-        Choose the command, and call `vote` with the result and the proposer's own request.
+        Chooses the command, and calls `vote` with the resulting proposal and the proposer's own `Accept`.
 
-        With long lists that happens later, when they are merged and stored.
+        If the lists are long, `vote` is called later, after they have been merged and stored.
         """
         lists, acceptor = self._lists, self._acceptor
         is_short = sum(len(known.names) + len(known.ended) for known in proposal.listed) <= self._size
@@ -192,22 +202,22 @@ class NameLists:
         return []
 
     def accept(self, proposal: Proposal, member: Peer) -> Accept:
-        """As `Proposal.accept`, with an offer in place of a long list."""
+        """Returns the `Accept` message for a member, in which an offer replaces a long list."""
         request, lists = proposal.accept(member), self._lists
         is_offered = lists.ballot == proposal.ballot and lists.proposed
         return replace(request, names=(), offer=lists.proposed) if request.names and is_offered else request
 
     def is_dropped(self, proposal: Proposal) -> bool:
-        """Whether a ballot lacks its pages, because the proposer has promised a higher one."""
+        """Returns whether a ballot has lost its pages, because its proposer has promised a higher ballot."""
         needs_pages = proposal.asks_names and (proposal.command is None or len(proposal.names) > self._size)
         return needs_pages and self._lists.ballot != proposal.ballot
 
     def is_awaited(self, proposal: Proposal) -> bool:
-        """Whether one of the next electors has yet to fetch the pages of the proposal, and to accept."""
+        """Returns whether any of the next electors still has to fetch the proposal's pages and accept."""
         lists, electors = self._lists, proposal.command.electors if proposal.command else ()
         return bool(lists.proposed and proposal.awaited.intersection(electors))
 
 
 def without_names(request: Accept) -> Accept:
-    """A request whose list is stored already."""
+    """Returns the request without its list, for use after the list has been stored."""
     return replace(request, names=(), lists_names=False, offer=0)

@@ -1,8 +1,8 @@
 """
-Moves long lists of names in pages, so that the daemon serves its clients in between.
+Transmits long lists of name records in pages, so that the daemon can serve its clients between pages.
 
-The sender *offers* a list under a random number, and the receiver fetches one page after the other. All of
-this belongs to the ballot that the member has promised, and ends with another promise, a decision or a crash.
+The sender *offers* a list under a random number, and the receiver fetches the pages one at a time. Offers and
+fetches belong to the ballot that the member has promised, so a new promise, a decision or a crash ends them.
 """
 
 from __future__ import annotations
@@ -21,32 +21,38 @@ from weaveipam.core.state.membership_view import MembershipView, as_identity
 from weaveipam.core.state.name_store import NameList
 
 FETCHES_MAX = 4
-"""Lists that a member fetches at the same time."""
+"""The maximum number of lists that a member fetches concurrently."""
 PATIENCE = 16
-"""Times `repeat_s`: how long members wait for the next page, before they go on without the list."""
+"""
+How long members wait for the next page before they continue without the list, as a multiple of `repeat_s`.
+"""
 
 
 @dataclass(slots=True)
 class _Offer:
+    """A list that members can fetch from this member."""
+
     source: Iterator[NameList]
     pages: list[NameList] = field(default_factory=list)
-    """Those that were read from `source`."""
+    """The pages that have been read from `source` so far."""
     sent: dict[Peer, int] = field(default_factory=dict)
-    """The highest index that each member has asked for."""
+    """The highest page index that each member has requested."""
 
 
 @dataclass(slots=True)
 class _Fetch:
+    """The progress of fetching one member's list."""
+
     offer: int
     take: Callable[[NamePage, float], list[Step]]
     index: int = 0
     ask_at: float = -math.inf
     until: float = math.inf
-    """When the patience ends. Infinite before the first query."""
+    """When the wait for the next page times out; infinite until that page has been requested."""
 
 
 class NamePages:
-    """The lists that one member sends and receives in one ballot, and its work on them."""
+    """Sends and receives the paginated lists of one ballot, and processes them in small steps."""
 
     def __init__(self, me: Peer, repeat_s: float, membership: MembershipView, rng: Random) -> None:
         self._me = me
@@ -55,47 +61,52 @@ class NamePages:
         self._rng = rng
         self._offers: dict[int, _Offer] = {}
         self._fetches: dict[Peer, _Fetch] = {}
-        """In the order of their turns."""
+        """The active fetches, by sender. Only the first `FETCHES_MAX` of them request pages."""
         self._stalled: dict[Peer, _Fetch] = {}
+        """The fetches that have timed out, by sender. They resume if the missing page arrives."""
         self._work: tuple[Iterator[Sequence[Step]], Callable[[float], list[Step]]] | None = None
         self.moves_until = -math.inf
-        """Until this time, the ballot counts as making progress."""
+        """The time until which the ballot counts as making progress."""
 
     @property
     def is_busy(self) -> bool:
-        """Whether this member expects pages, or works on a list."""
+        """Whether this member is waiting for pages, or is processing a list."""
         return bool(self._fetches) or self._work is not None
 
     def note_progress(self, now: float) -> None:
-        """Give the ballot more time."""
+        """Records that the ballot has made progress, which extends `moves_until`."""
         self.moves_until = now + PATIENCE * self._repeat_s
 
     def offer(self, pages: Iterator[NameList]) -> int:
-        """The number under which members can fetch some pages. These are read when they are needed."""
+        """Offers a list, and returns the number under which members can fetch it. Pages are read lazily."""
         number = self._rng.getrandbits(63) + 1
         self._offers[number] = _Offer(pages)
         return number
 
     def fetch(self, member: Peer, offer: int, take: Callable[[NamePage, float], list[Step]]) -> None:
-        """Pass each page to `take`, once and in order. It replaces an earlier offer of this member."""
+        """
+        Starts to fetch a member's list, and passes each page to `take` exactly once and in order.
+
+        The fetch replaces any earlier fetch from the same member.
+        """
         self._stalled.pop(member, None)
         self._fetches[member] = _Fetch(offer, take)
 
     def remind(self, member: Peer) -> list[Step]:
-        """Ask a member once more, if its pages have stopped coming."""
+        """Requests the missing page again if the fetch from this member has timed out."""
         return self._query(member, self._stalled[member]) if member in self._stalled else []
 
     def work(self, pieces: Iterator[Sequence[Step]], then: Callable[[float], list[Step]]) -> None:
-        """Do one piece in each `wake`, and at last call `then` with the time."""
+        """Starts a long task. Each `wake` advances `pieces` once, and the last calls `then` with the time."""
         self._work = pieces, then
 
     def answer(self, header: Header, query: NamePageQuery, now: float) -> list[Step]:
-        """The page for a member; nothing if the offer has ended."""
+        """Responds with the requested page, or not at all if the offer no longer exists."""
         page = self._page(header.sender, query, now)
         return [] if page is None else [SendMessage(header.endpoint, page)]
 
     def receive(self, member: Peer, page: NamePage, now: float) -> list[Step]:
-        """Take a page, if it is the next one of this member."""
+        """Processes a page if it is the next one that is expected from this member."""
         fetch = self._fetches.get(member) or self._stalled.get(member)
         if fetch is None or (fetch.offer, fetch.index) != (page.offer, page.index):
             return []
@@ -108,13 +119,13 @@ class NamePages:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         if self._work is not None:
             return -math.inf
         return min(fetch.ask_at for _, fetch in self._turns()) if self._fetches else math.inf
 
     def wake(self, now: float) -> list[Step]:
-        """Do the next piece of work, or ask for the next pages."""
+        """Advances the current task by one step, or else requests the next pages."""
         if self._work is not None:
             self.note_progress(now)
             pieces, then = self._work

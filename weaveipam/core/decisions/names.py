@@ -1,4 +1,13 @@
-"""Records in decisions: absent owners lose unused names, and the records of removed members are kept."""
+"""
+Computes what a decision does with names and durable allocations.
+
+Each sticky name or cluster-wide key maps to a hidden *name address*, and only the owner of that address may
+use the name. The electors store a *record* of each name in use and of each durable allocation, and an *end*
+(tombstone) when one is released. A decision uses these records in two ways:
+
+- It takes unused name addresses from an unreachable owner, so that other members can serve new names.
+- It preserves the names and durable allocations of removed members, and assigns each to an *heir*.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +29,12 @@ _START = attrgetter("start")
 
 
 def stores_records(member: Peer, electors: Collection[Peer]) -> bool:
-    """Whether a member stores records: as an elector, or because the only elector needs a standby."""
+    """Returns whether a member stores records, as an elector or as a possible standby of the only elector."""
     return member in electors or len(electors) == 1
 
 
 def name_space(pools: Iterable[Pool]) -> tuple[RingRanges, ...]:
-    """The addresses of some pools that stand for names."""
+    """Returns the name addresses that the pools contain."""
     return merge_spans(
         RingRanges(RingId(pool.network, part.family), (both,))
         for pool in pools
@@ -41,9 +50,10 @@ def unused_names(
     records: Iterable[NameRecord],
 ) -> tuple[RingRanges, ...]:
     """
-    The name addresses without a record that some members own, or have sent to another one.
+    Returns the name addresses without a record that `owners` own, or are transferring to another member.
 
-    The donor of a name address is its author until the grant arrives, and the receiver states it anew.
+    The donor of a name address remains the author of its statement until the grant arrives and the receiver
+    restates it.
     """
     used = by_ring(record.place for record in records)
     found = []
@@ -56,10 +66,10 @@ def unused_names(
 
 def first_gaps(unused: Sequence[RingRanges], wanted: Iterable[Place], count: int) -> tuple[RingRanges, ...]:
     """
-    The part of `unused_names` that one decision takes: the `count` largest gaps, and those of wanted names.
+    Selects the unused ranges that one decision takes: the `count` largest, and those with `wanted` names.
 
-    Each gap adds two runs to the ring, and every member applies them in one step. Later decisions take the
-    other gaps when clients need them.
+    Each range, which is a gap between names in use, adds two runs to the ring, and every member applies them
+    in one step. Later decisions take the other gaps when clients need them.
     """
     gaps = [(span.ring, gap) for span in unused for gap in span.ranges]
     chosen = nlargest(count, gaps, key=lambda gap: gap[1].size)
@@ -72,7 +82,7 @@ def first_gaps(unused: Sequence[RingRanges], wanted: Iterable[Place], count: int
 
 
 def given_to(owner: Peer, spans: Iterable[RingRanges], generation: int) -> Iterator[RingRuns]:
-    """The statements by which a decision gives some addresses to one member."""
+    """Yields the statements with which a decision assigns addresses to one member."""
     for span in spans:
         runs = (Run(part.start, part.stop, Token(generation, 0), owner, owner) for part in span.ranges)
         yield RingRuns(span.ring, tuple(runs))
@@ -82,9 +92,10 @@ def orphaned(
     records: Iterable[NameRecord], rings: Mapping[RingId, Ring], removed: Collection[Peer]
 ) -> tuple[Allocation, ...]:
     """
-    The sticky names and durable allocations that removed members had, or were sending to another member.
+    Returns the sticky names and durable allocations that removed members had, or were transferring.
 
-    If a release has not reached the electors, two records can have one address. The later one keeps it.
+    If a release has not reached the electors, two records can contain the same address. The later record then
+    wins.
     """
     found: list[tuple[bool, int, Allocation]] = []
     for record in records:
@@ -92,12 +103,12 @@ def orphaned(
         if record.kept is None or run is None or not (run.owner in removed or run.author in removed):
             continue
         if run.owner not in removed and not is_name_place(record.place) and record.token >= run.token:
-            continue  # the receiver has stored it since the transfer
-        # COMPAT(0.2.0, stored): its electors kept no ends, so only the owner of an address may reveal one.
+            continue  # the receiver has replicated the record since the transfer
+        # COMPAT(0.2.0, stored): electors of that release stored no ends, so their records (`number` 0) may be
+        # stale. An address that a remaining member owns is then the only sign of a release.
         if record.number or all(owner in removed for owner in owners_of(record.kept, rings)):
-            found.append(
-                (run.token == record.token, record.kept.since, record.kept)
-            )  # an end raises the token
+            # Ending a record raises the ring's token, so a record whose token is still current ranks first.
+            found.append((run.token == record.token, record.kept.since, record.kept))
     kept = [allocation for _, _, allocation in found]
     if _overlap(kept):
         ranked = sorted(found, key=lambda ranked: ranked[:2], reverse=True)
@@ -106,7 +117,7 @@ def orphaned(
 
 
 def _overlap(allocations: Iterable[Allocation]) -> bool:
-    """Whether two allocations may share an address. This quick check ignores their networks."""
+    """Returns whether two allocations may share an address. This quick check ignores their networks."""
     bounds = sorted(
         (address.range.start, address.range.stop) for each in allocations for address in each.addresses
     )
@@ -114,7 +125,7 @@ def _overlap(allocations: Iterable[Allocation]) -> bool:
 
 
 def _without_overlaps(allocations: Iterable[Allocation]) -> list[Allocation]:
-    """The allocations that share no address with an earlier one that is kept."""
+    """Returns the allocations in order, and skips each one that shares an address with one already kept."""
     taken: dict[RingId, list[Range]] = {}
     kept: list[Allocation] = []
     for allocation in allocations:
@@ -127,7 +138,7 @@ def _without_overlaps(allocations: Iterable[Allocation]) -> list[Allocation]:
 
 
 def _place_order(allocation: Allocation) -> tuple[str, int, int]:
-    """Sorts as `record_place` does, and several times as fast."""
+    """Returns a sort key with the same order as `record_place`, but several times faster."""
     last = allocation.addresses[-1]
     return allocation.network, last.family, last.range.start
 
@@ -139,19 +150,19 @@ def keepers(
     removed: Collection[Peer],
 ) -> dict[Peer, tuple[RingRanges, ...]]:
     """
-    The members that get the addresses of some allocations, so that each allocation stays together.
+    Returns the addresses that each remaining member gets, so that every kept allocation has a single owner.
 
-    Each removed member has one heir, which gets the whole runs that contain its allocations. So the ring
-    does not grow with their number. A member with the same name is preferred, because the clients of a host
-    whose disk was replaced still use that host's daemon. An allocation that was being transferred goes to
-    the member that owns a part of it already.
+    Each removed member has one heir, which gets the entire runs that contain the member's allocations. So the
+    ring does not grow with the number of allocations. A member with the same name is preferred as the heir,
+    because the clients on a host whose disk was replaced still use that host's daemon. An allocation that was
+    being transferred goes to the member that already owns a part of it.
     """
     namesakes, turns = {member.name: member for member in members}, cycle(members)
     heirs = {peer: namesakes.get(peer.name) or next(turns) for peer in sorted(removed)}
     remaining = frozenset(members)
     whole: dict[Peer, set[tuple[RingId, Run]]] = {}
     exact: dict[Peer, list[RingRanges]] = {}
-    last: dict[tuple[str, Family], Run] = {}  # by ring: a run in `whole`, which many allocations share
+    last: dict[tuple[str, Family], Run] = {}  # by ring: a run in `whole` that many allocations share
     for allocation in kept:
         if _is_within(allocation, last):
             continue
@@ -181,7 +192,7 @@ def _is_within(allocation: Allocation, runs: Mapping[tuple[str, Family], Run]) -
 
 
 def _runs_meeting(rings: Mapping[RingId, Ring], ring: RingId, addresses: Range) -> list[Run]:
-    """The whole runs that overlap a range."""
+    """Returns the runs that overlap a range, without clipping them to the range."""
     owners = rings.get(ring, EMPTY)
     if (first := owners.at(addresses.start)) is not None and addresses.stop <= first.stop:
         return [first]
@@ -189,21 +200,31 @@ def _runs_meeting(rings: Mapping[RingId, Ring], ring: RingId, addresses: Range) 
 
 
 def owners_of(allocation: Allocation, rings: Mapping[RingId, Ring]) -> list[Peer]:
-    """The owners of the addresses of a name. That of the name itself is the last one."""
+    """Returns the owners of an allocation's addresses. The owner of its name address, if any, comes last."""
     return [run.owner for ring, part in allocation.ranges for run in rings.get(ring, EMPTY).within(part)]
 
 
 class EndedNames:
-    """A predicate for the records that are obsolete after the decisions of a configuration."""
+    """
+    A predicate that selects the name records that the decisions in a configuration have made obsolete.
+
+    Args:
+        config: The configuration after the decisions.
+        pool_at: `Pools.range_at` for the pools of that configuration.
+    """
 
     def __init__(self, config: ClusterConfig, pool_at: Callable[[RingId, int], object]) -> None:
-        """`pool_at` is `Pools.range_at` for the pools of the configuration."""
         self._pool_at = pool_at
         self._stated = config.stated
         self._kept = set(map(_place_order, config.still_kept))
 
     def __call__(self, record: NameRecord) -> bool:
-        """Whether its address is in no pool, or a later decision has taken it without its allocation."""
+        """
+        Returns whether a record is obsolete.
+
+        It is obsolete if its address is in no pool, or if a later decision has taken the address without
+        preserving its allocation.
+        """
         ring, address = record.ring, record.address.start
         if (*ring, address) not in self._kept:
             run = self._stated.get(ring, EMPTY).at(address)
@@ -213,7 +234,7 @@ class EndedNames:
 
 
 def may_end_names(before: ClusterConfig, after: ClusterConfig) -> bool:
-    """Whether decisions have taken name addresses or changed the kept names, so `EndedNames` finds more."""
+    """Returns whether `EndedNames` may find more, because name addresses were taken or kept names changed."""
     earlier = {statement.ring: statement.runs for statement in before.statements}
     for statement in after.statements:
         runs, were = (_in_names(each) for each in (statement.runs, earlier.get(statement.ring, ())))

@@ -1,10 +1,10 @@
 """
-Sentences for operators: why the members cannot decide, and which command helps.
+Messages that tell operators why the members cannot decide, and which command helps.
 
-Decisions and new daemons need a majority of the electors, and addresses can be taken only with the answer of
-each identity that may own them.
-An identity that is gone never answers, so an operator must remove it. A node that is only cut off looks the
-same, and its pods still run. So advice begins with a harmless test, and names the removal last.
+Decisions and admissions need a quorum of the electors, and addresses can be reclaimed only with a response
+from every identity that may own them. An identity that is permanently gone never responds, so an operator
+must remove it. But a node behind a network partition looks the same, and its pods are still running. The
+advice therefore starts with a harmless check, and mentions the removal last.
 """
 
 from __future__ import annotations
@@ -26,13 +26,15 @@ from weaveipam.core.rules import RULES
 from weaveipam.core.state.membership_view import MembershipView, display_name, is_present
 
 SPELLED_OUT_MAX = 20
-"""Identities in a suggested command.  If more are silent, the network is probably cut."""
+"""
+The maximum number of identities in a suggested command. More failures probably mean a network partition.
+"""
 OWNER_AWAY, LEFT_OVER = SILENT_KINDS = ("owner-away", "identity-left-over")
-"""The kind of the problem with identities that do not answer: if they own addresses, and if not."""
+"""The problem kinds for unresponsive identities that own addresses, and for those that own none."""
 
 
 def objection(member: Peer, declined: Declined) -> str:
-    """Why a member takes no part in a ballot."""
+    """Explains why a member has declined to take part in a ballot."""
     named = ", ".join(peer.name for peer in declined.fenced)
     match declined.why:
         case Objection.HEARD:
@@ -56,7 +58,7 @@ def still_running(daemons: Collection[Peer]) -> str:
 
 
 def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], membership: MembershipView) -> str:
-    """A sentence for each absent owner, with the addresses that a change waits for; empty if none."""
+    """Lists each unreachable owner with the addresses that a change waits for; empty if there is none."""
     sentences = []
     for owner in sorted(owners):
         ranges = [range_in_words(span.ring.family, part) for span in owners[owner] for part in span.ranges]
@@ -67,7 +69,7 @@ def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], membership: Members
 
 
 def quorum_problems(quorum: Quorum, membership: MembershipView) -> list[Problem]:
-    """The problem `no-quorum`, if it applies. The problem of the silent members explains their removal."""
+    """Returns the problem `no-quorum` if the quorum is lost. `RemovalAdvisor` adds the removal advice."""
     if not quorum.is_lost:
         return []
     total = len(quorum.reachable) + len(quorum.unreachable)
@@ -81,28 +83,28 @@ def quorum_problems(quorum: Quorum, membership: MembershipView) -> list[Problem]
 
 
 def ask_for_survivors(known: Collection[str]) -> str:
-    """A sentence that asks the operator for `--survivors`. `known` are the names to suggest."""
+    """Returns a message that asks the operator to pass `--survivors`, and suggests the `known` names."""
     ask = "you are removing half or more of the electors, so list all remaining daemons with --survivors"
     return f"{ask}; this one knows {','.join(sorted(known)) or 'none'}"
 
 
 def wrong_survivors(names: Collection[str]) -> str:
-    """A sentence about names that `--survivors` lacks or should not have; empty if there are none."""
+    """Returns a message about wrong or missing names in `--survivors`; empty if there are none."""
     check = ", ".join(sorted(names))
     return f"--survivors must name all remaining daemons, and no others; check {check}" if names else ""
 
 
 def removal_command(gone: Collection[Peer], state: AcceptorState, membership: MembershipView) -> str:
     """
-    The command for a shell that removes some identities, with `--survivors` if it needs that.
+    Returns the shell command that removes the given identities, with `--survivors` if that is required.
 
     Args:
-        gone: At least one identity.  The command waits for each silent one that is not among them.
-        state: The state of this daemon.
+        gone: At least one identity. The removal waits for any unresponsive identity that is not included.
+        state: This daemon's acceptor state.
         membership: The members that this daemon knows.
     """
     command = f"weaveipam peer remove {' '.join(_word(peer, membership) for peer in sorted(gone))}"
-    # The members add those that have left to a removal that waits for them.
+    # Members that have left are automatically added to a removal that waits for them.
     left = (elector for elector in state.electors if membership.state_of(elector) is MemberState.LEFT)
     fenced = state.fenced.union(gone, left)
     if RULES.electors_suffice(fenced, state.electors):
@@ -114,28 +116,28 @@ def removal_command(gone: Collection[Peer], state: AcceptorState, membership: Me
 def answering_names(
     state: AcceptorState, membership: MembershipView, *, besides: Collection[Peer]
 ) -> set[str]:
-    """The names to suggest as survivors: of this daemon, and of the members that are not even suspected."""
+    """Returns the names to suggest as survivors: this daemon, and the members that are not even suspected."""
     alive = (member.peer for member in membership.alive())
     peers = {state.me, *(peer for peer in alive if membership.state_of(peer) is MemberState.ALIVE)}
     return {peer.name for peer in peers.difference(besides, state.config.former_peers)}
 
 
 def _word(identity: Peer, membership: MembershipView) -> str:
-    """The name of an identity as a word for a shell, which reads `#` as a comment only at its beginning."""
+    """Quotes an identity for the shell. `#incarnation` needs no quotes, because `#` is not at the start."""
     return shlex.quote(identity.name) + display_name(identity, membership).removeprefix(identity.name)
 
 
 def is_earlier(identity: Peer, membership: MembershipView) -> bool:
-    """Whether its daemon has a later identity, so that this one never answers again."""
+    """Returns whether the same daemon has a later identity, so that this one will never respond again."""
     latest = membership.get(identity.name)
     return latest is not None and latest.peer > identity
 
 
 def unremoved(identities: Collection[Peer], state: AcceptorState, membership: MembershipView) -> list[Peer]:
     """
-    The identities that do not answer, and are neither closed nor removed; sorted.
+    Returns the identities that do not respond, and are neither closed nor removed, sorted.
 
-    Those that have left are not among them, as the members remove these without an operator.
+    Identities that have left the cluster are omitted, because the members remove them automatically.
     """
     candidates = sorted(set(identities) - state.config.former_peers - {state.me})
     return [identity for identity in candidates if not _answers_or_left(identity, membership)]
@@ -143,10 +145,10 @@ def unremoved(identities: Collection[Peer], state: AcceptorState, membership: Me
 
 @dataclass(frozen=True, slots=True)
 class RemovalAdvisor:
-    """Tells an operator what to do about identities that do not answer, as of one moment."""
+    """Advises an operator on the identities that are unresponsive at one point in time."""
 
     silent: frozenset[Peer]
-    """The result of `unremoved`. A removal waits for each of them, so a command must name them all."""
+    """The result of `unremoved`. A removal waits for each of these identities, so a command must list all."""
     state: AcceptorState
     membership: MembershipView
     on_kubernetes: bool = False
@@ -154,9 +156,9 @@ class RemovalAdvisor:
 
     def advice(self, about: Collection[Peer]) -> str:
         """
-        The operator's choices about the identities `about`; empty if they all answer.
+        Describes the operator's options for the identities in `about`; empty if they all respond.
 
-        It begins in lower case, and ends with the command that removes them.
+        The text starts in lower case, and ends with the command that removes the identities.
         """
         closed = set(self.state.config.closed).intersection(about)
         gone = self.silent.intersection(about)
@@ -170,12 +172,13 @@ class RemovalAdvisor:
 
     def problems(self, owned: Mapping[Peer, int]) -> list[Problem]:
         """
-        One problem for all identities that do not answer, as one command removes them; empty if all answer.
+        Returns a single problem for all unresponsive identities, or none if all identities respond.
 
-        It states the problem, continues with a harmless step, and ends with this command.
+        They share one problem because one command removes them all. Its text states the problem, continues
+        with a harmless step, and ends with that command.
 
         Args:
-            owned: For each owner that cannot be reached, the number of its addresses.
+            owned: The number of addresses of each unreachable owner.
         """
         if not self.silent and not owned:
             return []
@@ -229,6 +232,7 @@ class RemovalAdvisor:
         return f"{what} after a response from {self._names(self.silent)}: {self._ways()}"
 
     def _ways(self) -> str:
+        """Returns what the operator can do: first check the unresponsive daemons, and then remove them."""
         down = [peer for peer in self.silent if not is_earlier(peer, self.membership)]
         if len(self.silent) > SPELLED_OUT_MAX:
             many = f"{len(self.silent)} members are not responding"
@@ -241,7 +245,7 @@ class RemovalAdvisor:
         return f"run weaveipam check on {names}, which may be down or unreachable; {self._removal()}"
 
     def _removal(self) -> str:
-        """When to remove the silent identities, and the command."""
+        """Returns the condition under which the unresponsive identities may be removed, and the command."""
         if len(self.silent) > SPELLED_OUT_MAX:
             action = "delete only the Nodes" if self.on_kubernetes else "remove only those"
             return f"{action} whose hosts are permanently down. To list them: weaveipam members"

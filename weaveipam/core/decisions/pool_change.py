@@ -1,7 +1,8 @@
 """
-Checks changes of pools and networks, and translates them to requests for a decision.
+Validates pool and network changes, and translates them into requests for a decision.
 
-Whether addresses are in use is known only when the members have promised, see `Proposal.is_blocked`.
+This module cannot check whether the addresses that a change removes are in use. That is known only after the
+members have promised; see `Proposal.is_blocked`.
 """
 
 from __future__ import annotations
@@ -26,19 +27,21 @@ from weaveipam.core.state.nesting import prefix_of, prefixes
 from weaveipam.core.state.pools import Pools
 
 NETWORKS_MAX = 1_000
-"""Networks of a cluster: every copy of the cluster's configuration lists all of them."""
+"""The maximum number of networks, because every copy of the cluster configuration lists them all."""
 POOLS_MAX = 10_000
-"""Pools of a cluster: a new member gets all of them in one packet, and lists of pools have no pages."""
+"""
+The maximum number of pools. A new member gets all of them in one packet, and pool lists are not paginated.
+"""
 RANGES_MAX = 250_000
-"""Ranges of all pools together: a new member gets them in one packet of at most 64 MiB."""
+"""The maximum total number of pool ranges, because a new member gets them in one packet of at most 64 MiB."""
 OVERLAPS_MAX = 20
-"""Pairs of overlapping pools that are listed: one mistake can make thousands."""
+"""The maximum number of overlapping pool pairs to list, because a single mistake can cause thousands."""
 PROBLEMS_SHOWN = 3
-"""Problems that a refusal lists."""
+"""The maximum number of problems in one error response."""
 
 
 def clashes(pools: Collection[Pool]) -> list[str]:
-    """A sentence for each problem of a cluster's pools: same names, no ranges, wrong nesting, overlaps."""
+    """Returns a message for each duplicate name, empty pool, invalid nesting or overlap among the pools."""
     names = sorted(pool.name for pool in pools)
     found = [f"there are two pools named {name}" for name, other in pairwise(names) if name == other]
     found += [f"pool {pool.name} has no ranges" for pool in pools if not pool.ranges]
@@ -50,15 +53,15 @@ def exceeded_limit(
     pools: Collection[Pool], before: Collection[Pool] = (), totals: tuple[int, int] | None = None
 ) -> str:
     """
-    A sentence about the limit that these pools exceed; empty if they exceed none.
+    Returns a message about the size limit that the pools exceed, or an empty string if they exceed none.
 
     A cluster that already exceeds a limit, because it predates the limit, can change its pools but not add to
     them.
 
     Args:
         pools: The pools after a change.
-        before: The pools before it.
-        totals: If both are only a part of all pools: the `Pools.counts` before the change.
+        before: The pools before the change.
+        totals: The cluster's `Pools.counts` before the change, if `pools` and `before` are only subsets.
     """
     new, old = _counts(pools), _counts(before)
     had_pools, had = totals or old
@@ -74,15 +77,16 @@ def exceeded_limit(
 
 
 def _counts(pools: Iterable[Pool]) -> tuple[int, int]:
+    """Returns the number of pools and the number of their ranges, not counting automatic pools."""
     sizes = [len(pool.ranges) for pool in pools if not is_automatic(pool)]
     return len(sizes), sum(sizes)
 
 
 def _overlaps(pools: Iterable[Pool]) -> list[str]:
     """
-    A sentence for each pair of pools that overlap and must not; at most `OVERLAPS_MAX`.
+    Returns a message for each pair of pools that overlap illegally, up to `OVERLAPS_MAX`.
 
-    Cost: n log n in the ranges, and linear in the overlapping pairs.
+    The cost is O(n log n) in the number of ranges, plus linear in the number of overlapping pairs.
     """
     ranges = sorted(
         (
@@ -115,7 +119,7 @@ def _overlaps(pools: Iterable[Pool]) -> list[str]:
 
 
 def _misplaced(pools: Collection[Pool]) -> list[str]:
-    """A sentence for each invalid pool with a kind. If all are valid: for each wrong nesting."""
+    """Returns a message for each invalid pool with a `kind`, or, if all are valid, for each nesting error."""
     found: list[str] = []
     placed: dict[str, list[Prefix]] = {}
     for pool in pools:
@@ -135,12 +139,16 @@ def request_for(
     change: Change, config: ClusterConfig, index: Pools | None = None
 ) -> DecisionRequest | Refusal | None:
     """
-    The request that makes a change. A refusal: the change is impossible. None: it is made already.
+    Translates a pool or network change into a request for a decision.
 
     Args:
-        change: The request of a client.
-        config: The current configuration of the cluster.
-        index: Has the pools of `config`, and finds those that matter. None: look at all of them.
+        change: The change that a client has requested.
+        config: The current cluster configuration.
+        index: An index of the pools in `config`, which finds the affected pools quickly. If None, all pools
+            are examined.
+
+    Returns:
+        The request, a `Refusal` if the change is not possible, or None if it is already in effect.
     """
     if isinstance(change, ChangeNetwork):
         return _network_for(change, config, index)
@@ -167,7 +175,7 @@ def request_for(
     refusal = None if current is None else _unchangeable(current, change.wanted, others)
     problems = clashes(after)
     if refusal is None and problems:
-        # The advice for a misplaced prefix names a free place among all others.
+        # The advice for a misplaced prefix suggests a free location, so it needs all pools of the network.
         networks, seen = {pool.network for pool in put if pool.kind}, {pool.name for pool in pools}
         if further := [pool for pool in config.pools if pool.network in networks and pool.name not in seen]:
             problems = clashes([*after, *further])
@@ -178,7 +186,8 @@ def request_for(
         put=put,
         drop=(*drop, *replaced),
         new_space=added_ranges(pools, after),
-        # The names stay, so they count as addresses of the new pool, which may exclude some.
+        # Names outlive a replaced automatic pool, so treat its addresses as those of the new pool, which may
+        # exclude some of them.
         vacates=removed_ranges(
             [replace(pool, name=replaced[pool.name]) if pool.name in replaced else pool for pool in pools],
             after,
@@ -187,7 +196,7 @@ def request_for(
 
 
 def _replaced(pools: Iterable[Pool], put: Iterable[Pool]) -> dict[str, str]:
-    """The names of automatic pools for names that overlap with new pools, each with that of the new pool."""
+    """Maps each automatic pool to the new pool that replaces it by covering name addresses, both by name."""
     new = {
         pool.network: pool.name
         for pool in put
@@ -197,7 +206,7 @@ def _replaced(pools: Iterable[Pool], put: Iterable[Pool]) -> dict[str, str]:
 
 
 def _unchangeable(pool: Pool, wanted: Pool | None, others: Collection[Pool]) -> Refusal | None:
-    """Why an existing pool cannot be changed so, or deleted; None if it can."""
+    """Returns why an existing pool cannot be changed to `wanted` (or deleted, if None); None if it can."""
     if wanted is None:
         for gone in prefixes([pool], pool.network):
             if problem := nesting.removal_problem(prefixes(others, pool.network), gone):
@@ -240,6 +249,7 @@ def _no_network(name: str, config: ClusterConfig) -> str:
 
 
 def _meanwhile(change: ChangePool, current: Pool | None) -> str:
+    """Explains that the pool is not in the state on which the client has based its change."""
     if current is None:
         return f"there is no pool {change.name}. To list the pools: weaveipam pools"
     if is_automatic(current):

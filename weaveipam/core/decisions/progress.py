@@ -1,4 +1,4 @@
-"""Explains to operators and clients why a request of the proposer is not decided yet."""
+"""Explains to operators and clients why the proposer's request has not been decided yet."""
 
 from __future__ import annotations
 
@@ -23,7 +23,11 @@ from weaveipam.core.state.membership_view import Advise, MembershipView, display
 
 
 class Progress:
-    """The reasons for which one proposer waits. `proposal` is always its ballot under way, or None."""
+    """
+    Determines what this member's proposer is waiting for.
+
+    In all methods, `proposal` is the proposer's current ballot, or None if no ballot is in progress.
+    """
 
     def __init__(
         self,
@@ -39,22 +43,24 @@ class Progress:
         self._membership = membership
         self._advise = advise
         self.objections: dict[Peer, str] = {}
-        """The last objection of each member, in a sentence. The proposer writes them."""
+        """A message that describes each member's last objection. The proposer maintains this mapping."""
         self._about_survivors = ""
-        """The last objection of this member that was about the survivors."""
+        """This member's own most recent objection to a list of survivors."""
         self._missing_survivors: frozenset[Peer] = frozenset()
-        """With that objection: members that do not answer, and were not to be removed."""
+        """The unreachable members that were not to be removed, at the time of that objection."""
 
     def check_survivors(
         self, fenced: frozenset[Peer], left: frozenset[Peer], survivors: frozenset[str] | None
     ) -> bool:
         """
-        Whether a removal that needs survivors names the right ones. If not, this member's objection says why.
+        Returns whether the operator has listed the right survivors for a removal that needs them.
+
+        If not, it records the reason as this member's objection.
 
         Args:
             fenced: The members to remove.
-            left: Members that have left, and are removed with them.
-            survivors: The names that the operator gave.
+            left: The members that have left the cluster, and are removed along with the fenced members.
+            survivors: The names that the operator has listed, or None if there is no list.
         """
         state = self._acceptor.state
         self._missing_survivors = frozenset()
@@ -77,17 +83,17 @@ class Progress:
         return self.objections.get(self._acceptor.me) == self._about_survivors
 
     def needs_survivors(self, proposal: Proposal | None) -> bool:
-        """Whether the survivors are among the `obstacles`."""
+        """Returns whether a missing or incorrect list of survivors is among the `obstacles`."""
         return (self._objects and not self._missing_survivors) or bool(survivors_problem(proposal))
 
     def obstacles(self, proposal: Proposal | None, now: float) -> str:
-        """All reasons why the members cannot decide, in one text; empty if there is none."""
+        """Returns all reasons why the members cannot decide, in one message; empty if there are none."""
         objections = (self.objections[member] for member in sorted(self.objections))
         owners = owners_away(self._awaited_owners(now), self._membership)
         return "; ".join(filter(None, dict.fromkeys((survivors_problem(proposal), *objections, owners))))
 
     def awaited(self, proposal: Proposal | None, now: float) -> tuple[str, ...]:
-        """The members whose answers are missing: names, or `name#incarnation` for an earlier identity."""
+        """Returns the names of the members yet to respond, or `name#incarnation` for an earlier identity."""
         awaited = {*self._awaited_owners(now), *(() if proposal is None else proposal.awaited)}
         if self._objects:
             awaited |= self._missing_survivors
@@ -98,7 +104,7 @@ class Progress:
         return tuple(display_name(peer, self._membership) for peer in sorted(awaited))
 
     def why_late(self, proposal: Proposal | None, now: float, request: DecisionRequest) -> str:
-        """Why the change of a client was not decided before its deadline."""
+        """Explains why a client's change was not decided before its deadline."""
         owners = self._attendance.awaited_owners([request], now)
         why = self._why_waiting(proposal, owners, self._attendance.missing_electors())
         return (
@@ -108,7 +114,7 @@ class Progress:
         )
 
     def why_stalled(self, proposal: Proposal | None, now: float, *, busy: bool) -> str:
-        """The absent members for which a change or the ballot waits, with advice; empty if there are none."""
+        """Lists the unreachable members that block a change or the ballot, with advice; empty if none do."""
         owners = self._awaited_owners(now)
         electors = self._attendance.missing_electors() if busy or self._changes else ()
         if not owners and all(map(self._attendance.is_present, _needed(proposal, electors))):
@@ -116,7 +122,7 @@ class Progress:
         return self._why_waiting(proposal, owners, electors)
 
     def _awaited_owners(self, now: float) -> dict[Peer, tuple[RingRanges, ...]]:
-        """The absent members for which changes wait, each with the addresses that it may own."""
+        """Returns the unreachable members that changes wait for, each with the addresses that it may own."""
         return self._attendance.awaited_owners(self._changes.requests(self._acceptor.state.config), now)
 
     def _why_waiting(
@@ -126,12 +132,12 @@ class Progress:
         electors: Collection[Peer],
     ) -> str:
         """
-        The members or addresses for which a change waits, with advice; empty if it waits for neither.
+        Describes the members or addresses that a change waits for, with advice; empty if there are none.
 
         Args:
-            proposal: The ballot under way.
-            owners: The absent members that may own addresses which the change takes, each with these.
-            electors: The absent electors, if the others are no majority.
+            proposal: The ballot in progress, if any.
+            owners: For each unreachable member, the addresses that it may own and that the change removes.
+            electors: The unreachable electors if the quorum is lost, and otherwise empty.
         """
         if owners:
             advice = self._advise(owners) or "if this lasts, run weaveipam check"
@@ -147,7 +153,7 @@ class Progress:
 
 
 def _needed(proposal: Proposal | None, electors: Collection[Peer]) -> Collection[Peer]:
-    """The members whose missing answers stop a ballot. Without a ballot: `electors`, the absent ones."""
+    """Returns the members whose missing responses block the ballot, or `electors` if there is no ballot."""
     if proposal is None:
         return electors
     if proposal.is_promised():
@@ -158,12 +164,12 @@ def _needed(proposal: Proposal | None, electors: Collection[Peer]) -> Collection
 
 
 def survivors_problem(proposal: Proposal | None) -> str:
-    """As `Proposal.survivors_problem`, once enough members have promised; empty before."""
+    """Returns `Proposal.survivors_problem` once enough members have promised; empty until then."""
     return proposal.survivors_problem() if proposal is not None and proposal.is_promised() else ""
 
 
 def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:
-    """A sentence that lists addresses in use, with their members and keys; empty if there are none."""
+    """Lists the addresses in use with their members and keys in a message; empty if there are none."""
     found = [
         f"{range_in_words(use.ring.family, use.range)} at {member.name} by {use.key}"
         for member in sorted(uses)

@@ -13,12 +13,15 @@ Its state is implied by `request` (or the queue `changes`), `proposal` and the t
 Three things interrupt that sequence:
 
 - Phase 1 can have several rounds in one ballot, because promises reveal more addresses or names to ask about.
-- An objection leads to backing off, or to a new ballot at once if more members must be fenced.
-- A decision of any proposer ends the ballot, see `completed`.
+- An objection leads to backing off, or immediately to a new ballot if more members must be fenced.
+- A decision by any proposer ends the ballot; see `completed`.
 
 A majority of the electors is a quorum, but the promises of the other members let a decision take more
 addresses. So the proposer waits for them during a short grace period. It starts no ballot for a change that
 needs an unreachable member, because that would delay the changes behind it.
+
+A removal has two steps. A member is *fenced* (ignored by the others) during the ballot that removes it, and
+is then *closed* until a decision reclaims its addresses. One decision can perform both steps.
 """
 
 from __future__ import annotations
@@ -68,9 +71,13 @@ from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.settings import AllocationSettings
 
 PAUSE_MAX = 8
-"""Times `repeat_s`: the longest pause before members that do not answer are asked again."""
+"""The longest interval between retransmissions to unresponsive members, as a multiple of `repeat_s`."""
 GAPS_PER_PAGE = 8
-"""Times `names_per_page`: the ranges of unused name addresses that one decision takes from absent members."""
+"""
+How many ranges of unused name addresses one decision takes from unreachable members.
+
+The value is a multiple of `names_per_page`.
+"""
 
 
 class Proposer:
@@ -93,32 +100,36 @@ class Proposer:
         self._lists = lists
         self._rng = rng
         self.request: DecisionRequest | None = None
-        """A request that goes before the changes of clients, such as a removal; None if there is none."""
+        """
+        A request that takes precedence over the queued changes, such as a removal; None if there is none.
+        """
         self.proposal: Proposal | None = None
-        """The ballot under way."""
+        """The ballot in progress, if any."""
         self.changes = ChangeQueue()
         self._also_fenced: frozenset[Peer] = frozenset()
-        """Further members to fence, which others have named in their objections."""
+        """Additional members to fence, which other members have reported in their objections."""
         self._round = 0
-        """The highest round of a ballot that this proposer knows."""
+        """The highest ballot round that this proposer has seen."""
         self._retry = Retry(settings.repeat_s, PAUSE_MAX * settings.repeat_s)
-        """When to ask again for missing answers, or to begin another ballot."""
+        """When to retransmit to the members that have not responded, or to start another ballot."""
         self._grace_until = math.inf
-        """The end of the grace period for promises beyond a quorum; infinite after that."""
+        """When the grace period for promises beyond a quorum ends; infinite if there is no such period."""
         self._recheck_at = math.inf
-        """When to check whether the owners are back for which changes wait."""
+        """When to check again whether the owners that queued changes wait for are reachable."""
         self.attendance = Attendance(acceptor, settings, membership)
         self.housekeeping = Housekeeping(acceptor, settings, membership, self.attendance, candidacies, rng)
         self.progress = Progress(acceptor, self.attendance, self.changes, membership, advise)
         self._is_housekeeping = False
-        """Whether `request` came from `housekeeping`. Then any other member can propose it instead."""
+        """Whether `request` came from `housekeeping`, in which case another member can propose it instead."""
         self._wants_other_electors = False
-        """Whether the ballot should change the electors. Only known while members are closed."""
+        """
+        Whether the ballot should change the electors. It is computed only while some members are closed.
+        """
         self._back_off = Backoff(settings, rng)
 
     @property
     def busy(self) -> bool:
-        """Whether a request is not decided yet."""
+        """Whether this proposer is working on a request that has not been decided yet."""
         return self.proposal is not None or self.request is not None or self._retry.at < math.inf
 
     # Requests
@@ -127,10 +138,11 @@ class Proposer:
         self, peers: Collection[Peer], survivors: frozenset[str] | None, now: float, *, forced: bool
     ) -> list[Step]:
         """
-        Remove some members, besides those whose removal is under way.
+        Proposes the removal of `peers`, in addition to any removal that is already in progress.
 
-        Unless it is forced, a removal does not begin while one of them seems to run, and the client must ask
-        again.  Otherwise a mistake could remove a daemon that restarts a week later.
+        Unless it is forced, a removal does not start while one of the peers appears to be running, and the
+        client must repeat its request. If the proposer retried automatically, a mistaken request could remove
+        a daemon that restarts a week later.
         """
         is_closed = set(peers) <= set(self._acceptor.state.config.closed)
         if is_closed and not self._can_free(now):
@@ -144,10 +156,11 @@ class Proposer:
         )
         if request == before and self.request is not None and not survivors_problem(self.proposal):
             return []
-        # Fencing cannot be undone, so it waits for the right list of survivors.
+        # Fencing cannot be undone, so it must wait for a correct list of survivors.
         fenced = self._acceptor.state.fenced.union(request.removes)
         left = self.housekeeping.left(self.attendance.absent())
-        # A proposal that members have accepted can have other electors, most of whom are fenced.
+        # A proposal that members have already accepted can specify different electors, most of which are
+        # fenced, so the current ballot may need survivors too.
         suffice = RULES.electors_suffice(fenced, self._acceptor.state.electors)
         needs_survivors = not suffice or survivors_problem(self.proposal)
         if needs_survivors and not self.progress.check_survivors(fenced, left, request.survivors):
@@ -156,11 +169,11 @@ class Proposer:
         return self._start_ballot(now)
 
     def want(self, change: Change, now: float) -> list[Step]:
-        """Try once to make a change that this daemon needs itself. Nothing happens while it is queued."""
+        """Makes one attempt at a change that this daemon itself needs, unless it is already queued."""
         return [] if change in self.changes else self.change(None, change, now)
 
     def change(self, request_id: int | None, change: Change, now: float) -> list[Step]:
-        """Change a pool or a network, after all earlier requests.  The reply comes with the decision."""
+        """Queues a pool or network change behind all earlier requests, and replies once it is decided."""
         queued = self.changes.add(request_id, change, now, self._acceptor.pools)
         request = queued.request(self._acceptor.state.config)
         if not isinstance(request, Refusal) and len(self.changes) > CHANGES_MAX:
@@ -170,40 +183,40 @@ class Proposer:
         self._is_housekeeping = False
         steps = self._answer_changes(now)
         if self.busy:
-            # A ballot that only frees addresses stops waiting for members, now that a client waits too.
+            # A ballot that only reclaims addresses stops waiting for members, now that a client is waiting.
             return [*steps, *self._advance_ballot(now)]
         return [*steps, *self._start_next_request(now)]
 
     def cancel(self, request_id: int, now: float) -> list[Step]:
-        """Withdraw a change, as its client has gone.  If a member has accepted it, it may still be made."""
+        """Withdraws a disconnected client's change. It may still be decided if a member has accepted it."""
         first = self.changes.first
         self.changes.cancel(request_id)
         return self._withdraw(first, now)
 
     def replace_electors(self, now: float, retired: frozenset[Peer] = frozenset()) -> list[Step]:
-        """Choose the electors again. `retired` count as leaving."""
+        """Starts a ballot that chooses the electors again, and treats the `retired` members as leaving."""
         self.request, self._is_housekeeping = DecisionRequest(retired=retired), False
         return self._start_ballot(now)
 
     def end_absences(self, now: float) -> list[Step]:
-        """Stop marking members as absent, so that a daemon of 0.3.0 can be admitted."""
+        """Proposes to stop marking members as absent, so that a 0.3.0 daemon can be admitted."""
         if self.busy:
-            return []  # the daemon asks again
+            return []  # the daemon will repeat its admission request
         self.request, self._is_housekeeping = DecisionRequest(ends_absences=True), True
         return self._start_ballot(now)
 
     def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
-        """Take the unused name addresses of some members.  Nothing happens while a ballot makes progress."""
+        """Proposes to take the unused name addresses of `owners`, unless a ballot is making progress."""
         if self.proposal is not None and (self.proposal.command is not None or self._grace_until < math.inf):
             return []
         self.request = replace(self.request or DecisionRequest(), names_of=owners, wanted_names=wanted)
         self._is_housekeeping = False
         return self._start_ballot(now)
 
-    # Changes of clients
+    # Queued pool and network changes
 
     def _answer_changes(self, now: float) -> list[Step]:
-        """Reply to the clients whose change is made, has become impossible, or took too long."""
+        """Replies to the clients whose change is in effect, has become impossible, or has timed out."""
         config, first = self._acceptor.state.config, self.changes.first
         explain = partial(self.progress.why_late, self.proposal, now)
         replies = self.changes.answered(config, explain, now, besides=self._accepted_change)
@@ -211,7 +224,7 @@ class Proposer:
 
     @property
     def _accepted_change(self) -> QueuedChange | None:
-        """The first change, if this member has accepted it: then any ballot may still decide it."""
+        """The first change if this member has accepted it, because any ballot may then still decide it."""
         state = self._acceptor.state
         if state.vote is None or not self.changes.request(state.config).is_made_by(state.vote.command):
             return None
@@ -231,9 +244,10 @@ class Proposer:
 
     def _withdraw(self, first: QueuedChange | None, now: float) -> list[Step]:
         """
-        Begin another ballot, if the current one is for the change `first`, and that has left the queue.
+        Starts a new ballot if the current one is for the change `first`, which has left the queue.
 
-        Members give out the addresses that this change would remove only after the next decision.
+        A decision is needed anyway, because members withhold the addresses that the change would have removed
+        until the next decision.
         """
         proposal = self.proposal
         if self.changes.first is first or proposal is None or not proposal.request.changes_pools:
@@ -244,24 +258,24 @@ class Proposer:
     # Phase 1: promises
 
     def _start_next_request(self, now: float) -> list[Step]:
-        """Begin a ballot for the first request that needs no absent member, if there is one."""
+        """Starts a ballot for the first request that needs no unreachable member, if there is one."""
         state = self._acceptor.state
         if self.request or self.changes.advance(state.config, partial(self._is_ready, now)):
             return self._start_ballot(now)
         self._recheck_at = now + self._settings.inquiry_s if self.changes else math.inf
         is_own = state.promised is not None and state.promised.proposer == state.me
         if is_own and (state.withholds or state.freezes_names):
-            self.request = DecisionRequest()  # members give these out again only after a decision
+            self.request = DecisionRequest()  # only a decision unblocks the withheld addresses and new names
             return self._start_ballot(now)
         self._retry.stop()
         return []
 
     def _start_ballot(self, now: float) -> list[Step]:
-        """Begin a ballot that is higher than all that this member knows."""
+        """Starts a ballot that is higher than any ballot that this member knows."""
         state = self._acceptor.state
         if state.promised and state.promised.proposer != state.me and now < self._lists.pages.moves_until:
             self.proposal, self._retry.at = None, now + self._settings.repeat_s
-            return []  # otherwise a long list would never arrive
+            return []  # preempting the other ballot would keep its long name list from ever arriving
         ballot_round = max(self._round, _round_of(state.promised)) + 1
         request = self.request or self.changes.request(state.config)
         # Every ballot also does the housekeeping that is due, which saves a decision.
@@ -289,19 +303,20 @@ class Proposer:
         return self._send_prepare(now)
 
     def _send_prepare(self, now: float) -> list[Step]:
-        """Promise to take part, and ask all others for their promises."""
+        """Makes this member's own promise, and sends `Prepare` to all other members."""
         assert self.proposal is not None, "there is something to ask"
         request = self.proposal.prepare(self._acceptor.digest)
         heard = {*self._acceptor.heard_lately(self._not_yet_fenced(), now), *self._still_present()}
         state, declined = self._acceptor.state.promise(request, heard)
         if declined is not None and declined.why is not Objection.HEARD:
-            return self._back_off_and_retry(now)  # this member has promised another ballot meanwhile
+            return self._back_off_and_retry(now)  # this member has since promised another ballot
         if declined is not None:
             self.progress.objections = {self._acceptor.me: objection(self._acceptor.me, declined)}
             self.request = self.proposal = None
             if self.changes:
                 return self._back_off_and_retry(now)
-            return []  # a refused removal is not retried, or it could hit a daemon that restarts much later
+            # A refused removal is not retried, because it could hit a daemon that restarts much later.
+            return []
         self.progress.objections.pop(self._acceptor.me, None)
         self._round = self.proposal.ballot.round
         self._retry.start(now)
@@ -322,13 +337,13 @@ class Proposer:
             self.progress.objections[member] = still_running(promise.heard)
 
     def _not_yet_fenced(self) -> frozenset[Peer]:
-        """The members whose removal this proposer refuses if it has just heard from them."""
+        """Returns the members that the request removes, and that are neither fenced nor closed yet."""
         assert self.proposal is not None, "a ballot names the fenced members"
         state = self._acceptor.state
         return self.proposal.request.removes.difference(state.fenced, state.config.closed)
 
     def _still_present(self) -> list[Peer]:
-        """Members that an operator wants to remove, but that seem to run."""
+        """Returns the members that are to be removed without force, but that appear to be running."""
         assert self.proposal is not None, "a ballot names the fenced members"
         request = self.proposal.request
         state = self._acceptor.state
@@ -338,6 +353,7 @@ class Proposer:
         return [member.peer for member in named if member.present]
 
     def _send_requests(self, members: Collection[Peer]) -> list[SendMessage]:
+        """Sends `Prepare` or `Accept`, depending on the ballot's phase, to the given other members."""
         proposal, members = self.proposal, set(members) - {self._acceptor.me}
         if proposal is None or not members:
             return []
@@ -354,7 +370,7 @@ class Proposer:
         return [member for member in found if member is not None]
 
     def promised(self, header: Header, promise: Promise, now: float) -> list[Step]:
-        """Handle the `Promise` of a member."""
+        """Handles a member's `Promise`."""
         if self.proposal is None:
             return []
         if promise.ballot == self.proposal.ballot:
@@ -369,7 +385,7 @@ class Proposer:
         return [*self._send_requests(self.proposal.quorum - before.quorum), *self._advance_ballot(now)]
 
     def _waits_for_more(self, proposal: Proposal, now: float) -> bool:
-        """Whether to wait for further promises, although there are enough for a decision."""
+        """Returns whether to wait for more promises, although there are already enough for a decision."""
         if proposal.all_promised():
             return False
         if self._only_frees(now):
@@ -381,7 +397,7 @@ class Proposer:
         return is_patient and any(self.attendance.is_expected(member, now) for member in awaited)
 
     def _only_frees(self, now: float) -> bool:
-        """Whether the ballot has no other purpose than to take the addresses of closed members."""
+        """Returns whether the ballot's only purpose is to reclaim the addresses of closed members."""
         proposal, state = self.proposal, self._acceptor.state
         if proposal is None or proposal.fenced or proposal.votes:
             return False
@@ -394,13 +410,13 @@ class Proposer:
         return not (is_needed or self._has_ready_change(now) or self._wants_other_electors)
 
     def _can_free(self, now: float) -> bool:
-        """Whether a ballot for the addresses of closed members may succeed, and would delay no change."""
+        """Returns whether a ballot to reclaim closed members' addresses may succeed and delays no change."""
         return self.attendance.can_free() and not self._has_ready_change(now)
 
     # Phase 2: acceptances
 
     def _advance_ballot(self, now: float) -> list[Step]:
-        """Once enough members have promised, ask them for further promises, or to accept the command."""
+        """Once enough members have promised, starts another round of phase 1 or moves on to phase 2."""
         proposal = self.proposal
         if proposal is None or not proposal.is_promised() or proposal.survivors_problem():
             return []
@@ -426,9 +442,9 @@ class Proposer:
         return self._lists.choose(proposal, self._send_accept, now)
 
     def _send_accept(self, proposal: Proposal, request: Accept, now: float) -> list[Step]:
-        """Accept the command, and ask all others to."""
+        """Accepts the command locally, and asks the other members to accept it."""
         if self.proposal is None:
-            return []  # a member has objected meanwhile
+            return []  # a member has objected in the meantime
         state, declined = self._acceptor.state.accept(request)
         if declined is not None:
             return self._back_off_and_retry(now)
@@ -438,14 +454,14 @@ class Proposer:
         return [*steps, *self._send_requests(self.proposal.awaited), *self._commit_if_accepted(now)]
 
     def _wait_for_users(self, now: float) -> list[Step]:
-        """Handle addresses that a pool would lose and are in use: ask again later, or refuse the change."""
+        """Handles a change that would remove addresses in use: retries later if it drains, or rejects it."""
         assert self.proposal is not None, "members have named the uses in a ballot"
         if self.changes.drains:
             self._retry.late(now)
             draining = self.changes.first
             following = self.changes.let_pass(self._acceptor.state.config, partial(self._is_ready, now))
             if following is not draining:
-                # Several drains take turns slowly, because each ballot is a write at every member.
+                # Draining changes take turns slowly, because each ballot causes a write at every member.
                 pause_s = self._settings.repeat_s * PAUSE_MAX if following.is_draining else 0.0
                 self.proposal, self._retry.at = None, now + pause_s
             return []
@@ -453,7 +469,7 @@ class Proposer:
         return self._refuse_change(Refusal(Reason.IN_USE, detail), now)
 
     def accepted(self, sender: Peer, accepted: Accepted, now: float) -> list[Step]:
-        """Handle the `Accepted` of a member, and complete the decision if enough have accepted."""
+        """Handles a member's `Accepted`, and completes the decision if enough members have accepted."""
         proposal = self.proposal
         if proposal is None or (accepted.number, accepted.ballot) != (proposal.number, proposal.ballot):
             return []
@@ -461,21 +477,21 @@ class Proposer:
         return self._commit_if_accepted(now)
 
     def _commit_if_accepted(self, now: float) -> list[Step]:
-        """Tell all members of the decision, if enough have accepted."""
+        """Applies the decision and announces it to all members, if enough members have accepted."""
         proposal = self.proposal
         if proposal is None or not proposal.is_decided():
             return []
         if proposal.is_overtaken(self._acceptor.state):
             return self._back_off_and_retry(now)
         if self._lists.is_awaited(proposal) and now < self._lists.pages.moves_until:
-            return []  # the decision would leave an elector without the names
+            return []  # completing now would leave an elector without the name records
         steps = [*self._acceptor.complete(now), *self.completed(now)]
         decided = Decided(self._acceptor.state.config.number, proposal.ballot)
         others = self._addressable(proposal.quorum - {self._acceptor.me})
         return [*steps, *(SendMessage(member.endpoint, decided) for member in others)]
 
     def completed(self, now: float) -> list[Step]:
-        """Answer clients and schedule the next request. Call it after a decision of any proposer."""
+        """Replies to clients and schedules the next request. Call it after a decision by any proposer."""
         state = self._acceptor.state
         removed, former = state.config.removed_peers, state.config.former_peers
         has_closed = self.proposal is None or bool(self.proposal.fenced)
@@ -487,7 +503,8 @@ class Proposer:
         steps = self._answer_changes(now)
         if self.request is not None and self.request.removes <= former and not state.fenced:
             left = self.request.removes - removed
-            # A ballot that has failed to free them without absent members would fail again.
+            # If a ballot has already failed to reclaim the addresses without the unreachable members, another
+            # ballot would fail too.
             if left and (has_closed or not self.attendance.absent()) and self._can_free(now):
                 self.request = DecisionRequest(removes=left, forced=self.request.forced)
             else:
@@ -502,7 +519,7 @@ class Proposer:
     # Objections
 
     def declined(self, header: Header, declined: Declined, now: float) -> list[Step]:
-        """Handle the objection of a member: wait, tell it of decisions, or begin another ballot."""
+        """Handles an objection by waiting, reporting a missed decision, or starting a new ballot."""
         proposal = self.proposal
         if proposal is None or (declined.number, declined.ballot) != (proposal.number, proposal.ballot):
             return []
@@ -510,7 +527,7 @@ class Proposer:
         self.progress.objections[header.sender] = objection(header.sender, declined)
         match declined.why:
             case Objection.DECIDED | Objection.HEARD:
-                return []  # the configuration follows; or the member may agree when it is asked again
+                return []  # a `ConfigShare` follows, or the member may agree when it is asked again
             case Objection.UNKNOWN:
                 return [SendMessage(header.endpoint, Decided(self._acceptor.state.config.number))]
             case Objection.CLOSED if not RULES.fits_ballot(proposal.fenced, declined.fenced):
@@ -523,7 +540,7 @@ class Proposer:
                 return self._back_off_and_retry(now)
 
     def _yield_to(self, higher: Ballot | None) -> bool:
-        """Leave a request of `housekeeping` to the proposer of a higher ballot, if that one is present."""
+        """Leaves a housekeeping request to a higher ballot's reachable proposer. Returns whether it did."""
         if not self._is_housekeeping or higher is None or higher.proposer == self._acceptor.me:
             return False
         if not self.attendance.is_present(higher.proposer):
@@ -536,28 +553,28 @@ class Proposer:
         self.progress.objections.clear()
 
     def _back_off_and_retry(self, now: float) -> list[Step]:
-        """Begin another ballot after a random time, so that two proposers do not keep blocking each other."""
+        """Schedules a new ballot after a random delay, so that proposers stop preempting each other."""
         self.proposal = None
         names_of = frozenset[Peer]() if self.request is None else self.request.names_of
         if names_of and self.request == DecisionRequest(names_of=names_of) and not self.changes:
-            self._give_up()  # its clients ask again, when the other ballot has had its time
+            self._give_up()  # the clients will ask again once the other ballot has had time to finish
             return []
         if not self.changes:
             self.request = self.request or DecisionRequest()
         self._retry.at = now + self._back_off.next_pause_s()
         return []
 
-    # Time
+    # Timers
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         late_at = self.changes.late_at(self._accepted_change) if self.changes else math.inf
         chores_at = min(self.housekeeping.wake_at, self.housekeeping.absences.return_at)
         return min(self._retry.at, self._grace_until, self._recheck_at, chores_at, late_at)
 
     def wake(self, now: float) -> list[Step]:
-        """Answer late clients, ask again for missing answers, and look for unfinished decisions."""
+        """Runs the timers that are due: change deadlines, retransmissions and the housekeeping check."""
         steps: list[Step] = []
         if self.changes.late_at(self._accepted_change) <= now:
             steps += self._answer_changes(now)
@@ -583,20 +600,21 @@ class Proposer:
         return steps
 
     def _end_own_mark(self, now: float) -> list[Step]:
-        """Propose a decision, because this member gets no addresses until it has taken part in one."""
+        """Proposes a decision to clear this member's mark as absent, which blocks all transfers to it."""
         if self.busy or not self._acceptor.state.admitted or self.attendance.missing_electors():
             return []
         self.request, self._is_housekeeping = DecisionRequest(), True
         return self._start_ballot(now)
 
     def _retransmit(self, proposal: Proposal, now: float) -> list[Step]:
-        """Repeat the messages that have no answer yet, or begin a new round or ballot if that is needed."""
+        """Retransmits to the members that have not responded, or starts a new round or ballot if needed."""
         me, command = self._acceptor.me, proposal.command
         if self._lists.is_dropped(proposal):
             return self._back_off_and_retry(now)
         moves = now < self._lists.pages.moves_until
         if self._lists.is_awaited(proposal) and not moves:
-            # An elector may have gone back to a release without pages, which only its next promise tells.
+            # An elector may have been downgraded to a release without pagination, which only its next promise
+            # would reveal.
             if proposal.is_decided():
                 return self._commit_if_accepted(now)
             return self._start_ballot(now)
@@ -604,12 +622,12 @@ class Proposer:
             not command and me in proposal.awaited
         )
         if may_change and not self._lists.pages.is_busy:
-            self.proposal = proposal.again()  # an answer may be another one by now
+            self.proposal = proposal.again()  # the promises may be different by now
             return self._send_prepare(now)
         if command is not None and not proposal.needs_all() and not moves:
             electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
             if not all(map(self.attendance.is_present, electors)):
-                return self._start_ballot(now)  # only electors that have promised can take their place
+                return self._start_ballot(now)  # only electors that have promised can replace them
         self._retry.again(now)
         waiting = self._addressable(proposal.quorum - {me}) if moves else []
         notes = [
@@ -618,7 +636,7 @@ class Proposer:
         return [*notes, *self._send_requests(proposal.awaited), *self._advance_ballot(now)]
 
     def _run_housekeeping(self, now: float) -> list[Step]:
-        """Propose what `housekeeping` finds, and remove members that have left since the ballot began."""
+        """Proposes what `housekeeping` finds, and removes members that have left since the ballot started."""
         if not self.busy:
             self.progress.objections.clear()
         can_finish = self.busy and not self._is_stuck() and not self._only_frees(now)
@@ -633,14 +651,14 @@ class Proposer:
         return self._start_ballot(now)
 
     def _is_stuck(self) -> bool:
-        """Whether this member has promised the ballot of another proposer, which is gone."""
+        """Returns whether this member has promised the ballot of another proposer that is now unreachable."""
         promised = self._acceptor.state.promised
         if self.proposal is None or promised is None or promised.proposer == self._acceptor.me:
             return False
         return not self.attendance.is_present(promised.proposer)
 
     def _left_meanwhile(self, now: float) -> frozenset[Peer]:
-        """Members that have left while this ballot waits for them.  Only its proposer can remove them."""
+        """Returns the awaited members that have left during the ballot. Only its proposer can remove them."""
         left = self.housekeeping.left(() if self.proposal is None else self.proposal.awaited)
         return left.difference(self._acceptor.heard_lately(left, now))
 

@@ -1,12 +1,12 @@
 """
-Gives the addresses of removed members to the members that remain, as part of a decision.
+Assigns the addresses of removed members to the remaining members, as part of a decision.
 
-- An address that a pod or container of a remaining member still uses goes to that member.
-- The addresses of a sticky name or a durable allocation go to one member, which keeps them allocated.
-- All others are shared out by `ring.changes.take_over`.  Small ranges go to the owner next to them, and
-  members that own little come first.
+- An address that a pod or container on a remaining member still uses goes to that member.
+- All addresses of a sticky name or a durable allocation go to a single member, which keeps them allocated.
+- `ring.changes.take_over` distributes all other addresses. Small ranges go to the owner of an adjacent range,
+  and members that own few addresses are preferred.
 
-The new owner gives an address out after the cooldown, see `LocalState.apply_decision`.
+The new owner can allocate an address only after the cooldown; see `LocalState.apply_decision`.
 """
 
 from __future__ import annotations
@@ -27,30 +27,36 @@ _NOBODY = Peer("", 0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Takeover:
-    """The new owners that one decision names."""
+    """Computes the ownership statements of one decision."""
 
     number: int
     """The number of the decision, which becomes the generation of its statements."""
     removed: Collection[Peer]
-    """The owners that lose their addresses."""
+    """The members that lose their addresses."""
     remaining: Collection[Peer]
-    """The members that can get them."""
+    """The members that can receive addresses."""
     foreign_uses: Mapping[Peer, tuple[RingRanges, ...]]
-    """Addresses that are allocated at these members, though others own them."""
+    """For each member, the addresses that it has allocated although another member owns them."""
     keepers: Mapping[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
-    """Addresses that these members keep allocated, unless they are in `foreign_uses`."""
+    """
+    For each heir, the addresses that it gets along with preserved allocations. `foreign_uses` overrides it.
+    """
 
     def removed_space(self, ring: RingId, known: Ring) -> Ring:
-        """The new owners of all addresses that removed members own in a ring."""
+        """Returns the new owners of all addresses that the removed members own in a ring."""
         return self._left_to_users(ring, take_over(known, self.removed, sorted(self.remaining), self.number))
 
     def new_space(self, span: RingRanges, owners: Sequence[Peer]) -> Ring:
-        """The first owners of addresses that were in no pool before: mostly `owners`, in similar shares."""
+        """
+        Returns the first owners of addresses that were in no pool before.
+
+        The addresses are divided roughly equally among `owners`, except those that a member already uses.
+        """
         new = Ring.of(Run(part.start, part.stop, Token(0, 0), _NOBODY, _NOBODY) for part in span.ranges)
         return self._left_to_users(span.ring, take_over(new, [_NOBODY], owners, self.number))
 
     def restated(self, owned: Collection[tuple[Peer, RingRanges]]) -> list[RingRuns]:
-        """Statements that some members keep their addresses; by ring."""
+        """Returns statements that confirm the current owners with this decision's generation, by ring."""
         token, rings = Token(self.number, 0), dict[RingId, Ring]()
         for member, ring, ranges in sorted((member, span.ring, span.ranges) for member, span in owned):
             runs = Ring.of(Run(part.start, part.stop, token, member, member) for part in ranges)
@@ -58,6 +64,7 @@ class Takeover:
         return [RingRuns(ring, tuple(rings[ring])) for ring in sorted(rings)]
 
     def _left_to_users(self, ring: RingId, taken: Ring) -> Ring:
+        """Reassigns the addresses in `keepers` and `foreign_uses` to the members that need them."""
         for member, spans in (*sorted(self.keepers.items()), *sorted(self.foreign_uses.items())):
             used = (addresses for span in spans if span.ring == ring for addresses in span.ranges)
             runs = [
@@ -73,9 +80,10 @@ def with_lost_owners(
     rings: Mapping[RingId, Ring], pools: Collection[Pool], removed: Collection[Peer]
 ) -> dict[RingId, Ring]:
     """
-    The rings, with a removed member as the owner of all addresses that have no known owner.
+    Returns the rings with every address that has no known owner attributed to a removed member.
 
-    If no remaining member knows the owner, all members that knew it are gone.
+    If no remaining member knows the owner of an address, then all members that knew it are gone, so the
+    decision must reclaim that address too.
     """
     known = dict(rings)
     if not removed:
@@ -88,7 +96,7 @@ def with_lost_owners(
 
 
 def owned_by(owners: Collection[Peer], rings: Mapping[RingId, Ring]) -> tuple[RingRanges, ...]:
-    """The addresses that some members own."""
+    """Returns the addresses that any of `owners` owns, by ring."""
     spans = []
     for ring in sorted(rings):
         ranges = union(run.range for run in rings[ring] if run.owner in owners)

@@ -1,20 +1,21 @@
 """
-Forming a cluster with `consensus=N`: the daemon that gets the votes of more than half of N forms it.
+Elects the daemon that forms a new cluster with `consensus=N`. It needs the votes of more than half of N.
 
-The members of a cluster decide otherwise (see `weaveipam.core.decisions`). Here no daemon knows who the N
-daemons are, and some may be down. They only have to choose one daemon, which needs no ballots:
+This is not the Paxos protocol that the members of a cluster use (see `weaveipam.core.decisions`). Here no
+daemon knows which the N daemons are, and some of them may be down. They only have to choose a founder, which
+needs no ballots:
 
-- Each daemon votes for itself, or for another candidate.
-- A candidate that hears of another one with a lower name votes for that one, and is no candidate any more.
-  The daemons that had voted for it follow.
+- Each daemon votes for itself, which makes it a *candidate*, or for another candidate.
+- A candidate that learns of a candidate with a lower name withdraws, and votes for that candidate. The
+  daemons that had voted for the withdrawn candidate change their votes accordingly.
 - A candidate with enough votes forms the cluster, and never changes its vote.
 
-A vote is on disk before it is sent, and changes only when its candidate has given up.  Any two majorities
-have a daemon in common, and this one votes for the second candidate only after the first one gave up.  So
-there is one cluster, if at most N daemons take part, and none loses its disk before that.
+A vote is persisted before it is sent, and changes only after its candidate has withdrawn. Any two majorities
+share a daemon, which votes for the second candidate only after the first has withdrawn. So only one cluster
+is formed, provided that at most N daemons take part and none of them loses its disk during the election.
 
-We give up that others can step in: if the winner is lost just before it forms the cluster, an operator must
-begin again.
+The trade-off is that no other daemon can take over. If the winner is lost just before it forms the cluster,
+an operator must bootstrap again.
 """
 
 from __future__ import annotations
@@ -24,25 +25,37 @@ from collections.abc import Mapping
 from ring.ring import Peer
 
 CONSENSUS_MAX = 100
-"""The highest N.  More daemons would be slower and no safer, and any number can join later."""
+"""
+The largest allowed N.
+
+A larger election would be slower and no safer, and any number of daemons can join later.
+"""
 
 
 class FounderElection:
-    """The vote of this daemon."""
+    """
+    This daemon's part in the election.
+
+    The methods take `others`, which maps each other daemon to its vote, or to None if it has not voted yet.
+
+    Args:
+        me: The identity of this daemon.
+        expected: N, the number of daemons that take part.
+        vote: The vote that this daemon has persisted, if any.
+    """
 
     def __init__(self, me: Peer, expected: int, vote: Peer | None = None) -> None:
-        """`expected` is N, and `vote` is on disk."""
         self.expected = expected
         self.vote = vote
         self._me = me
 
     @property
     def quorum(self) -> int:
-        """How many votes decide: more than half of N."""
+        """The number of votes that win the election: more than half of N."""
         return self.expected // 2 + 1
 
     def vote_again(self, others: Mapping[Peer, Peer | None]) -> bool:
-        """Vote, or change the vote, given the votes of others.  Returns whether it has changed."""
+        """Casts or updates this daemon's vote, and returns whether the vote has changed."""
         before = self.vote
         if len(others) + 1 >= self.quorum and not self.has_won(others):
             if before in {None, self._me}:
@@ -52,12 +65,12 @@ class FounderElection:
         return self.vote != before
 
     def has_won(self, others: Mapping[Peer, Peer | None]) -> bool:
-        """Whether this daemon forms the cluster, given the votes of others."""
+        """Returns whether this daemon has enough votes to form the cluster."""
         votes = (self.vote, *others.values())
         return self.vote == self._me and votes.count(self._me) >= self.quorum
 
     def why(self, others: Mapping[Peer, Peer | None]) -> str:
-        """Why there is no cluster yet, and what to do."""
+        """Explains why no cluster has been formed yet, and what the operator can do."""
         votes = {self._me: self.vote, **others}
         names = ",".join(peer.name for peer in votes)
         if len(votes) < self.quorum:

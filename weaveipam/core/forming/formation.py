@@ -1,8 +1,10 @@
 """
-Forms a cluster, or finds one to join.
+Forms a new cluster, or finds an existing cluster to join.
 
-A daemon that belongs to no cluster asks all endpoints that it knows.  If a member answers, it joins.
-Otherwise the first of the `seeds` forms a cluster, or the daemon that wins the election of `consensus`.
+A daemon that belongs to no cluster periodically sends an `Inquiry` to all endpoints that it knows. If a
+member of a cluster responds, the daemon joins that cluster. Otherwise the first of the `seeds`, or the winner
+of the `consensus` election, becomes the *founder*. It creates the *genesis*, which consists of a random
+nonce, the founding members and the initial pools.
 """
 
 from __future__ import annotations
@@ -29,26 +31,32 @@ from weaveipam.core.protocol.values import ROUND_MAX, ClusterGenesis, Endpoint, 
 from weaveipam.core.state.settings import AllocationSettings
 
 GREETERS = 8
-"""Members that contact the endpoint of a lost founder in each round, as it listens for them."""
+"""
+The average number of members that contact a missing founder in each round, so that it rejoins their cluster.
+
+It also limits how many such members the founder remembers.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InitOptions:
-    """The options with which a daemon starts."""
+    """The bootstrap options of a daemon."""
 
     endpoint: Endpoint
     join: tuple[Endpoint, ...]
-    """The endpoints to ask for a cluster."""
+    """The endpoints to contact in order to find a cluster."""
     init: Init
-    """How to form a cluster."""
+    """The bootstrap method."""
     pools: tuple[Pool, ...]
-    """The pools of a cluster that this daemon forms."""
+    """The initial pools if this daemon forms a cluster."""
     waits_for: str = ""
-    """The reason to show while it waits; empty: the one that it finds itself."""
+    """
+    The reason to report while the daemon waits for a cluster. If empty, the daemon determines the reason.
+    """
 
 
 class Formation:
-    """Finds or forms a cluster for this daemon, and answers other daemons that have none yet."""
+    """Finds or forms a cluster for this daemon, and responds to other daemons that have no cluster yet."""
 
     def __init__(
         self, me: Peer, options: InitOptions, settings: AllocationSettings, rng: Random, now: float
@@ -64,30 +72,32 @@ class Formation:
         self._seeds = Seeds(me, options.init, options.pools, self._others, rng)
         self._election = FounderElection(me, options.init.consensus)
         self._accepted_from: Peer | None = None
-        """COMPAT(0.1.0, stored): the proposer of an unfinished ballot that this daemon accepted."""
+        """COMPAT(0.1.0, stored): the proposer of an unfinished ballot that this daemon has accepted."""
         self._is_first = False
-        """Whether this daemon forms a cluster at once, as it is certain that there is none."""
+        """Whether this daemon forms a cluster immediately, because it was told that none exists."""
         self._wait_reason = options.waits_for
-        """Why this daemon waits, if it was told so."""
+        """The externally supplied reason why this daemon waits; empty if there is none."""
         self._differed = False
-        """Whether a daemon with other options was reported already."""
+        """Whether a daemon with different bootstrap options has already been reported."""
         self._inquire_at = now
         self._alone_at = now + settings.listen_s
-        """When it may form a cluster alone, if it has heard of none."""
+        """When this daemon may form a cluster on its own, unless it has found one by then."""
         self._greeters: list[Endpoint] = []
-        """Endpoints of members that contacted this daemon, and that are not in its options."""
+        """
+        The endpoints of cluster members that have contacted this daemon, and that it did not know before.
+        """
         self._founder = ""
-        """The name of the daemon that formed the cluster, if it was alone."""
+        """The name of the daemon that formed the cluster on its own; empty if several daemons formed it."""
         self.refused = ""
-        """Why this daemon must not join the cluster that it found; empty if it may."""
+        """The reason why this daemon must not join the cluster that it has found; empty if it may join."""
         self._name_lasts_s = settings.name_conflict_s
         self._in_use_at = math.inf
-        """When a member first said that the name of this daemon is in use."""
+        """When a member first reported that this daemon's name is in use."""
         self._in_use_until = -math.inf
-        """When a member last said so."""
+        """When a member last reported that this daemon's name is in use."""
 
     def restore(self, records: Iterable[Record]) -> None:
-        """Load the known identities and the vote from the records of the store."""
+        """Loads the known identities and this daemon's vote from the stored records."""
         for record in records:
             match record:
                 case KnownPeer():
@@ -100,11 +110,11 @@ class Formation:
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when to call `wake`; infinity in a cluster."""
+        """When `wake` is next due, in seconds on the monotonic clock; `math.inf` once there is a cluster."""
         return self._inquire_at
 
     def reconfigure(self, request: SetJoin | SetInit | SetWaitReason | Join, now: float) -> None:
-        """Change the options.  Call `decide` afterwards."""
+        """Applies a request that changes the bootstrap options. Call `decide` afterwards."""
         match request:
             case SetJoin():
                 if self._inquire_at < math.inf and not {*request.join} <= {*self._options.join}:
@@ -113,14 +123,14 @@ class Formation:
             case SetWaitReason():
                 self._wait_reason = request.reason
             case SetInit(is_first=True):
-                self._is_first = not self.refused  # otherwise there is a cluster
+                self._is_first = not self.refused  # a refusal proves that a cluster exists
             case SetInit():
                 self._change_init(Init(request.seeds, request.consensus), now)
             case Join():
-                pass  # the node handles it
+                pass  # handled by the node
 
     def _change_init(self, init: Init, now: float) -> None:
-        """Begin again with another way to form a cluster."""
+        """Restarts the bootstrap with a different method, unless the daemon already belongs to a cluster."""
         if init == self._options.init or self._inquire_at == math.inf:
             return
         self._options = replace(self._options, init=init)
@@ -130,33 +140,34 @@ class Formation:
         self._inquire_at, self._alone_at = now, now + self._listen_s
 
     def set_endpoint(self, endpoint: Endpoint) -> None:
-        """Take another endpoint for this daemon."""
+        """Changes this daemon's own endpoint."""
         self._options = replace(self._options, endpoint=endpoint)
 
     def stop(self, genesis: ClusterGenesis) -> None:
-        """Stop asking for a cluster, as the daemon belongs to one now."""
+        """Stops sending inquiries, because the daemon now belongs to the cluster with this genesis."""
         self._inquire_at = math.inf
         self._founder = genesis.seeds[0].name if len(genesis.seeds) == 1 else ""
 
     def endpoints(self) -> tuple[Endpoint, ...]:
-        """The endpoints of the options, and of all known identities, without duplicates."""
+        """Returns the distinct endpoints of the `join` option and of all known identities, except its own."""
         found = dict.fromkeys((*self._options.join, *self.known.endpoints()))
         return tuple(endpoint for endpoint in found if endpoint != self._options.endpoint)
 
     @property
     def _asked(self) -> tuple[Endpoint, ...]:
-        """The endpoints to ask for a cluster."""
+        """The endpoints to which inquiries are sent."""
         return (*self.endpoints(), *self._greeters)
 
     def endpoints_to_greet(self, listening: frozenset[Endpoint]) -> set[Endpoint]:
         """
-        Endpoints at which members may run that do not know this cluster; at most one random endpoint.
+        Returns endpoints to contact because a daemon there may not know that this cluster exists.
 
-        Now and then also the endpoint of a daemon that formed this cluster alone. If it lost its disk, it
-        would form another cluster.
+        The result has one random endpoint that this daemon knows and at which no member is alive, if there is
+        one. If a single daemon formed the cluster and is missing, its endpoints are occasionally included
+        too, because it would form a second cluster if it has lost its disk.
 
         Args:
-            listening: The endpoints of all members.
+            listening: The endpoints of all live members.
         """
         missed = {*self._options.join, *self.known.endpoints()} - listening - {self._options.endpoint}
         if not missed:
@@ -167,11 +178,11 @@ class Formation:
 
     @property
     def may_form(self) -> bool:
-        """Whether this daemon may form a cluster, and not only join one."""
+        """Whether this daemon's options allow it to form a cluster, rather than only to join one."""
         return bool(self._options.init.consensus) or self._me.name in self._options.init.seeds
 
     def wake(self, now: float) -> list[Persist | SendMessage]:
-        """Ask all endpoints for a cluster, and vote if it is time."""
+        """Sends inquiries to all endpoints if they are due, and votes if possible."""
         steps: list[Persist | SendMessage] = []
         if self._inquire_at <= now:
             self._inquire_at = now + self._inquiry_s * self._rng.uniform(0.9, 1.1)
@@ -184,11 +195,12 @@ class Formation:
     def answer(
         self, asker: Header, inquiry: Inquiry, genesis: ClusterGenesis | None, *, in_use: bool
     ) -> list[Persist | Report | SendMessage]:
-        """Answer a daemon that belongs to no cluster."""
-        # Members store only members, as the space is limited and the other daemon may never join.
+        """Responds to the inquiry of a daemon that belongs to no cluster."""
+        # A cluster member stores only the identities of other members, because space is limited and the
+        # inquiring daemon may never join.
         met = self.known.store(asker.sender, asker.endpoint) if genesis is None else []
         if genesis is None and asker.sender not in self.known:
-            # Without the identity on disk, an answer could let a second cluster form.
+            # Responding before the identity is on disk could allow a second cluster to form.
             return [*met]
         noted = [] if genesis is not None else self._note(asker, Init(inquiry.seeds, inquiry.consensus))
         reply = self.reply(asker, genesis, in_use=in_use, back=inquiry.back)
@@ -198,11 +210,14 @@ class Formation:
         self, header: Header, source: Endpoint, ours: bytes, genesis: ClusterGenesis | None, now: float
     ) -> list[Report | SendMessage]:
         """
-        Handle a packet that no member of this cluster has sent.
+        Handles a packet whose sender is not a member of this daemon's cluster.
 
-        If it comes from another cluster, it is reported now and then, and its sender gets an answer: it may
-        hear of this cluster in no other way.  A daemon that is about to form a cluster alone asks the sender
-        first. The arguments are those of `OtherClusters.heard`, and `genesis` of this cluster.
+        A packet from another cluster is reported at a limited rate. With each report the sender gets a reply,
+        because it may have no other way to learn of this cluster. If this daemon is about to form a cluster
+        on its own, it first sends an inquiry to the sender.
+
+        `genesis` is the genesis of this daemon's cluster, or None if it has no cluster. The other arguments
+        are passed to `OtherClusters.heard`.
         """
         if genesis is None and self._forms_alone and header.cluster_id != UNFORMED:
             if header.endpoint not in self._asked and len(self._greeters) < GREETERS:
@@ -215,7 +230,7 @@ class Formation:
     def reply(
         self, asker: Header, genesis: ClusterGenesis | None, *, in_use: bool, back: bool = False
     ) -> SendMessage:
-        """The `InquiryReply` for another daemon, with the options, the vote and the cluster of this one."""
+        """Returns an `InquiryReply` with this daemon's bootstrap options, vote and genesis."""
         seeds, consensus = self._options.init
         earlier = self.known.latest_other(asker.sender)
         vote = self._election.vote if consensus else None
@@ -227,10 +242,11 @@ class Formation:
     def receive_reply(
         self, header: Header, reply: InquiryReply, now: float
     ) -> list[Persist | Report | SendMessage]:
-        """Note the answer of a daemon that belongs to no cluster either."""
+        """Records the reply of a daemon that belongs to no cluster either, and votes if possible."""
         met = self.known.store(header.sender, header.endpoint)
         if self._options.init.consensus and reply.earlier is not None:
-            # The daemon that knows the earlier identity may be gone next time.
+            # Persist this daemon's earlier identity, because the daemon that knows it may be gone after the
+            # next restart.
             met += self.known.store(reply.earlier, self._options.endpoint)
         noted = self._note(header, Init(reply.seeds, reply.consensus))
         other = self._others.others.get(header.sender.name)
@@ -240,7 +256,7 @@ class Formation:
         return [*met, *noted, *self.compare_init(header, reply), *self._vote()]
 
     def compare_init(self, header: Header, message: Inquiry | InquiryReply) -> list[Report]:
-        """Report another daemon that has other options to form a cluster, but only the first one."""
+        """Logs a warning about the first daemon whose bootstrap options conflict with this daemon's."""
         theirs, ours = Init(message.seeds, message.consensus), self._options.init
         if self._differed or theirs == ours or NOT_TO_FORM in {theirs, ours}:
             return []
@@ -254,14 +270,14 @@ class Formation:
         return [Report.warning("answers-full", peer=str(header.sender))]
 
     def _alike(self) -> list[OtherDaemon]:
-        """Daemons with the same options to form a cluster, sorted by name."""
+        """Returns the other daemons that have the same bootstrap options, sorted by name."""
         return [other for _, other in sorted(self._others.others.items()) if other.init == self._options.init]
 
     def _votes(self) -> dict[Peer, Peer | None]:
         """
-        The votes of all others.
+        Returns the vote of each other daemon, or None for a daemon that has not voted.
 
-        A daemon with an earlier identity does not count, as that one could have voted too.
+        A daemon with an earlier identity is left out, because that identity may have voted too.
         """
         votes = {other.header.sender: other.vote for other in self._alike()}
         return {
@@ -271,7 +287,7 @@ class Formation:
         }
 
     def _vote(self) -> list[Persist | SendMessage]:
-        """Vote or change the vote if it is time, and tell all others."""
+        """Casts or updates this daemon's vote if possible, persists it, and sends it to the other voters."""
         if (
             not self._options.init.consensus
             or self._why_no_vote()
@@ -284,7 +300,7 @@ class Formation:
         return [Persist((vote,), (), Durability.HOST), *replies]
 
     def _why_no_vote(self) -> str:
-        """Why this daemon must not vote; empty if it may."""
+        """Returns the reason why this daemon must not vote, or an empty string if it may."""
         alike = self._alike()
         if len(alike) + 1 > self._options.init.consensus:
             names = ",".join((self._me.name, *(other.header.sender.name for other in alike)))
@@ -310,7 +326,7 @@ class Formation:
         return "" if self._election.vote is not None else self._others.still_asking(self._asked)
 
     def check_name(self, reply: InquiryReply, now: float) -> str:
-        """Why this daemon must not join a cluster where its name is in use; empty if it may."""
+        """Updates and returns `refused`, which explains a name conflict that prevents joining the cluster."""
         name, earlier = self._me.name, reply.earlier
         if reply.in_use:
             self._in_use_at, self._in_use_until = min(self._in_use_at, now), now
@@ -328,7 +344,13 @@ class Formation:
         return self.refused
 
     def may_join(self, reply: InquiryReply) -> bool:
-        """Whether to join a cluster: its endpoints are in the options, or this daemon was a member of it."""
+        """
+        Returns whether this daemon may join the cluster that has sent the reply.
+
+        It always rejoins a cluster of which it was a member. Otherwise it does not join a cluster that
+        contacted it first. If it would form a cluster on its own, its `join` option must also list another
+        daemon.
+        """
         founders = () if reply.genesis is None else reply.genesis.seeds
         if reply.earlier is not None or any(founder.name == self._me.name for founder in founders):
             return True
@@ -339,7 +361,7 @@ class Formation:
         return self._options.init in {Init((self._me.name,)), Init(consensus=1)}
 
     def decide(self, now: float) -> ClusterGenesis | None:
-        """The birth of a new cluster, if this daemon may form one now; otherwise None."""
+        """Returns the genesis of a new cluster if this daemon may form one now, and otherwise None."""
         if self._is_first:
             return self._seeds.new_genesis()
         if self._forms_alone and (now < self._alone_at or self.refused):
@@ -355,7 +377,7 @@ class Formation:
         return [endpoint for endpoint in self._options.join if endpoint != self._options.endpoint]
 
     def why(self) -> str:
-        """Why this daemon belongs to no cluster yet, and what to do."""
+        """Explains why this daemon belongs to no cluster yet, and what the operator can do."""
         return self.refused or self._wait_reason or self._why() + self._others.silence(self.endpoints())
 
     def _why(self) -> str:
@@ -371,7 +393,7 @@ class Formation:
         return self._seeds.why(self._join_others)
 
     def answered(self) -> tuple[UnformedPeer, ...]:
-        """Daemons that belong to no cluster, and have no options to form one; sorted by name."""
+        """Returns the daemons that have responded, have no cluster and only join one, sorted by name."""
         return tuple(
             UnformedPeer(other.header.sender, other.header.endpoint, other.answered_at)
             for _, other in sorted(self._others.others.items())
@@ -379,16 +401,16 @@ class Formation:
         )
 
     def announce(self, genesis: ClusterGenesis) -> list[SendMessage]:
-        """Tell all daemons that wait of a new cluster.  They ask again if the message is lost."""
+        """Announces a new cluster to all waiting daemons, which inquire again if the message is lost."""
         return [self.reply(other.header, genesis, in_use=False) for other in self._others.others.values()]
 
     def heard_seeds(self, genesis: ClusterGenesis) -> list[Header]:
-        """The founding members of a cluster from which this daemon has heard."""
+        """Returns the packet headers of the founding members from which this daemon has heard."""
         return [
             other.header for other in self._others.others.values() if other.header.sender in genesis.seeds
         ]
 
 
 def is_sound(genesis: ClusterGenesis) -> bool:
-    """Whether the data of a new cluster are valid: it has seeds, and its pools do not overlap."""
+    """Returns whether a genesis is valid: it has at least one seed, and its pools do not conflict."""
     return bool(genesis.seeds) and not clashes(genesis.pools)

@@ -1,8 +1,9 @@
 """
-The identities of other daemons that this one has met.
+Remembers the identities (name and incarnation) of the other daemons that this daemon has met.
 
-They are on disk before this daemon answers.  A daemon that lost its disk no longer knows whether it formed a
-cluster, or for which daemon it voted.  The others tell it that it had an earlier identity.
+A daemon that has lost its disk no longer knows whether it formed a cluster, or for whom it voted, so it could
+cause a second cluster to form. To prevent that, each daemon persists a peer's identity before it responds to
+the peer, and later tells the peer if it had an earlier identity.
 """
 
 from __future__ import annotations
@@ -16,45 +17,44 @@ from weaveipam.core.protocol.records import KnownPeer
 from weaveipam.core.protocol.values import Endpoint
 
 IDENTITIES_MAX = 20_000
-"""Identities that are stored: several times the daemons of the largest cluster."""
+"""The maximum number of stored identities, which is several times the size of the largest cluster."""
 
 
 class KnownIdentities:
-    """Identities with the last endpoint of each."""
+    """The known identities, each with its most recent endpoint."""
 
     def __init__(self, me: Peer) -> None:
         self._me = me
         self._endpoints: dict[Peer, Endpoint] = {}
         self._by_name: dict[str, list[Peer]] = {}
-        """Sorted.  Most daemons have one identity."""
+        """The identities of each daemon name, sorted. Most daemons have only one."""
 
     def __contains__(self, peer: Peer) -> bool:
         return peer in self._endpoints
 
     def all(self) -> Iterable[Peer]:
-        """All identities."""
         return self._endpoints.keys()
 
     def endpoints(self) -> list[Endpoint]:
-        """The endpoints of all identities, sorted by identity."""
+        """Returns the endpoints of all identities, sorted by identity."""
         return [self._endpoints[peer] for peer in sorted(self._endpoints)]
 
     def endpoints_of(self, name: str) -> set[Endpoint]:
-        """The endpoints of all identities with a name."""
+        """Returns the endpoints of all identities that have this daemon name."""
         return {self._endpoints[peer] for peer in self._by_name.get(name, ())}
 
     def restore(self, record: KnownPeer) -> None:
-        """Add an identity that is on disk."""
+        """Adds an identity that was read from disk."""
         self._add(record.peer, record.endpoint)
 
     def store(self, peer: Peer, endpoint: Endpoint) -> list[Persist | Report]:
-        """Add an identity.  The result is empty if it is known at this endpoint already."""
+        """Adds an identity, and returns the write that persists it, or nothing if it is unchanged."""
         if peer == self._me or self._endpoints.get(peer) == endpoint:
             return []
-        # `latest_other` needs only the last two of each daemon.
+        # `latest_other` needs only the last two identities of each daemon.
         outdated = [other for other in self.others(peer)[:-1] if other < peer]
         if peer not in self and len(self._endpoints) - len(outdated) >= IDENTITIES_MAX:
-            # At the lowest level, as this comes with each packet, and does no harm in a cluster.
+            # Log at debug level, because this happens for every packet and is harmless once a cluster exists.
             return [Report.debug("lives-full", peer=str(peer))]
         for other in outdated:
             del self._endpoints[other]
@@ -64,11 +64,11 @@ class KnownIdentities:
         return [Persist((KnownPeer(peer, endpoint),), deleted, Durability.HOST)]
 
     def others(self, peer: Peer) -> list[Peer]:
-        """The other known identities of a daemon, sorted."""
+        """Returns the other known identities that have the same name as `peer`, sorted."""
         return [other for other in self._by_name.get(peer.name, ()) if other != peer]
 
     def latest_other(self, peer: Peer) -> Peer | None:
-        """The latest other identity with the name of this one, which can be that of this daemon."""
+        """Returns the latest other identity with the same name as `peer`, which may be this daemon's own."""
         others = self.others(peer)
         if self._me.name == peer.name and self._me != peer:
             others.append(self._me)

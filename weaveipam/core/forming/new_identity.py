@@ -1,9 +1,10 @@
 """
 Gives a daemon a new identity.
 
-It must do so if it was removed, if its disk went back in time, or if another daemon runs with a copy of its
-disk: others may own its addresses by now.  The new identity owns nothing at first.  It keeps what does not
-depend on the old one: the cluster, the rings, and the allocations, so that pods keep their addresses.
+A daemon needs a new identity if it was removed, if its disk was rolled back, or if another daemon runs with a
+copy of its disk, because other members may own its addresses by now. The new identity initially owns no
+addresses. The daemon keeps everything that does not depend on the old identity: the cluster, the rings, and
+its allocations, so that pods keep their addresses.
 """
 
 from __future__ import annotations
@@ -17,19 +18,23 @@ from weaveipam.core.protocol.records import Identity, Record, RecordKey
 from weaveipam.core.state.rings import RingChange
 
 INCARNATION_RANDOM_BITS = 20
-"""Random bits of an incarnation below its milliseconds: identities of the same millisecond still differ."""
+"""
+The number of random bits that follow the milliseconds in an incarnation number.
+
+They distinguish identities that are created in the same millisecond.
+"""
 
 NEW_IDENTITY_DETAIL = "this daemon is taking a new identity; try again in a moment"
-"""The answer to clients meanwhile."""
+"""The message with which client requests are rejected while the identity changes."""
 
 
 def lost_statement(me: Peer, learned: RingChange) -> Run | None:
     """
-    A statement that this identity made, and that its own ring does not have; None if there is none.
+    Returns a statement by this identity that was missing from its own ring, or None if there is none.
 
-    An owner writes its statements to disk before it sends them, so a missing one proves that the disk went
-    back in time.  Statements with epoch 0 do not count, as a new cluster or a decision makes them in its
-    name.
+    An owner persists its statements before it sends them, so learning of one from a peer proves that the disk
+    was rolled back. Statements with epoch 0 do not count, because the genesis or a decision makes those on
+    the owner's behalf.
     """
     own = (run for run in learned.won if run.author == me and run.token.epoch > 0)
     both = (
@@ -42,10 +47,10 @@ def lost_statement(me: Peer, learned: RingChange) -> Run | None:
 
 def next_identity(identities: Iterable[Peer], rng: Random) -> Peer:
     """
-    A later identity of the same daemon than all of these, of which there is at least one.
+    Returns a new identity that is later than all `identities`, which must not be empty.
 
-    It does not depend on the clock, which may have gone back too.  It has random bits, as two copies of one
-    disk may do this at once.
+    The result does not depend on the clock, which may have been set back too. It has random bits, because two
+    daemons with copies of one disk may take new identities at the same time.
     """
     latest = max(identities)
     return Peer(
@@ -58,12 +63,14 @@ def take_identity(
     identity: Peer, forgotten: Iterable[RecordKey], kept: Iterable[Record] = (), machine: str | None = None
 ) -> Persist:
     """
-    The write that gives a disk to another identity.  A crash leaves either the old one or the new one.
+    Returns the write that assigns the store to a new identity.
+
+    The write is atomic, so a crash leaves either the old identity or the new one.
 
     Args:
         identity: The new identity.
-        forgotten: Keys of the records that belong to the old identity, such as grants and cooldown.
-        kept: Records that replace some of them.
-        machine: As in `Identity`.
+        forgotten: The keys of the records that belong to the old identity, such as grants and cooldowns.
+        kept: Records that replace some of the deleted records.
+        machine: A hash of the host's machine ID, or None if the host has none.
     """
     return Persist((Identity(identity, machine), *kept), tuple(forgotten), Durability.HOST)

@@ -1,7 +1,7 @@
 """
-Reports packets of other clusters.
+Detects and reports packets from other clusters.
 
-Two clusters never merge.  An operator must give up one of them, and the report says how.
+Two clusters never merge. An operator must abandon one of them, and the report explains how.
 """
 
 from __future__ import annotations
@@ -11,31 +11,33 @@ from weaveipam.core.protocol.messages import UNFORMED, Header
 from weaveipam.core.protocol.values import Endpoint
 
 REPORT_INTERVAL_S = 60.0
-"""Seconds between two reports."""
+"""The minimum number of seconds between two reports."""
 LASTS_S = 60.0
-"""Seconds for which a cluster is shown after its last packet.  There is mostly one every few seconds."""
+"""Seconds for which a cluster is listed after its last packet. Packets usually arrive every few seconds."""
 CLUSTERS_MAX = 8
-"""Clusters that are shown.  On an open network, forged packets can name any number."""
+"""
+The maximum number of listed clusters. On an open network, forged packets can specify any number of them.
+"""
 
 
 class OtherClusters:
-    """The other clusters from which packets arrive."""
+    """The other clusters from which this daemon has recently received packets."""
 
     def __init__(self) -> None:
         self._heard: dict[bytes, tuple[float, str]] = {}
-        """For each cluster the time of its last packet, and what to do."""
+        """By cluster ID: the time of the cluster's last packet, and the advice for the operator."""
         self._unreported_count = 0
-        """Packets since the last report."""
+        """The number of packets from other clusters since the last report."""
         self._report_at = float("-inf")
 
     def heard(self, header: Header, source: Endpoint, ours: bytes, now: float) -> list[Report]:
         """
-        The report on a packet of another cluster, at most one each `REPORT_INTERVAL_S`.
+        Records a packet if it is from another cluster, and returns at most one report per interval.
 
         Args:
             header: The header of the packet.
-            source: The endpoint that it came from.
-            ours: The cluster that this daemon belongs to, or `UNFORMED`.
+            source: The endpoint that the packet came from.
+            ours: The ID of this daemon's cluster, or `UNFORMED` if it has none.
             now: Seconds on the monotonic clock.
         """
         if ours == UNFORMED or header.cluster_id in {UNFORMED, ours}:
@@ -64,9 +66,10 @@ class OtherClusters:
         return [report]
 
     def conflicts(self, now: float) -> tuple[str, ...]:
-        """A sentence with advice for each other cluster that still sends packets, sorted."""
+        """Returns a message with advice for each other cluster that still sends packets, sorted."""
         return tuple(sorted(advice for _, advice in self._shown(now).values()))
 
     def _shown(self, now: float) -> dict[bytes, tuple[float, str]]:
+        """Forgets the clusters that have stopped sending packets, and returns the rest."""
         self._heard = {cluster: heard for cluster, heard in self._heard.items() if now < heard[0] + LASTS_S}
         return self._heard

@@ -1,4 +1,4 @@
-"""The other daemons that belong to no cluster, with the options and votes that they have reported."""
+"""Tracks the other daemons that belong to no cluster yet, with their bootstrap options and votes."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.protocol.wording import listed
 
 OTHERS_MAX = 20_000
-"""Daemons to note while there is no cluster, besides the seeds."""
+"""The maximum number of daemons to track while there is no cluster. Seeds are tracked beyond this limit."""
 INQUIRIES_BEFORE_ALONE = 3
-"""How often to ask an endpoint before a cluster is formed without its answer."""
+"""The number of inquiries to send to an endpoint before a cluster may be formed without its response."""
 
 
 class Init(NamedTuple):
-    """The options of a daemon for forming a cluster."""
+    """A daemon's bootstrap method, as given by `--init`."""
 
     seeds: tuple[str, ...] = ()
-    """The names of the daemons that form it together, sorted."""
+    """The names of the daemons that form the cluster together, sorted."""
     consensus: int = 0
-    """How many daemons form it together, this one among them; 0 if they have names."""
+    """The number of daemons that elect a founder, including this daemon; 0 if there is no election."""
 
     def __str__(self) -> str:
         if self == NOT_TO_FORM:
@@ -33,40 +33,40 @@ class Init(NamedTuple):
 
 
 NOT_TO_FORM = Init()
-"""The options of a daemon that only joins."""
+"""The options of a daemon that only joins a cluster (`--init observe`)."""
 
 
 @dataclass(slots=True)
 class OtherDaemon:
-    """Another daemon without a cluster, as it has described itself."""
+    """Another daemon that belongs to no cluster, as described by its own messages."""
 
     header: Header
     init: Init
     answered: bool = False
     answered_at: float = -math.inf
-    """When it last answered, in seconds on the monotonic clock."""
+    """When the daemon last responded, in seconds on the monotonic clock."""
     earlier: Peer | None = None
-    """An earlier identity of this daemon that the other one knows."""
+    """An earlier identity of the local daemon that the other daemon knows; None if it knows none."""
     vote: Peer | None = None
-    """As in `InquiryReply`."""
+    """The daemon's vote in the election of a founder; None if it has not voted."""
 
 
 class OtherDaemons:
-    """The other daemons, by name, and how often each endpoint was asked."""
+    """The other daemons by name, and the number of inquiries that were sent to each endpoint."""
 
     def __init__(self) -> None:
         self.others: dict[str, OtherDaemon] = {}
         self._asked: dict[Endpoint, int] = {}
 
     def ask(self, endpoint: Endpoint) -> None:
-        """Count a request to an endpoint."""
+        """Counts an inquiry that is sent to an endpoint."""
         self._asked[endpoint] = self._asked.get(endpoint, 0) + 1
 
     def note(self, header: Header, init: Init, *, needed: bool) -> bool:
         """
-        Note a daemon and its options.
+        Records a daemon and its bootstrap options.
 
-        Returns False if there is no room for it.  There is always room for one that is `needed`.
+        Returns False if `OTHERS_MAX` is reached. The limit does not apply to a daemon that is `needed`.
         """
         name = header.sender.name
         other = self.others.get(name)
@@ -79,14 +79,18 @@ class OtherDaemons:
         return True
 
     def earlier_identity(self) -> str:
-        """A clause that names a daemon that knows an earlier identity of this one; empty if none does."""
+        """Returns a message if another daemon knows an earlier identity of this daemon, and otherwise ""."""
         for name, other in self.others.items():
             if other.earlier is not None:
                 return f"{name} knows an earlier identity of this daemon ({other.earlier})"
         return ""
 
     def still_asking(self, endpoints: Iterable[Endpoint]) -> str:
-        """An endpoint that has not answered, and was not asked often enough, in a sentence; empty if none."""
+        """
+        Returns a message about the first endpoint that is still worth waiting for, or "" if there is none.
+
+        That is an endpoint that has not responded, and has had fewer than `INQUIRIES_BEFORE_ALONE` inquiries.
+        """
         answered = {other.header.endpoint for other in self.others.values() if other.answered}
         for endpoint in endpoints:
             if endpoint not in answered and self._asked.get(endpoint, 0) < INQUIRIES_BEFORE_ALONE:
@@ -94,7 +98,7 @@ class OtherDaemons:
         return ""
 
     def silence(self, endpoints: Sequence[Endpoint]) -> str:
-        """The end of a sentence that names silent endpoints, and what to do; empty if a daemon answered."""
+        """Returns a message suffix with advice on unresponsive endpoints, or "" if any daemon responded."""
         silent = [
             str(endpoint) for endpoint in endpoints if self._asked.get(endpoint, 0) >= INQUIRIES_BEFORE_ALONE
         ]
@@ -107,7 +111,7 @@ class OtherDaemons:
         )
 
     def unlike(self, init: Init) -> str:
-        """The end of a sentence that names daemons with other options; empty if there are none."""
+        """Returns a message suffix that lists any daemons with conflicting options, and otherwise ""."""
         named = [
             f"{name} with {other.init}"
             for name, other in sorted(self.others.items())

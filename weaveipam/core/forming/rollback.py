@@ -1,26 +1,26 @@
 """
-Detects that the disk of a daemon went back in time, such as after a snapshot was restored.
+Detects that a daemon's disk was rolled back, for example because a snapshot was restored.
 
-Lost statements about owners come back by gossip.  Lost allocations do not, as only the daemon itself knows
-them. So each daemon has a *mark*: a number that it raises after a record with `raises_mark`, at most once in
-`rollback_mark_s`.  It writes the mark to disk, and sends it to `WITNESSES` members, which store it. After a
-restart, the daemon asks them.  If a witness knows a higher mark than its disk has, the daemon takes a new
-identity, as addresses that seem to be free may be in use.
+Gossip restores lost statements about ownership, but not lost allocations, which only the daemon itself knows.
+Each daemon therefore has a counter, its *mark*. The daemon raises the mark after it has written a record with
+`raises_mark`, at most once every `rollback_mark_s`. It persists the mark and sends it to `WITNESSES` members,
+which store it too. After a restart, the daemon queries these *witnesses*. If one of them knows a higher mark
+than the disk has, the daemon takes a new identity, because addresses that appear to be free may be in use.
 
-- There is no false alarm: a mark is on disk before it is sent.
-- A daemon with an old disk that serves alone raises its mark above the lost one.  So each message also has
-  the last *proven* mark, which was raised while witnesses confirmed the disk.
-- Not detected: allocations of the last `rollback_mark_s` before the daemon ended, and all others while no
-  witness can be reached.
+- There are no false alarms, because a mark is persisted before it is sent.
+- A daemon that serves from an old disk while it is isolated can raise its mark above the lost value. So each
+  message also carries the last *proven* mark, which was raised while witnesses had confirmed the disk.
+- A rollback is not detected if it loses only allocations from the last `rollback_mark_s` before the daemon
+  stopped, or while no witness is reachable.
 
-An elector must also not forget its votes, and a witness that was away confirms an old disk too. So an elector
-raises its mark at once when it has accepted a proposal, and sends its marks to all other electors as well.
-After a restart it takes no part in decisions until those that have answered are a majority without it: each
-majority that has counted its vote then has a member among them. It waits for them for `sync_wait` at most,
-or until they are being removed.
+An elector must not forget its Paxos votes either, but a witness that was down would confirm an old disk. So
+an elector raises its mark immediately when it accepts a proposal, and also sends its marks to all other
+electors. After a restart it takes no part in decisions until the electors that have responded form a quorum
+without it, because every quorum that counted its vote includes one of them. It stops waiting after
+`sync_wait`, or when the electors that it waits for are being removed.
 
-Witnesses are chosen by rendezvous hashing (Thaler and Ravishankar, 1998).  So after a restart the daemon asks
-the same ones, and a member that comes or goes changes at most one of them.
+Witnesses are chosen by rendezvous hashing (Thaler and Ravishankar, 1998). So a daemon queries the same
+witnesses after a restart, and a member that joins or leaves changes at most one of them.
 """
 
 from __future__ import annotations
@@ -43,19 +43,21 @@ from weaveipam.core.state.readiness import Readiness
 from weaveipam.core.state.settings import AllocationSettings
 
 WITNESSES = 3
-"""Members that store the mark of a daemon.  Two of them may be lost at once."""
+"""The number of members that store a daemon's mark, so that two of them can be lost at the same time."""
 WITNESSES_ASKED = 2 * WITNESSES
-"""Members to ask after a restart, as some witnesses may have been away when the mark was sent."""
+"""
+The number of members to query after a restart. Some witnesses may have been down when the mark was sent.
+"""
 NOTED_MAX = 20_000
-"""Daemons whose marks are stored."""
+"""The maximum number of other daemons whose marks are stored."""
 REPEAT_S = 5.0
-"""Seconds until a mark is sent again to a witness that does not answer."""
+"""Seconds until a mark is retransmitted to a witness that has not responded."""
 LOOK_S = 10.0
-"""Seconds between two checks whether the witnesses are still the same."""
+"""Seconds between two checks of whether the witnesses have changed."""
 
 
 class RollbackWitness:
-    """The mark of this daemon, and those for which it is a witness."""
+    """Maintains this daemon's mark, and stores the marks of the daemons for which it is a witness."""
 
     def __init__(
         self,
@@ -69,43 +71,47 @@ class RollbackWitness:
         self._readiness = readiness or Readiness()
         self._state: AcceptorState | None = None
         self._electors: frozenset[Peer] = frozenset()
-        """All electors, if this daemon is one of them."""
+        """All electors if this daemon is an elector, and otherwise empty."""
         self.doubt_until = -math.inf
-        """Until when the disk may lack votes, unless enough electors confirm it."""
+        """
+        When to stop waiting for other electors to confirm that no vote was lost; `-math.inf` afterwards.
+        """
         self._settings = settings
         self._membership = membership
         self._process = process
-        """The number of this process, as in `DuplicateIdentity`."""
+        """The number that distinguishes this process from other processes with the same identity."""
         self._mark = 0
         self._proven = 0
-        """The last mark that was raised while members confirmed this disk."""
+        """The last mark that was raised while members had confirmed this disk."""
         self._began = 0
-        """The mark on disk when this process started."""
+        """The mark that was on disk when this process started."""
         self.confirmed = True
         """
-        Whether a member has confirmed that mark to this process, if there was one.
+        Whether a member has confirmed the mark that this process found on disk, or there was no mark.
 
-        After a power failure, the first members that are back may not know it.
+        After a power failure, the first members to come back may not know that mark.
         """
         self._weight = lru_cache(NOTED_MAX)(partial(_weight, me.name))
-        """The weight of a member, by name.  It is cached, as a start needs all of them several times."""
+        """
+        Returns the rendezvous weight of a member name. Cached, because startup needs each one repeatedly.
+        """
         self._noted: dict[str, RollbackMark] = {}
+        """The marks that this daemon stores as a witness, by daemon name."""
         self._knows: dict[Peer, int] = {}
         """The mark that each member has confirmed to this process."""
         self._asked: dict[str, tuple[int, int | None]] = {}
-        """For each name the process that sent its mark last, and the mark that was stored before."""
+        """By daemon name: the process that last sent a mark, and the mark that was stored before it did."""
         self._due_at = math.inf
-        """When to raise the mark."""
+        """When to raise the mark next."""
         self._tell_at = math.inf
-        """When to check whether all witnesses know the mark.  It is not in `wake_at`: daemons wake often."""
+        """When to check that all witnesses know the mark. `wake_at` omits it, because daemons wake often."""
 
     @property
     def mark(self) -> int:
-        """The current mark."""
         return self._mark
 
     def restore(self, records: Iterable[RollbackMark], now: float) -> None:
-        """Load the marks from the records of the store."""
+        """Loads this daemon's own mark, and the marks that it stores as a witness."""
         self._noted = {record.peer.name: record for record in records}
         mine = self._noted.pop(self._me.name, None)
         self.confirmed = mine is None or mine.peer != self._me  # there is nothing to confirm
@@ -116,19 +122,19 @@ class RollbackWitness:
         self._review()
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
-        """The key of the record to delete when this daemon takes a new identity."""
+        """Returns the keys of the records to delete when this daemon takes a new identity."""
         return (RollbackMark(self._me, 0).record_key,) if self._mark else ()
 
     # Votes
 
     def follow(self, state: AcceptorState, now: float) -> None:
-        """Take the acceptor's state. After a vote, an elector raises its mark at once."""
+        """Tracks the acceptor's state, so that an elector raises its mark immediately after it has voted."""
         before, self._state = self._state, state
         if before is not None and (state is before or state == before):
             return
         self._electors = state.electors if self._me in state.electors else frozenset()
         if before is not None and state.vote is not None and state.vote != before.vote:
-            self.doubt_until = -math.inf  # it has voted as no elector, or was in no doubt
+            self.doubt_until = -math.inf  # it voted as a non-elector, or its disk was not in doubt
             self._due_at = now if self._electors else self._due_at
         self._review()
         if self._readiness.may_lack_votes:
@@ -136,38 +142,40 @@ class RollbackWitness:
 
     @property
     def unheard(self) -> frozenset[Peer]:
-        """The electors for which this daemon waits before it votes; empty if it waits for none."""
+        """The electors whose confirmation this daemon awaits before it votes; empty if it is not waiting."""
         return self._electors.difference(self._knows, (self._me,)) if self._is_in_doubt else frozenset()
 
     def write_off(self, gone: Iterable[Peer]) -> None:
-        """End the wait for electors if all that it waits for are being removed: they never answer."""
+        """Stops waiting if all awaited electors are being removed, because they will never respond."""
         if self._is_in_doubt and not self.unheard.difference(gone):
             self.doubt_until = -math.inf
             self._review()
 
     @property
     def _is_in_doubt(self) -> bool:
+        """Whether this daemon is an elector whose disk may have lost votes."""
         return self.doubt_until > -math.inf and bool(self._electors)
 
     def _review(self) -> None:
+        """Stops waiting once enough electors have confirmed the mark, and updates the node's readiness."""
         awaited = self.unheard.difference(() if self._state is None else self._state.fenced)
         if self._is_in_doubt and (not awaited or RULES.is_majority(self._electors, self._knows)):
             self.doubt_until = -math.inf
         self._readiness.may_lack_votes = self._is_in_doubt
 
-    # The mark of this daemon
+    # This daemon's own mark
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when `wake` has something to do."""
+        """When `wake` is next due, in seconds on the monotonic clock."""
         return min(self._due_at, self.doubt_until) if self.doubt_until > -math.inf else self._due_at
 
     def raise_soon(self, now: float) -> None:
-        """Raise the mark within `rollback_mark_s`, as others rely on a new record."""
+        """Schedules raising the mark within `rollback_mark_s`, because others rely on a new record."""
         self._due_at = min(self._due_at, now + self._settings.rollback_mark_s)
 
     def wake(self, now: float) -> list[Step]:
-        """Raise the mark if it is time, and send it to the witnesses that have not confirmed it."""
+        """Raises the mark if that is due, and sends it to the witnesses that have not confirmed it."""
         steps: list[Step] = []
         if -math.inf < self.doubt_until <= now:
             self.doubt_until = -math.inf
@@ -187,7 +195,7 @@ class RollbackWitness:
         return steps
 
     def ask(self, count: int = WITNESSES) -> list[SendMessage]:
-        """Send the mark to the first `count` witnesses and the other electors, unless they know it."""
+        """Sends the mark to the first `count` witnesses and the other electors, unless they know it."""
         electors = (as_identity(elector, self._membership) for elector in sorted(self._electors - {self._me}))
         present = (elector for elector in electors if elector is not None and elector.present)
         asked = {witness.peer: witness for witness in (*self._witnesses(count), *present)}
@@ -202,25 +210,25 @@ class RollbackWitness:
 
     @property
     def known(self) -> bool:
-        """Whether all witnesses that were asked have confirmed the mark."""
+        """Whether all witnesses that are queried after a restart have confirmed the current mark."""
         count = sum(mark == self._mark for mark in self._knows.values())
         if count < min(WITNESSES_ASKED, len(self._membership.alive())):
-            return False  # a quick answer, as this runs for each packet after a start
+            return False  # a shortcut, because this runs for every packet after a start
         return all(
             self._knows.get(witness.peer) == self._mark for witness in self._witnesses(WITNESSES_ASKED)
         )
 
     @property
     def partly_known(self) -> bool:
-        """Whether any member has answered, a witness or not."""
+        """Whether any member has responded, even if it is not a witness."""
         return bool(self._knows)
 
     def receive_reply(self, header: Header, reply: WitnessReply, *, serving: bool) -> list[TakeNewIdentity]:
         """
-        Handle the mark that a witness has stored. Returns `TakeNewIdentity` if this disk is outdated.
+        Handles a witness's reply, and returns `TakeNewIdentity` if it shows that this disk is outdated.
 
-        If it knows a later identity, that matters only until this daemon serves.  Otherwise two daemons with
-        the same name would replace each other for ever.
+        A witness that knows a later identity of this daemon counts only until this daemon starts serving.
+        Otherwise two daemons with the same name would keep replacing each other.
         """
         if reply.identity.name == self._me.name and reply.identity > self._me and not serving:
             return [
@@ -242,20 +250,20 @@ class RollbackWitness:
     def _witnesses(self, count: int) -> list[MemberView]:
         return nlargest(count, self._membership.alive(), key=lambda member: self._weight(member.peer.name))
 
-    # As a witness
+    # Acting as a witness for other daemons
 
     def receive_mark(self, header: Header, request: WitnessRequest) -> list[Persist | Report | SendMessage]:
-        """Store the mark of a member if it is new, and answer with the stored one."""
+        """Stores a member's mark if it is new, and responds with the stored mark."""
         peer = header.sender
         stored = self._noted.get(peer.name)
         if request.witness != self._me.name or (stored is not None and stored.peer > peer):
-            return []  # it is for another member, or from an earlier identity
+            return []  # the request is for another member, or from an earlier identity
         if stored is None and len(self._noted) >= NOTED_MAX:
             return [Report.warning("marks-full", peer=str(peer))]
         known = RollbackMark(peer, 0, 0, request.process)
         if stored is not None and stored.peer == peer:
             known = stored
-        if request.mark < known.mark:  # late, or of a disk that went back
+        if request.mark < known.mark:  # a delayed request, or the sender's disk was rolled back
             return [
                 SendMessage(header.endpoint, WitnessReply(peer, known.mark, request.process, known.proven))
             ]
@@ -269,10 +277,10 @@ class RollbackWitness:
         if noted == stored:
             return [response]
         self._noted[peer.name] = noted
-        # It may be lost with the host, as two other members have it.
+        # No fsync is needed: if this host fails, two other witnesses still have the mark.
         return [Persist((noted,), (), Durability.PROCESS), response]
 
 
 def _weight(me: str, name: str) -> bytes:
-    # Names hold no zero bytes, and if they did, any order will do.
+    # Names contain no zero bytes, and even if they did, any order of witnesses would work.
     return blake2b(f"{me}\0{name}".encode(), digest_size=8).digest()

@@ -1,10 +1,10 @@
 """
-Forming a cluster with `seeds=`: the first of these daemons, by name, decides.
+Forms a cluster with `seeds=`, where the seed whose name sorts first is the founder.
 
-It waits until each other seed has answered that it belongs to no cluster, has the same list, and knows no
-earlier identity of the first seed.  So one list cannot lead to two clusters: the first seed stores the new
-cluster before any other daemon hears of it, and if it loses its disk later, the others know its earlier
-identity.
+The first seed waits until every other seed has responded that it belongs to no cluster, has the same seed
+list, and knows no earlier identity of the first seed. One seed list therefore cannot produce two clusters:
+the first seed persists the new cluster before any other daemon learns of it, and if it later loses its disk,
+the other seeds know its earlier identity.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ BIRTH_NONCE_BYTES = 16
 
 
 class Seeds:
-    """Decides when the first seed may form the cluster. At other daemons it only waits."""
+    """Determines when the first seed may form the cluster. On all other daemons it only waits."""
 
     def __init__(
         self, me: Peer, init: Init, pools: tuple[Pool, ...], others: OtherDaemons, rng: Random
@@ -33,10 +33,10 @@ class Seeds:
 
     def decide(self, join_others: Sequence[Endpoint]) -> ClusterGenesis | None:
         """
-        The new cluster, if this daemon may form it now.
+        Returns the genesis of the new cluster if this daemon may form it now, and otherwise None.
 
         Args:
-            join_others: Endpoints of others, which a seed that is alone asks first.
+            join_others: The endpoints of other daemons, which a sole seed first asks for an existing cluster.
         """
         names = self._init.seeds
         if not names or self._me.name != names[0] or self._missing(join_others):
@@ -44,19 +44,19 @@ class Seeds:
         return self.new_genesis(self._others.others[name].header.sender for name in names[1:])
 
     def why(self, join_others: Sequence[Endpoint]) -> str:
-        """Why there is no cluster yet, and what to do."""
+        """Explains why no cluster has been formed yet, and what the operator can do."""
         waits = f"waiting for seed {self._init.seeds[0]} to form the cluster"
         if self._init.seeds == (self._me.name,):
             waits = "waiting a few seconds in case this daemon belongs to an existing cluster"
         return self._missing(join_others) or waits
 
     def new_genesis(self, others: Iterable[Peer] = ()) -> ClusterGenesis:
-        """The data of a new cluster with this daemon and some others."""
+        """Returns the genesis of a new cluster whose founding members are this daemon and `others`."""
         seeds = tuple(sorted((self._me, *others)))
         return ClusterGenesis(self._rng.randbytes(BIRTH_NONCE_BYTES), seeds, self._pools, by_majority=True)
 
     def _missing(self, join_others: Sequence[Endpoint]) -> str:
-        """Why this daemon cannot form the cluster yet; empty if it can."""
+        """Returns the reason why this daemon cannot form the cluster yet, or an empty string if it can."""
         for name in self._init.seeds:
             if name == self._me.name:
                 continue

@@ -1,4 +1,4 @@
-"""Logs why a daemon cannot allocate yet: when the reason changes, and again every minute."""
+"""Logs why a daemon cannot allocate yet, whenever the reason changes and otherwise once a minute."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from weaveipam.core.protocol.wording import same_reason
 from weaveipam.core.state.readiness import Readiness
 
 REPEAT_S = 60.0
-"""Seconds between two lines with the same reason, so that the end of a log has one."""
+"""Seconds after which an unchanged reason is logged again, so that the tail of the log always shows it."""
 
 
 class WaitingReasons:
     """
-    Writes the log lines, and keeps the reason for clients.
+    Logs why the daemon is not ready, and keeps the reason available for clients.
 
     Args:
-        readiness: Its `reason` is kept up to date.
-        refusal: Returns the answer to a client that asks now, at a time on the monotonic clock.
+        readiness: The object whose `reason` is kept up to date.
+        refusal: Returns the error that a client would get at a given time on the monotonic clock.
     """
 
     def __init__(self, readiness: Readiness, refusal: Callable[[float], Refusal]) -> None:
@@ -30,7 +30,7 @@ class WaitingReasons:
         self._repeat_at = -math.inf
 
     def say(self, now: float) -> list[Report]:
-        """The line to write now, if there is one.  Call it whenever the node wakes."""
+        """Returns the log line that is due, if any. Call it whenever the node wakes."""
         if self._readiness.serving and self._readiness.admitted:
             return []
         why = self._readiness.reason = self._refusal(now).detail

@@ -1,4 +1,4 @@
-"""The one way in which a daemon waits before it tries something again."""
+"""The timer with exponential backoff that the core uses for all retries."""
 
 from __future__ import annotations
 
@@ -8,42 +8,47 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Retry:
-    """A timer whose pause doubles from `first_s` up to `longest_s`. It is stopped at first."""
+    """A retry timer whose delay doubles from `first_s` up to `longest_s` seconds. It is initially stopped."""
 
     first_s: float
     longest_s: float = math.inf
     doublings: int = 0
-    """How often the pause has doubled."""
+    """The number of times that the delay has doubled."""
     at: float = math.inf
-    """Seconds on the monotonic clock: when the next try is due."""
+    """When the next attempt is due, in seconds on the monotonic clock; `math.inf` if the timer is stopped."""
 
     @property
     def pause_s(self) -> float:
-        """The next pause."""
+        """The next delay, in seconds."""
         return min(math.ldexp(self.first_s, self.doublings), self.longest_s)
 
     def soon(self, now: float) -> None:
-        """Try at once, and begin again with the first pause."""
+        """Schedules an immediate attempt, and resets the delay to `first_s`."""
         self.at, self.doublings = now, 0
 
     def start(self, now: float) -> None:
-        """Try after the first pause."""
+        """Resets the delay to `first_s`, and schedules an attempt after that delay."""
         self.doublings = 0
         self.again(now)
 
     def again(self, now: float, stretch: float = 1.0) -> None:
-        """Try after the next pause, and double it. A random `stretch` keeps daemons from trying together."""
+        """
+        Schedules an attempt after the current delay, and doubles the delay.
+
+        The delay of this attempt is multiplied by `stretch`. Pass a random value to add jitter, so that
+        daemons do not retry at the same time.
+        """
         self.at = now + self.pause_s * stretch
         self.slow_down()
 
     def slow_down(self) -> None:
-        """Double the next pause, unless it is the longest."""
+        """Doubles the next delay, unless it has reached `longest_s`."""
         self.doublings += self.pause_s < self.longest_s
 
     def late(self, now: float) -> None:
-        """Try after the longest pause."""
+        """Schedules an attempt after the longest delay."""
         self.at = now + self.longest_s
 
     def stop(self) -> None:
-        """Do not try again."""
+        """Cancels the scheduled attempt."""
         self.at = math.inf

@@ -1,10 +1,20 @@
 """
-The rules that keep decisions safe.
+The safety rules of the consensus protocol.
 
-Each rule is one method. `docs/design/safety.md` lists them under the same names, and explains why they are
-enough. `python -m simulations explore --without NAME` shows what goes wrong without one of them.
+Each rule is a method, and its docstring starts with the rule's name. `docs/design/safety.md` lists the rules
+under the same names, and explains why they are sufficient. `python -m simulations explore --without NAME`
+disables one rule and prints a counterexample.
 
-A member that is being removed is *fenced*: from their promise on, the others ignore it.
+The rules use these terms:
+
+- The *electors* are the voting members, and a *quorum* is a majority of them. The *first elector* is the one
+  whose identity sorts first.
+- A *vote* is a proposal that a member has accepted, together with its ballot.
+- A *statement* is an entry of the ring: the owner of a range, the statement's author, and a version
+  (*token*).
+- A member that is being removed is *fenced*: the other members ignore it once they have promised. It is
+  *closed* once a decision has ended its membership, until a decision reclaims its addresses.
+- A member *withholds* addresses when it stops allocating them because a pool is about to lose them.
 """
 
 from __future__ import annotations
@@ -17,25 +27,28 @@ from weaveipam.core.protocol.values import RingRuns
 
 
 class Rules:
-    """All rules. The explorer overrides single ones."""
+    """The safety rules, as methods that the model checker (the *explorer*) can override one at a time."""
 
     def vote_to_repeat(self, votes: Iterable[Vote]) -> Vote | None:
         """
-        R1: the proposal to repeat, which is the one accepted in the highest ballot; None if there is none.
+        R1: a proposer repeats the proposal that was accepted in the highest ballot.
+
+        Returns that vote, or None if no member has accepted a proposal.
 
         Source: Lamport, "Paxos Made Simple" (2001), section 2.2, P2c.
         """
         return max(votes, key=lambda vote: vote.ballot, default=None)
 
     def ignores(self, run: Run, fenced: Collection[Peer]) -> bool:
-        """R2: after its promise, a member ignores statements by fenced members."""
+        """R2: after its promise, a member ignores statements whose author is fenced."""
         return run.author in fenced
 
     def trusts(self, run: Run, fenced: Collection[Peer], decided: int) -> bool:
         """
-        R2: whether a member merges a statement that it received, when it knows the first `decided` decisions.
+        R2: a member merges a statement only if its author is not fenced and its generation is known.
 
-        Statements of later decisions are sent again when the member knows these.
+        `decided` is the number of the last decision that the member knows. Statements from later decisions
+        are sent again once the member has learned those decisions.
         """
         return run.token.generation <= decided and not self.ignores(run, fenced)
 
@@ -44,175 +57,196 @@ class Rules:
         return peer not in fenced
 
     def fits_ballot(self, fenced: Collection[Peer], more: Collection[Peer]) -> bool:
-        """R3: if members are fenced that the ballot does not name, all promise again in a new ballot."""
+        """R3: if more members are fenced than the ballot lists, all members promise again in a new ballot."""
         return set(more) <= set(fenced)
 
     def is_quorum(self, needed: Collection[Peer], answered: Collection[Peer]) -> bool:
-        """R4: the quorum is every member that any elector has admitted and that is not fenced."""
+        """
+        R4: every remaining member must respond before a decision takes a member's addresses.
+
+        The remaining members are those that any elector has admitted and that are not fenced. Despite its
+        name, this method requires all of them. `is_majority` defines the quorum of the electors.
+        """
         return set(needed) <= set(answered)
 
     def electors_suffice(self, fenced: Collection[Peer], electors: Collection[Peer]) -> bool:
         """
-        R4-affirmed, R4-half: whether the remaining members may decide without a list of survivors.
+        R4-affirmed, R4-half: unless a quorum of the electors remains, the operator lists the survivors.
 
-        A majority of the electors has admitted each member, so any majority knows all members. Of two halves,
-        only the one with the first elector counts as a majority. Otherwise they could remove each other.
+        Returns whether the electors that are not fenced form a quorum. A quorum has admitted each member, so
+        any quorum knows all members. If exactly half of the electors remain, they are a quorum only if they
+        include the first elector. Otherwise two halves could remove each other.
         """
         left = set(electors).difference(fenced)
         return 2 * len(left) + (min(electors) in left) > len(set(electors))
 
     def takes_effect(self, *, complete: bool) -> bool:
         """
-        R5: a proposal has no effect before the decision is complete.
+        R5: a proposal has no effect until the decision is complete.
 
-        If it fails, the decision that is made instead uses the same tokens for other owners.
+        If the proposal fails, the decision that replaces it uses the same tokens for different owners.
         """
         return complete
 
     def must_stop(self, me: Peer, fenced: Collection[Peer]) -> bool:
-        """R6: a member that hears of its removal stops at once."""
+        """R6: a member that learns of its own removal stops immediately."""
         return me in fenced
 
     def refuses_removal(self, heard: Collection[Peer], *, forced: bool) -> bool:
-        """R7: a member that has just heard from a daemon refuses to remove it, unless it is forced to."""
+        """R7: a member that has just heard from a daemon refuses its removal, unless that is forced."""
         return bool(heard) and not forced
 
-    # Changes of pools
+    # Pool changes
 
     def may_vacate(self, *, in_use: bool) -> bool:
-        """`uses`: a change of pools takes no address that is in use at any member."""
+        """`uses`: a pool change removes no address that is in use at any member."""
         return not in_use
 
     def vote_failed(self, *, in_use: bool) -> bool:
         """
-        `votes`: an accepted proposal is dropped only if an address that it takes from a pool is in use.
+        `votes`: an accepted proposal is discarded only if it would remove an address that is in use.
 
-        Members that accept a proposal do not give out these addresses. So one member has not accepted it,
-        and after its new promise it never will.
+        A member that accepts a proposal stops allocating the addresses that the proposal removes from a pool.
+        So a member that uses such an address has not accepted the proposal, and after its new promise it
+        never will.
         """
         return in_use
 
     def all_withheld(self, asked: Collection[RingRanges], vacated: Collection[RingRanges]) -> bool:
-        """`taken-up`: all members have promised to give out none of the addresses that the proposal takes."""
+        """`taken-up`: all members must have promised to withhold the addresses that the proposal removes."""
         return set(asked) == set(vacated)
 
     def keeps_withholding(self, *, same_ballot: bool) -> bool:
         """
-        `late-call`: a member gives out none of these addresses while the ballot lasts.
+        `late-call`: a member withholds addresses for as long as the ballot lasts.
 
-        The proposer may ask again for other addresses, and its earlier call may arrive last.
+        The proposer may ask about different addresses in a later round of the same ballot, and its earlier
+        request may arrive last.
         """
         return same_ballot
 
-    # Decisions of a majority
+    # Majority decisions
 
     def is_majority(self, electors: Collection[Peer], answered: Collection[Peer]) -> bool:
-        """`majority`: more than half of the electors must answer, or the half with the first elector."""
+        """`majority`: more than half of the electors must respond, or exactly half including the first."""
         return self.electors_suffice(set(electors).difference(answered), electors)
 
     def has_roster(self, electors: Collection[Peer], accepted: Collection[Peer]) -> bool:
-        """`new-electors`: a majority of the next electors must accept too, and so gets the roster."""
+        """`new-electors`: a quorum of the next electors must accept too, and thereby receives the roster."""
         return self.is_majority(electors, accepted)
 
     def may_free(self, *, all_promised: bool) -> bool:
-        """`closed`: a closed member loses its addresses if all others have promised, or by `renewed`."""
+        """
+        `closed`: a closed member's addresses are reclaimed only if all remaining members have promised.
+
+        The rule `renewed` is the only exception.
+        """
         return all_promised
 
     def owners_suffice(self, unconfirmed: Collection[RingRanges]) -> bool:
-        """`owners`: without some members, a pool only loses addresses that the others own and withhold."""
+        """
+        `owners`: a pool loses only addresses that the promising members own and withhold.
+
+        The rule applies unless all members have promised. `unconfirmed` contains the addresses that no
+        promise covers.
+        """
         return not unconfirmed
 
     def withholds_until_decided(self) -> bool:
         """
-        `withheld`: a member withholds such addresses until it knows the decision, also in later ballots.
+        `withheld`: a member withholds addresses until it learns the decision, even during later ballots.
 
-        The electors may have made the decision without it.
+        The electors may have made the decision without this member.
         """
         return True
 
     def restates_owners(self, *, all_promised: bool) -> bool:
         """
-        `restated`: without some members, a decision names the owners of the addresses that it excludes.
+        `restated`: unless all members have promised, a decision restates who owns the excluded addresses.
 
-        They get its generation. So a member that has missed it cannot receive them, and give them out.
+        The addresses get the decision's generation, so a member that has missed the decision cannot receive
+        and allocate them.
         """
         return not all_promised
 
     def missed_statements(self, statements: tuple[RingRuns, ...]) -> tuple[RingRuns, ...]:
-        """`caught-up`: a member learns a decision that it has missed together with the owners it names."""
+        """`caught-up`: a member learns a missed decision together with the owners that it assigns."""
         return statements
 
     def is_own_vote(self, *, same_ballot: bool) -> bool:
-        """`own-ballot`: a member takes its vote for the decision only if that very ballot was complete."""
+        """`own-ballot`: a member treats its vote as the decision only if that same ballot was completed."""
         return same_ballot
 
     def learns_from(self, sender: Peer, fenced: Collection[Peer]) -> bool:
         """
         `lost-majority`: a member learns neither decisions nor owners from fenced members.
 
-        If these were most electors, they may have made decisions that the survivors make differently.
+        If the fenced members were a quorum, they may have made decisions that the survivors make differently.
         """
         return sender not in fenced
 
     def skips(self) -> int:
-        """`skips`: survivors give their decision a number above all that the lost electors have used."""
+        """`skips`: survivors give their decision a higher number than the lost electors have used."""
         return SURVIVORS_SKIP
 
     # Members that are marked as absent
 
     def may_transfer_to(self, peer: Peer, absent: Collection[Peer]) -> bool:
-        """`absent`: a member transfers nothing to a member that it knows to be marked."""
+        """`absent`: a member transfers nothing to a member that it knows to be marked as absent."""
         return peer not in absent
 
     def postdates_marks(self, run: Run, marked_at: int) -> bool:
         """
-        `renewed`: without marked members, a decision takes only addresses with tokens as new as the marks.
+        `renewed`: without the marked members, a decision takes only addresses renewed since the marks.
 
-        Every owner of such an address has known the marks, so none has transferred it to a marked member.
+        `marked_at` is the number of the latest decision that marked one of those members as absent. Every
+        owner of an address with at least that generation knew the marks, so none has transferred the address
+        to a marked member.
         """
         return run.token.generation >= marked_at
 
     def ignores_late_grant(self, run: Run, me: Peer, removed: Collection[Peer]) -> bool:
         """
-        `late-grant`: after its promise, a member takes no address from a member that was removed earlier.
+        `late-grant`: after its promise, a member accepts no address from a previously removed member.
 
-        The removed member may have got it from a marked one, so that only this decision takes it.
+        The removed member may have received the address from a member that was marked as absent. Its removal
+        then missed the address, and the current decision reclaims it.
         """
         return run.owner == me and run.author in removed
 
     # Names
 
     def is_name_stored(self, electors: Collection[Peer], stored_by: Collection[Peer]) -> bool:
-        """`name-stored`: a member uses a new name only when a majority of the electors has stored it."""
+        """`name-stored`: a member uses a new name only after a quorum of the electors has stored it."""
         return self.is_majority(electors, stored_by)
 
     def freezes_names(self, *, listed: bool) -> bool:
-        """`names-frozen`: a member that has listed the names in use adds none until it knows the decision."""
+        """`names-frozen`: after listing the names in use, a member adds none until it learns the decision."""
         return listed
 
     def passes_names_on(self, *, new_electors: bool) -> bool:
-        """`names-passed`: a decision that chooses other electors gives them all names in use."""
+        """`names-passed`: a decision that chooses different electors gives them all names in use."""
         return new_electors
 
     def ends_name(self, stored: NameRecord, ended: NameRecord) -> bool:
-        """`name-ended`: the end of a name does not delete the record of a later use."""
+        """`name-ended`: the end (tombstone) of a name does not delete the record of a later use."""
         return stored.token <= ended.token
 
     def stores_ends(self) -> bool:
-        """`end-stored`: an elector stores the end of a name, since another one may still have its record."""
+        """`end-stored`: an elector stores a name's end, because another elector may still have the record."""
         return True
 
     def is_outdated(self, record: NameRecord, listed: int) -> bool:
-        """`names-listed`: a list of all names wins against the records that electors have stored before."""
+        """`names-listed`: a complete list of names supersedes the records that electors stored before it."""
         return 0 < record.number <= listed
 
     # Admission of new members
 
     def may_admit(self, vote: Vote | None) -> bool:
         """
-        `enrols`: an elector admits no member between its acceptance and the end of the decision.
+        `enrols`: an elector admits no member between accepting a proposal and the end of the decision.
 
-        The decision would not know the new member.
+        Otherwise the decision would overlook the new member.
         """
         return vote is None
 
@@ -222,9 +256,10 @@ class Rules:
 
     def may_complete(self, *, admitted: bool, same: bool) -> bool:
         """
-        `passed-over`: a member that is not admitted yet completes only the decision that it has accepted.
+        `passed-over`: a member that is not yet admitted completes only the exact decision that it accepted.
 
-        If all electors that knew it were removed, the others may have made another decision without it.
+        If all electors that knew the member were removed, the others may have made a different decision
+        without it.
         """
         return admitted or same
 
@@ -232,12 +267,13 @@ class Rules:
         """
         `admits`: a decision admits only the members that it makes electors.
 
-        Others have accepted it too, but its last ballot may not have known them.
+        Other members have accepted the proposal too, but the ballot that completed it may not have known
+        them.
         """
         return elector
 
     def is_admitted(self, electors: Collection[Peer], admitted_by: Collection[Peer]) -> bool:
-        """`admitted`: a new member may own addresses when a majority of the electors has stored its name."""
+        """`admitted`: a new member may own addresses only after a quorum has stored its name."""
         return self.electors_suffice(set(electors).difference(admitted_by), electors)
 
 

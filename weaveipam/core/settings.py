@@ -13,34 +13,37 @@ from weaveipam.core.state.settings import AllocationSettings
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeSettings:
-    """Everything that is configured for a node."""
+    """The complete configuration of a node."""
 
     endpoint: Endpoint
-    """Where peers reach this node."""
+    """The endpoint at which peers reach this node."""
     join: tuple[Endpoint, ...] = ()
-    """Daemons to ask for a cluster."""
+    """The endpoints of the daemons to contact in order to join a cluster."""
     seeds: tuple[str, ...] = ()
     """
-    Names of the daemons that form a cluster together, sorted.
+    The names of the daemons that bootstrap a cluster together, sorted.
 
-    With its own name alone the node forms a cluster at once. Without names it only joins.
+    If the node is the only seed, it forms a cluster on its own. With neither seeds nor `consensus`, it only
+    joins an existing cluster.
     """
     consensus: int = 0
-    """Without `seeds`: the number of daemons, this one included, that agree on a new cluster."""
+    """The number of daemons, including this one, that elect the founder of a new cluster without `seeds`."""
     pools: tuple[Pool, ...] = ()
-    """The pools of a cluster that this node forms, sorted by name."""
+    """The initial pools if this node forms a cluster, sorted by name."""
     gossip: GossipSettings = field(default_factory=GossipSettings)
     allocation: AllocationSettings = field(default_factory=AllocationSettings)
     wire: codec.Wire = codec.WIRE
-    """The protocol versions of this release. Simulated upgrades use others."""
+    """The protocol versions of this release. The simulator overrides them to test upgrades."""
     keyring: KeyRing = UNSEALED
     session: bytes = b""
-    """8 random bytes, new at every start. May be empty if packets are never encrypted."""
+    """Eight random bytes that are regenerated at every start. May be empty if encryption is never enabled."""
     waits_for: str = ""
-    """As `reason` in `SetWaitReason`, from the start."""
+    """The reason to report while the node belongs to no cluster, until `SetWaitReason` replaces it."""
     stays_out: bool = False
-    """Whether a daemon that has left goes on running until it is told to join. Otherwise it exits."""
+    """
+    Whether a daemon that has left the cluster keeps running until it is told to join, instead of exiting.
+    """
     on_kubernetes: bool = False
     """Whether messages also suggest what to do with Node objects."""
     common_options: tuple[tuple[str, str], ...] = ()
-    """Names and values of options that all members should have in common. They are only compared."""
+    """The names and values of options that should be equal on all members. They are only compared."""

@@ -1,4 +1,8 @@
-"""Parts of a node that have something to do when time passes."""
+"""
+The interface of the node's components that have timers.
+
+The core has no clock. Instead, each component reports its next deadline, and its owner calls it at that time.
+"""
 
 from __future__ import annotations
 
@@ -9,27 +13,25 @@ from weaveipam.core.protocol.effects import Step
 
 
 class Timed(Protocol):
-    """A part that is woken. Its owner lists it once, for both `wake_at` and `wake`."""
+    """A component with a timer. Its owner keeps one list of such components for both `wake_at` and `wake`."""
 
     @property
     def wake_at(self) -> float:
-        """Seconds on the monotonic clock: when to call `wake` at the latest."""
+        """The latest time at which `wake` must be called, in seconds on the monotonic clock."""
 
     def wake(self, now: float, /) -> Sequence[Step]:
-        """Do what is due. An early call does no harm."""
+        """Performs the work that is due. Calling it early is harmless."""
 
 
 class Timer(NamedTuple):
-    """Makes a `Timed` of two functions."""
+    """An adapter that implements `Timed` with two functions: one for the deadline, and one for the work."""
 
     due: Callable[[], float]
     action: Callable[[float], Sequence[Step]]
 
     @property
     def wake_at(self) -> float:
-        """As in `Timed`."""
         return self.due()
 
     def wake(self, now: float, /) -> Sequence[Step]:
-        """As in `Timed`."""
         return self.action(now)

@@ -25,13 +25,13 @@ from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.settings import AllocationSettings
 
-LOOKS_MIN = 2
+CHECKS_MIN = 2
 """
 The minimum number of consecutive housekeeping checks that must find a member unreachable to mark it.
 
 A restart takes less time than that.
 """
-MEMBERS_PER_LOOK = 8
+MEMBERS_PER_CHECK = 8
 """
 The number of members for which one more check is required.
 
@@ -100,7 +100,7 @@ class AbsenceWatch:
     def __init__(self, settings: AllocationSettings, rng: Random) -> None:
         self._settings = settings
         self._rng = rng
-        self._looks: dict[Peer, int] = {}
+        self._missed_checks: dict[Peer, int] = {}
         """For each unreachable member, the number of consecutive checks that have found it unreachable."""
         self.overdue: frozenset[Peer] = frozenset()
         """The members that have been unreachable for long enough to be marked."""
@@ -111,9 +111,9 @@ class AbsenceWatch:
 
     def count(self, unreachable: Collection[Peer], member_count: int) -> None:
         """Records which members a housekeeping check has found unreachable, and updates `overdue`."""
-        needed = min(LOOKS_MIN + member_count // MEMBERS_PER_LOOK, LOOKS_MAX)
-        self._looks = {member: self._looks.get(member, 0) + 1 for member in unreachable}
-        self.overdue = frozenset(member for member, looks in self._looks.items() if looks >= needed)
+        needed = min(CHECKS_MIN + member_count // MEMBERS_PER_CHECK, LOOKS_MAX)
+        self._missed_checks = {member: self._missed_checks.get(member, 0) + 1 for member in unreachable}
+        self.overdue = frozenset(member for member, checks in self._missed_checks.items() if checks >= needed)
 
     def schedule_return(self, me: Peer, config: ClusterConfig, now: float) -> None:
         """

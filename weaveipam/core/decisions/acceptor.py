@@ -184,7 +184,7 @@ class AcceptorState:
                 Only the proposer declines for this reason. Other members report them in their promise.
             rules: The safety rules. The model checker disables individual rules.
         """
-        declined = self._wrong_number(request.number, request.ballot)
+        declined = self._decline_wrong_number(request.number, request.ballot)
         if declined is not None:
             return self, declined
         if not self.fenced.issubset((*request.fenced, *self.config.closed)):
@@ -195,12 +195,12 @@ class AcceptorState:
         if running and request.ballot.proposer == self.me:
             return self, Declined(request.number, request.ballot, Objection.HEARD, self.promised, running)
         fenced = self.fenced.union(request.fenced)
-        same = request.ballot == self.promised
+        same_ballot = request.ballot == self.promised
         # The proposer may still count an earlier promise of this ballot, which lacks the new member.
-        roster_grew = self.roster_grew and same
+        roster_grew = self.roster_grew and same_ballot
         withholds = request.vacates
-        lasting = self.config.by_majority and rules.withholds_until_decided()
-        if self.withholds and (lasting or rules.keeps_withholding(same_ballot=same)):
+        until_decided = self.config.by_majority and rules.withholds_until_decided()
+        if self.withholds and (until_decided or rules.keeps_withholding(same_ballot=same_ballot)):
             withholds = merge_spans((*self.withholds, *withholds))
         after = replace(
             self, promised=request.ballot, fenced=fenced, roster_grew=roster_grew, withholds=withholds
@@ -211,7 +211,7 @@ class AcceptorState:
 
     def accept(self, request: Accept, rules: Rules = RULES) -> tuple[AcceptorState, Declined | None]:
         """Handles `Accept` (phase 2). Returns the next state, and the objection if this member declines."""
-        declined = self._wrong_number(request.number, request.ballot)
+        declined = self._decline_wrong_number(request.number, request.ballot)
         if declined is not None:
             return self, declined
         # A higher ballot is declined too, because its proposal was chosen without this member's promise.
@@ -331,7 +331,7 @@ class AcceptorState:
             put.append(ConfigRecord(self.config))
         if self.admitted and not before.admitted:
             put.append(Admitted(self.config.number))
-        promised, was = (
+        promised, promised_before = (
             Promised(
                 state.promised,
                 tuple(sorted(state.fenced)),
@@ -341,7 +341,7 @@ class AcceptorState:
             )
             for state in (self, before)
         )
-        if promised != was:
+        if promised != promised_before:
             put.append(promised)
         if self.vote != before.vote:
             if self.vote is not None:
@@ -357,7 +357,7 @@ class AcceptorState:
         promised = Promised(None, (), roster_grew=False).record_key
         return (*keys, *vote, promised, Admitted(0).record_key)
 
-    def _wrong_number(self, number: int, ballot: Ballot) -> Declined | None:
+    def _decline_wrong_number(self, number: int, ballot: Ballot) -> Declined | None:
         if number == self.config.number + 1:
             return None
         why = Objection.DECIDED if number <= self.config.number else Objection.UNKNOWN
@@ -388,8 +388,10 @@ def statements_about(
         ring_ids.update(known)
     for ring in sorted(ring_ids):
         runs = known.get(ring, EMPTY)
-        theirs = [run.range for run in runs if run.owner in fenced or run.author in fenced] if fenced else []
-        parts = union((*ranges.get(ring, ()), *theirs))
+        of_fenced = (
+            [run.range for run in runs if run.owner in fenced or run.author in fenced] if fenced else []
+        )
+        parts = union((*ranges.get(ring, ()), *of_fenced))
         inside = tuple(run for part in parts for run in runs.within(part))
         if inside:
             found.append(RingRuns(ring, inside))
@@ -439,7 +441,7 @@ class Acceptor:
         """The members that decisions have removed, as far as the configuration still lists them."""
         self._withheld: tuple[RingRanges, ...] = ()
         """The cached value of `state.withheld`."""
-        self._heard: dict[Peer, float] = {}
+        self._heard_at: dict[Peer, float] = {}
         """When the last packet from each member arrived."""
         self.proposed: ClusterConfig | None = None
         """The configuration that resulted from the last decision that this member proposed."""
@@ -510,7 +512,7 @@ class Acceptor:
         self, state: AcceptorState, statements: Iterable[RingRuns], removed: Sequence[Peer], now: float
     ) -> list[Step]:
         """Applies a decision to the acceptor state and the rings, and starts to adopt allocations."""
-        earlier = self.adoption.finish(now)
+        adoption_steps = self.adoption.finish(now)
         before, name_space = self.state, self._local.pools.name_space()
         owners_before = dict(self.rings) if state.config.kept else {}
         from_disk = frozenset(self._local.foreign.all()) if state.config.kept else frozenset()
@@ -538,12 +540,12 @@ class Acceptor:
         # These writes must be atomic with the decision, because nothing would repeat them after a crash.
         writes += [step for step in after if isinstance(step, Persist)]
         others = [step for step in after if not isinstance(step, Persist)]
-        is_news = before.admitted or before.vote is not None
+        should_report = before.admitted or before.vote is not None
         return [
-            *earlier,
+            *adoption_steps,
             combine(*writes),
             *others,
-            *(_report_decision(before.config, state.config, removed) if is_news else ()),
+            *(_report_decision(before.config, state.config, removed) if should_report else ()),
         ]
 
     def _forget_names(self, before: ClusterConfig, space_before: Iterable[RingRanges]) -> list[Persist]:
@@ -562,9 +564,9 @@ class Acceptor:
 
     def hear(self, sender: Peer, now: float) -> None:
         """Records that a packet from `sender` has arrived."""
-        if len(self._heard) >= HEARD_MAX and sender not in self._heard:
-            del self._heard[next(iter(self._heard))]
-        self._heard[sender] = now
+        if len(self._heard_at) >= HEARD_MAX and sender not in self._heard_at:
+            del self._heard_at[next(iter(self._heard_at))]
+        self._heard_at[sender] = now
 
     def heard_lately(self, peers: Collection[Peer], now: float) -> list[Peer]:
         """Returns the `peers` that have sent a packet within the last `recently_heard_s`, sorted."""
@@ -573,7 +575,7 @@ class Acceptor:
 
     def heard_at(self, peer: Peer) -> float:
         """Returns the monotonic time of the last packet from `peer`, or `-math.inf` if it is unknown."""
-        return self._heard.get(peer, -math.inf)
+        return self._heard_at.get(peer, -math.inf)
 
     def answer(self, request: Prepare, now: float) -> Promise:
         """Returns the `Promise` to send after this member has promised. `NameLists` adds the name records."""

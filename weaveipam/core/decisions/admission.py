@@ -61,10 +61,10 @@ class Admission:
 
     def why(self, state: AcceptorState, advise: Advise) -> str:
         """Returns a message that lists the electors that have not responded, with advice."""
-        silent = state.electors - self.admitted_by
-        names = ", ".join(display_name(elector, self._membership) for elector in sorted(silent))
-        waits = f"waiting for a majority of the electors to admit this daemon; not heard yet: {names}"
-        return f"{waits}; {advise(silent) or 'if this lasts, run weaveipam check on one of them'}"
+        awaited = state.electors - self.admitted_by
+        names = ", ".join(display_name(elector, self._membership) for elector in sorted(awaited))
+        message = f"waiting for a majority of the electors to admit this daemon; not heard yet: {names}"
+        return f"{message}; {advise(awaited) or 'if this lasts, run weaveipam check on one of them'}"
 
     def _forget_old_votes(self, state: AcceptorState) -> None:
         if self._number != state.config.number:

@@ -30,7 +30,7 @@ class Adoption:
 
     def __init__(self, local: LocalState) -> None:
         self._local = local
-        self._size = local.settings.names_per_page
+        self._slice_size = local.settings.names_per_page
         self._work: Iterator[list[Step]] | None = None
         self._now = 0.0
         self.keys: frozenset[str] = frozenset()
@@ -60,11 +60,11 @@ class Adoption:
             gained: For each ring, the ranges that contain the inherited addresses; sorted and disjoint.
             now: Seconds on the monotonic clock.
         """
-        if len(holders) <= self._size:
+        if len(holders) <= self._slice_size:
             kept = config.still_kept if holders else ()
             return inherit(self._local, [(kept[index], name) for index, name in holders.items()], now)
         closed = tuple(RingRanges(ring, subtract(parts, [NAMES])) for ring, parts in sorted(gained.items()))
-        record = Adopting(self._local.me, config.number, _slices(holders, self._size), closed)
+        record = Adopting(self._local.me, config.number, _slices(holders, self._slice_size), closed)
         self._start(record, config)
         return [Persist((record,), (), Durability.HOST)]
 
@@ -105,7 +105,7 @@ class Adoption:
         closed = {span.ring: span.ranges for span in record.closed}
         while slices:
             batch: list[tuple[Allocation, str]] = []
-            while slices and len(batch) < self._size:
+            while slices and len(batch) < self._slice_size:
                 start, stop, holder = slices.pop()
                 batch += ((allocation, holder) for allocation in kept[start:stop])
             for ring, ranges in ranges_by_ring(allocation for allocation, _ in batch).items():
@@ -117,8 +117,8 @@ class Adoption:
             unused = subtract(
                 whole, [part for each in whole for part in local.allocations.taken_in(ring, each)]
             )
-            for first in range(0, len(unused), self._size):
-                self._reopen(ring, unused[first : first + self._size])
+            for first in range(0, len(unused), self._slice_size):
+                self._reopen(ring, unused[first : first + self._slice_size])
                 yield []
         self._work, self.keys = None, frozenset()
         local.changes.conditions = True

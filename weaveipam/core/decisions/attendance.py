@@ -40,7 +40,7 @@ class Attendance:
         self._settings = settings
         self._acceptor = acceptor
         self._membership = membership
-        self._asked: frozenset[Peer] = frozenset()
+        self._last_ballot_members: frozenset[Peer] = frozenset()
         """The members that the last ballot asked. Only electors know all members before they run a ballot."""
         self._silent_since: dict[Peer, float] = {}
         """
@@ -52,16 +52,18 @@ class Attendance:
         """
         The addresses that recent ballots could not remove from their pools, because no owner confirmed them.
         """
-        self._unconfirmed_by: frozenset[Peer] = frozenset()
+        self._possible_holders: frozenset[Peer] = frozenset()
         """
         The members that the last such ballot was still waiting for. Any of them may hold those addresses.
         """
-        self._confirming = Retry(settings.repeat_s, UNCONFIRMED_PAUSE_MAX * settings.repeat_s, at=-math.inf)
+        self._unconfirmed_retry = Retry(
+            settings.repeat_s, UNCONFIRMED_PAUSE_MAX * settings.repeat_s, at=-math.inf
+        )
         """The backoff timer for the next ballot that tries to remove the unconfirmed addresses."""
 
     def note(self, proposal: Proposal, now: float) -> None:
         """Records which members have not promised. Call it when the proposer stops waiting for them."""
-        self._asked = proposal.quorum
+        self._last_ballot_members = proposal.quorum
         silent = proposal.quorum - proposal.promised
         self._silent_since = {member: self._silent_since.get(member, now) for member in silent}
 
@@ -74,13 +76,13 @@ class Attendance:
         soon follows another.
         """
         spans = subtract_spans(proposal.vacates, proposal.withheld)
-        is_again = now < self._confirming.at + self._settings.member_check_s
-        self._unconfirmed = merge_spans((*spans, *self._unconfirmed)) if is_again else spans
-        self._unconfirmed_by = proposal.awaited
-        if is_again:
-            self._confirming.again(now)
+        is_repeated = now < self._unconfirmed_retry.at + self._settings.member_check_s
+        self._unconfirmed = merge_spans((*spans, *self._unconfirmed)) if is_repeated else spans
+        self._possible_holders = proposal.awaited
+        if is_repeated:
+            self._unconfirmed_retry.again(now)
         else:
-            self._confirming.start(now)
+            self._unconfirmed_retry.start(now)
 
     def is_present(self, identity: Peer) -> bool:
         """Returns whether an identity is this member, or is reachable according to gossip."""
@@ -97,7 +99,7 @@ class Attendance:
         It considers the roster, the electors, all address owners, and the members of the last ballot.
         """
         state = self._acceptor.state
-        members = state.roster.union(state.electors, self.owners(), self._asked)
+        members = state.roster.union(state.electors, self.owners(), self._last_ballot_members)
         return members - state.fenced - state.config.former_peers - self.present()
 
     def can_free(self) -> bool:
@@ -156,22 +158,22 @@ class Attendance:
         former = owners.keys() & state.config.former_peers
         # A closed member may have transferred its addresses to any other member, so every unreachable member
         # is a possible owner of those addresses.
-        unknown = [span for owner in former for span in owners.pop(owner)]
-        found = {owner: owners[owner] for owner in owners if not self.is_expected(owner, now)}
-        if unknown:
+        closed_spans = [span for owner in former for span in owners.pop(owner)]
+        awaited = {owner: owners[owner] for owner in owners if not self.is_expected(owner, now)}
+        if closed_spans:
             for member in self.absent():
-                found[member] = [*found.get(member, ()), *unknown]
+                awaited[member] = [*awaited.get(member, ()), *closed_spans]
         # Unconfirmed addresses may be with any member that did not respond to the failed ballot. Wait until
         # one of those members is back, or until the backoff timer expires.
-        holders = self._unconfirmed_by - state.config.former_peers
-        if now < self._confirming.at and not any(self.is_expected(member, now) for member in holders):
-            explained = [span for theirs in found.values() for span in theirs]
+        holders = self._possible_holders - state.config.former_peers
+        if now < self._unconfirmed_retry.at and not any(self.is_expected(member, now) for member in holders):
+            attributed = [span for member_spans in awaited.values() for span in member_spans]
             # The requested addresses that are unconfirmed, and not yet attributed to a member above.
-            unconfirmed = subtract_spans(spans, (*explained, *subtract_spans(spans, self._unconfirmed)))
+            unconfirmed = subtract_spans(spans, (*attributed, *subtract_spans(spans, self._unconfirmed)))
             if unconfirmed:
                 for member in holders:
-                    found[member] = [*found.get(member, ()), *unconfirmed]
-        return {member: merge_spans(found[member]) for member in found}
+                    awaited[member] = [*awaited.get(member, ()), *unconfirmed]
+        return {member: merge_spans(awaited[member]) for member in awaited}
 
     def _owners_of(self, spans: Iterable[RingRanges]) -> dict[Peer, list[RingRanges]]:
         """Returns the parts of `spans` that each member owns according to the local rings."""

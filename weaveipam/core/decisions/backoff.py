@@ -25,13 +25,13 @@ class Backoff:
     def __init__(self, settings: AllocationSettings, rng: Random) -> None:
         self._settings = settings
         self._rng = rng
-        self._asked_at: float | None = None
+        self._started_at: float | None = None
         """When the last ballot started; None once a member has responded."""
-        self._shortest = Retry(settings.repeat_s, settings.member_check_s)
+        self._min_delay = Retry(settings.repeat_s, settings.member_check_s)
 
     def ask(self, now: float) -> None:
         """Records the start of a ballot."""
-        self._asked_at = now
+        self._started_at = now
 
     def hear(self, now: float) -> None:
         """
@@ -39,16 +39,16 @@ class Backoff:
 
         A very late response is not measured, because it indicates a network partition rather than latency.
         """
-        if self._asked_at is not None and now < self._asked_at + self._settings.recently_heard_s / 2:
-            self._shortest.first_s = self._settings.repeat_s + ROUND_TRIPS * (now - self._asked_at)
-        self._asked_at = None
+        if self._started_at is not None and now < self._started_at + self._settings.recently_heard_s / 2:
+            self._min_delay.first_s = self._settings.repeat_s + ROUND_TRIPS * (now - self._started_at)
+        self._started_at = None
 
     def next_pause_s(self) -> float:
         """Returns the seconds to wait after a lost ballot, which are at most `2 * member_check_s`."""
-        least_s = self._shortest.pause_s
-        self._shortest.slow_down()
-        return self._rng.uniform(least_s, min(SPREAD * least_s, 2 * self._shortest.longest_s))
+        min_s = self._min_delay.pause_s
+        self._min_delay.slow_down()
+        return self._rng.uniform(min_s, min(SPREAD * min_s, 2 * self._min_delay.longest_s))
 
     def reset(self) -> None:
         """Returns to the shortest delay. Call it after each decision."""
-        self._shortest.doublings = 0
+        self._min_delay.doublings = 0

@@ -185,15 +185,15 @@ class Proposal:
         statements = (
             () if is_settled and not ignored else statements_about(known, ignored, owned_by(gone, known))
         )
-        mine = {statement.ring: Ring.of(statement.runs) for statement in statements}
-        without = () if is_settled else without_owner(state.pools, known)
+        own_rings = {statement.ring: Ring.of(statement.runs) for statement in statements}
+        unowned = () if is_settled else without_owner(state.pools, known)
         return cls(
             state=state,
             request=request,
             ballot=Ballot(len(ignored), ballot_round, state.me),
             fenced=fenced,
-            known=mine,
-            spans=merge_spans((*owned_by(gone, mine), *without, *request.new_space)),
+            known=own_rings,
+            spans=merge_spans((*owned_by(gone, own_rings), *unowned, *request.new_space)),
             vacates=request.vacates,
             quorum=state.roster.union(state.electors, (state.me,)) - ignored,
         )
@@ -267,16 +267,17 @@ class Proposal:
         uses = {member: promise.uses} if promise.uses else {}
         foreign_uses = {member: promise.foreign_uses} if promise.foreign_uses else {}
         # A quorum of the next electors must accept a repeated proposal, so they are asked too.
-        chosen = promise.vote.command.electors if promise.vote else ()
+        next_electors_of_vote = promise.vote.command.electors if promise.vote else ()
         names = NameList(promise.names, promise.ended, promise.listed)
-        told = promise.candidacy
-        is_news = told is not None and told != self.candidacies.get(member)
-        obeys_absences = member == self.state.me or (told is not None and told.obeys_absences)
+        candidacy = promise.candidacy
+        has_changed = candidacy is not None and candidacy != self.candidacies.get(member)
+        obeys_absences = member == self.state.me or (candidacy is not None and candidacy.obeys_absences)
         heard = {pair for pair in self.heard if pair[0] != member}
         return replace(
             self,
             known=known,
-            quorum=self.quorum | {*promise.roster, *chosen}.difference(self.fenced, self.state.config.closed),
+            quorum=self.quorum
+            | {*promise.roster, *next_electors_of_vote}.difference(self.fenced, self.state.config.closed),
             promised=self.promised | {member},
             heard=frozenset(heard.union((member, peer) for peer in promise.heard)),
             owned=self.owned.union((member, span) for span in promise.owned),
@@ -285,7 +286,9 @@ class Proposal:
             votes=self.votes if promise.vote is None else (*self.votes, promise.vote),
             uses=self.uses | uses,
             foreign_uses=self.foreign_uses | foreign_uses,
-            candidacies=self.candidacies | {member: told} if told and is_news else self.candidacies,
+            candidacies=self.candidacies | {member: candidacy}
+            if candidacy and has_changed
+            else self.candidacies,
             ignores_absences=self.ignores_absences or not obeys_absences,
         )
 
@@ -293,7 +296,7 @@ class Proposal:
     def awaited(self) -> frozenset[Peer]:
         """The members that have not responded yet, or that must respond again."""
         if self.command is None:
-            return self.quorum - self._unreserved
+            return self.quorum - self._promised_without_objection
         return self.asked_to_accept - self.accepted
 
     @property
@@ -307,19 +310,19 @@ class Proposal:
         return merge_spans(span for _, span in self.owned)
 
     @property
-    def _unreserved(self) -> frozenset[Peer]:
+    def _promised_without_objection(self) -> frozenset[Peer]:
         """The members that have promised without reporting that a member to remove is still running."""
         return self.promised.difference(member for member, _ in self.heard) if self.heard else self.promised
 
     def needs_all(self, rules: Rules = RULES) -> bool:
         """Returns whether every remaining member must promise and accept."""
         vote = self._vote(rules)
-        is_stored_way_back = vote is not None and not vote.command.by_majority  # COMPAT(0.2.0, stored)
-        return is_stored_way_back or self._needs_survivors(rules)
+        repeats_unanimous_vote = vote is not None and not vote.command.by_majority  # COMPAT(0.2.0, stored)
+        return repeats_unanimous_vote or self._needs_survivors(rules)
 
     def all_promised(self, rules: Rules = RULES) -> bool:
         """Returns whether every remaining member has promised."""
-        return rules.is_quorum(self.quorum, self._unreserved)
+        return rules.is_quorum(self.quorum, self._promised_without_objection)
 
     def is_promised(self, rules: Rules = RULES) -> bool:
         """Returns whether enough members have promised for a decision, and no command has been chosen yet."""
@@ -366,13 +369,13 @@ class Proposal:
 
     def again(self) -> Self:
         """Returns the ballot in a new `Prepare` round, in which earlier promises no longer count."""
-        nobody: frozenset[Any] = frozenset()
+        empty: frozenset[Any] = frozenset()
         return replace(
             self,
             asked=self.asked + 1,
-            promised=nobody,
-            heard=nobody,
-            owned=nobody,
+            promised=empty,
+            heard=empty,
+            owned=empty,
             listed=(),
             differs=False,
             uses={},
@@ -425,23 +428,23 @@ class Proposal:
         electors = self._next_electors() if vote is None else vote.command.electors
         gone, runs = self.gone, chain(*self.known.values())
         may_keep = any(run.owner in gone or run.author in gone for run in runs)
-        takes = self.request.names_of - self.promised or (self._takes_addresses(rules) and may_keep)
-        passes = rules.passes_names_on(new_electors=electors != config.electors)
-        lists = passes or self.request.lists_names or (vote is None and takes)
-        return replace(self.again(), asks_names=True) if lists else None
+        takes_names = self.request.names_of - self.promised or (self._takes_addresses(rules) and may_keep)
+        passes_names = rules.passes_names_on(new_electors=electors != config.electors)
+        needs_names = passes_names or self.request.lists_names or (vote is None and takes_names)
+        return replace(self.again(), asks_names=True) if needs_names else None
 
     def accept(self, member: Peer) -> Accept:
         """Returns the `Accept` message for one member. Electors also receive the complete roster."""
         assert self.command is not None, "promises come first"
         elector = member in self.command.electors or member in self.state.config.electors
-        lists = self.asks_names and stores_records(member, self.command.electors)
-        names = self.names if lists else ()
+        lists_names = self.asks_names and stores_records(member, self.command.electors)
+        names = self.names if lists_names else ()
         if not elector:
-            return Accept(self.number, self.ballot, self.command, (), names, lists)
+            return Accept(self.number, self.ballot, self.command, (), names, lists_names)
         # A repeated command may specify owners that no elector in this ballot knew.
         statements = self.command.statements
         roster = self.quorum.union(run.owner for statement in statements for run in statement.runs)
-        return Accept(self.number, self.ballot, self.command, tuple(sorted(roster)), names, lists)
+        return Accept(self.number, self.ballot, self.command, tuple(sorted(roster)), names, lists_names)
 
     def add_accepted(self, member: Peer) -> Proposal:
         """Counts a member's acceptance."""
@@ -470,17 +473,19 @@ class Proposal:
     def _skips(self, rules: Rules) -> int:
         return rules.skips() if self._needs_survivors(rules) else 0
 
-    def _frees(self, rules: Rules) -> bool:
+    def _may_reclaim_all(self, rules: Rules) -> bool:
         return rules.may_free(all_promised=self.all_promised(rules))
 
     def _takes_addresses(self, rules: Rules) -> bool:
-        return self._frees(rules) or bool(self._freeable(self.known, rules))
+        return self._may_reclaim_all(rules) or bool(self._freeable(self.known, rules))
 
     def _freeable(self, rings: Known, rules: Rules) -> frozenset[Peer]:
         """Returns the ignored members whose addresses can be reclaimed without the marked members."""
         if not self.ignored or self._next_absences(rules) is None:
             return frozenset()
-        return freeable(self.ignored, self.quorum - self._unreserved, self.state.config, rings, rules)
+        return freeable(
+            self.ignored, self.quorum - self._promised_without_objection, self.state.config, rings, rules
+        )
 
     def _next_absences(self, rules: Rules) -> tuple[Absence, ...] | None:
         """Returns the absence marks after this decision, or None if a member's release lacks such marks."""
@@ -492,7 +497,7 @@ class Proposal:
             return None
         return next_absences(config, self.number + self._skips(rules), silent, self.request.marks)
 
-    def _losers(
+    def _members_to_reclaim(
         self, rings: Known, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
     ) -> tuple[frozenset[Peer], Known]:
         """
@@ -500,7 +505,7 @@ class Proposal:
 
         The second value is empty if there is nothing to take.
         """
-        if self._frees(rules):
+        if self._may_reclaim_all(rules):
             takes_nothing = is_settled and not self.ignored and not owned_by(self.gone, self.known)
             if takes_nothing:
                 return self.gone, {}
@@ -526,8 +531,8 @@ class Proposal:
     def _new_command(
         self, rings: Known, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
     ) -> Command:
-        request, frees, skips = self.request, self._frees(rules), self._skips(rules)
-        losers, owners = self._losers(rings, names, rules, is_settled=is_settled)
+        request, frees, skips = self.request, self._may_reclaim_all(rules), self._skips(rules)
+        losers, owners = self._members_to_reclaim(rings, names, rules, is_settled=is_settled)
         kept = orphaned(names, owners, losers) if owners else ()
         takeover = Takeover(
             number=self.number + skips,
@@ -536,7 +541,10 @@ class Proposal:
             foreign_uses=self.foreign_uses,
             keepers=keepers(kept, sorted(self.asked_to_accept), owners, losers),
         )
-        statements = [*self._freed(takeover, owners, rules), *self._new_space(takeover)]
+        statements = [
+            *self._reclaim_statements(takeover, owners, rules),
+            *self._new_space_statements(takeover),
+        ]
         if rules.restates_owners(all_promised=self.all_promised(rules)):
             statements += takeover.restated(self.owned)
         if self.asks_names and not (frees or losers) and (absent := request.names_of - self.promised):
@@ -571,7 +579,7 @@ class Proposal:
             for ring in rings.keys() | self.known.keys()
         }
 
-    def _freed(self, takeover: Takeover, rings: Known, rules: Rules) -> Iterable[RingRuns]:
+    def _reclaim_statements(self, takeover: Takeover, rings: Known, rules: Rules) -> Iterable[RingRuns]:
         """Yields, for each ring, the statements that reassign the addresses of the removed members."""
         ignored, gone = self.ignored.intersection(takeover.removed), self.gone
         for ring, owners in sorted(rings.items()):
@@ -584,7 +592,7 @@ class Proposal:
                 taken = merge(Ring.of(last), taken).ring
             yield RingRuns(ring, tuple(taken))
 
-    def _new_space(self, takeover: Takeover) -> Iterable[RingRuns]:
+    def _new_space_statements(self, takeover: Takeover) -> Iterable[RingRuns]:
         leaving = {member for member, candidacy in self.candidacies.items() if candidacy.leaving}
         members = [self.state.me, *sorted(self.asked_to_accept - leaving - {self.state.me})]
         return (first_owners(takeover, span, self.request.put, members) for span in self.request.new_space)

@@ -21,7 +21,7 @@ from weaveipam.core.state.membership_view import MembershipView, as_identity
 
 ZONE_LABEL = "topology.kubernetes.io/zone"
 CONTROL_PLANE_LABEL = "node-role.kubernetes.io/control-plane"
-NAMED_CHECKS = 3
+LEAVING_CHECKS = 3
 """How long a daemon counts as leaving after a client has reported that, as a multiple of `member_check_s`."""
 
 
@@ -32,16 +32,16 @@ class Candidacies:
         self._acceptor = acceptor
         self._local = local
         self._membership = membership
-        self._named_s = NAMED_CHECKS * local.settings.member_check_s
+        self._leaving_s = LEAVING_CHECKS * local.settings.member_check_s
         self.leaves_cluster = False
         """Whether this daemon is leaving the cluster. The node sets it."""
-        self._heard: dict[Peer, Candidacy] = {}
-        self._told: Candidacy | None = None
-        self._was_special = False
+        self._received: dict[Peer, Candidacy] = {}
+        self._announced: Candidacy | None = None
+        self._has_announced_non_default = False
         """Whether this process has ever announced a candidacy other than the default."""
-        self._named: frozenset[Peer] = frozenset()
+        self._reported_leaving: frozenset[Peer] = frozenset()
         """The members that a client of this daemon has reported as leaving."""
-        self._named_until = -math.inf
+        self._reported_until = -math.inf
         self._leaves_until = -math.inf
         """
         The time until which this member counts as leaving, because a client of any daemon has reported so.
@@ -50,31 +50,31 @@ class Candidacies:
     def own(self, now: float) -> Candidacy:
         """Returns this member's current candidacy."""
         labels = self._local.node_labels
-        cordons, is_told = self._local.cordons, self.leaves_cluster or now < self._leaves_until
+        cordons, is_leaving = self._local.cordons, self.leaves_cluster or now < self._leaves_until
         return Candidacy(
             zone=labels.get(ZONE_LABEL, ""),
             control_plane=CONTROL_PLANE_LABEL in labels,
-            leaving=cordons.here or is_told,
-            may_stay=cordons.may_stay and not is_told,
+            leaving=cordons.here or is_leaving,
+            may_stay=cordons.may_stay and not is_leaving,
             obeys_absences=True,
         )
 
     def known(self, now: float) -> dict[Peer, Candidacy]:
         """Returns the last known candidacy of each member, including this member."""
-        return {**self._heard, self._acceptor.me: self.own(now)}
+        return {**self._received, self._acceptor.me: self.own(now)}
 
     def named(self, now: float) -> frozenset[Peer]:
         """Returns the members that a client of this daemon has recently reported as leaving."""
-        return self._named if now < self._named_until else frozenset()
+        return self._reported_leaving if now < self._reported_until else frozenset()
 
     def name(self, names: Collection[str], now: float) -> list[SendMessage]:
         """Records that the hosts of these daemons are about to be deleted, and notifies the daemons."""
         me = self._acceptor.me
         others = [member for member in map(self._membership.get, sorted(names)) if member is not None]
-        self._named = frozenset(member.peer for member in others)
-        self._named_until = now + self._named_s
+        self._reported_leaving = frozenset(member.peer for member in others)
+        self._reported_until = now + self._leaving_s
         if me.name in names:
-            self._leaves_until = self._named_until
+            self._leaves_until = self._reported_until
         query = CandidacyQuery(leaves=True)
         return [
             SendMessage(member.endpoint, query) for member in others if member.present and member.peer != me
@@ -83,44 +83,47 @@ class Candidacies:
     def announce(self, now: float) -> list[SendMessage] | None:
         """Returns the messages that announce a changed candidacy to the electors, or None if none is due."""
         own = self.own(now)
-        if own == self._told or not self._acceptor.state.admitted:
+        if own == self._announced or not self._acceptor.state.admitted:
             return None
-        self._told, self._was_special = own, self._was_special or own != Candidacy()
-        return self._to(self._acceptor.state.config.electors, own)
+        self._announced, self._has_announced_non_default = (
+            own,
+            self._has_announced_non_default or own != Candidacy(),
+        )
+        return self._messages_to(self._acceptor.state.config.electors, own)
 
     def repeat(self, header: Header) -> list[SendMessage]:
         """Repeats the candidacy with the ack to an elector's ping, in case an announcement was lost."""
-        if not self._was_special or self._told is None:
+        if not self._has_announced_non_default or self._announced is None:
             return []
         return (
-            [SendMessage(header.endpoint, self._told)]
+            [SendMessage(header.endpoint, self._announced)]
             if header.sender in self._acceptor.state.electors
             else []
         )
 
     def ask(self, members: Collection[Peer]) -> list[SendMessage]:
         """Requests the candidacy of each of the `members` for which none is known."""
-        return self._to(sorted(set(members).difference(self._heard)), CandidacyQuery())
+        return self._messages_to(sorted(set(members).difference(self._received)), CandidacyQuery())
 
     def answer(self, header: Header, query: CandidacyQuery, now: float) -> list[SendMessage]:
         """Responds with this member's candidacy, or records that it is leaving if the query says so."""
         if not query.leaves:
             return [SendMessage(header.endpoint, self.own(now))]
-        self._leaves_until = now + self._named_s
+        self._leaves_until = now + self._leaving_s
         return []
 
     def hear(self, member: Peer, candidacy: Candidacy) -> bool:
         """Records another member's candidacy, and returns whether the change can affect the electors."""
-        before, self._heard[member] = self._heard.get(member, Candidacy()), candidacy
+        before, self._received[member] = self._received.get(member, Candidacy()), candidacy
         return before != candidacy
 
     def forget_gone(self) -> None:
         """Forgets the candidacies of identities that gossip has forgotten, except those of electors."""
         electors = self._acceptor.state.electors
-        for member in self._heard.keys() - electors:
+        for member in self._received.keys() - electors:
             if as_identity(member, self._membership) is None:
-                del self._heard[member]
+                del self._received[member]
 
-    def _to(self, members: Iterable[Peer], message: Candidacy | CandidacyQuery) -> list[SendMessage]:
+    def _messages_to(self, members: Iterable[Peer], message: Candidacy | CandidacyQuery) -> list[SendMessage]:
         found = (as_identity(member, self._membership) for member in members if member != self._acceptor.me)
         return [SendMessage(member.endpoint, message) for member in found if member is not None]

@@ -41,13 +41,13 @@ class QueuedChange:
     index: Pools | None
     is_draining: bool = False
     """Whether a ballot has found that addresses which the change removes are in use."""
-    _last: tuple[ClusterConfig, DecisionRequest | Refusal | None] | None = None
+    _cached_request: tuple[ClusterConfig, DecisionRequest | Refusal | None] | None = None
 
     def request(self, config: ClusterConfig) -> DecisionRequest | Refusal | None:
         """Returns the result of `request_for`, which is cached because a pool can have many ranges."""
-        if self._last is None or self._last[0] is not config:
-            self._last = config, request_for(self.change, config, self.index)
-        return self._last[1]
+        if self._cached_request is None or self._cached_request[0] is not config:
+            self._cached_request = config, request_for(self.change, config, self.index)
+        return self._cached_request[1]
 
     def reply(self, response: Response) -> list[Reply]:
         """Returns the reply to the waiting client, if there is one."""

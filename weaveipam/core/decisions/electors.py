@@ -87,8 +87,8 @@ def _with_cordoned(
     others = {member: candidacies.get(member, _UNKNOWN) for member in answering if member not in chosen}
     if not any(candidacy.may_stay for candidacy in others.values()):
         return ()
-    able = (member for member, candidacy in others.items() if candidacy.may_stay or not candidacy.leaving)
-    best = sorted(able, key=lambda member: (others[member].leaving, member not in current, member))
+    eligible = (member for member, candidacy in others.items() if candidacy.may_stay or not candidacy.leaving)
+    best = sorted(eligible, key=lambda member: (others[member].leaving, member not in current, member))
     filled = (*chosen, *best)[:TOLERANT_MIN]
     return tuple(sorted(filled)) if len(filled) == TOLERANT_MIN else ()
 
@@ -105,19 +105,19 @@ def _choose(
     if answering <= leaving:
         leaving = set()  # even if all members are leaving, some must be electors
     remaining = frozenset(current).intersection(members)
-    field = _Field(sorted(answering - leaving), candidacies, remaining)
-    count = min(len(field.members), max(elector_count(len(field.members)), len(remaining)))
-    steady = field.pick(count, remaining.intersection(field.members))
-    chosen = min(steady, field.pick_anew(), key=field.flaws)
-    if len(chosen) == len(field.members):
+    candidates = _Candidates(sorted(answering - leaving), candidacies, remaining)
+    count = min(len(candidates.members), max(elector_count(len(candidates.members)), len(remaining)))
+    unchanged = candidates.pick(count, remaining.intersection(candidates.members))
+    chosen = min(unchanged, candidates.pick_from_scratch(), key=candidates.sort_key)
+    if len(chosen) == len(candidates.members):
         # An unreachable elector may return, but it stays only if it does not enlarge the quorum.
-        most = min(len(remaining), max(TOLERANT_MIN, len(chosen) | 1))
-        chosen |= set(sorted(remaining - answering - leaving)[: max(0, most - len(chosen))])
+        count_max = min(len(remaining), max(TOLERANT_MIN, len(chosen) | 1))
+        chosen |= set(sorted(remaining - answering - leaving)[: max(0, count_max - len(chosen))])
     return tuple(sorted(chosen))
 
 
 @dataclass(frozen=True, slots=True)
-class _Field:
+class _Candidates:
     """The members that are eligible as electors, with their failure domains (zones or assumed racks)."""
 
     members: Sequence[Peer]
@@ -129,33 +129,36 @@ class _Field:
         """Returns `kept` extended to `count` members, each taken from a group with the fewest electors."""
         chosen, groups = set(kept), self._groups(count)
         while len(chosen) < count:
-            offers = (
+            options = (
                 (len(chosen.intersection(group)), self._rank(best), best)
                 for group in groups
                 if (best := next((member for member in group if member not in chosen), None))
             )
-            chosen.add(min(offers)[-1])
+            chosen.add(min(options)[-1])
         return chosen
 
-    def pick_anew(self) -> set[Peer]:
+    def pick_from_scratch(self) -> set[Peer]:
         """Selects electors from scratch, and fewer than usual if only that survives the loss of any zone."""
         count = elector_count(len(self.members))
         usual = self.pick(count)
-        if not self._has_zones or not self._is_exposed(usual):
+        if not self._has_zones or not self._is_vulnerable(usual):
             return usual
         fewer = (self.pick(smaller) for smaller in range(count - 2, 1, -2))
-        return next((electors for electors in fewer if not self._is_exposed(electors)), usual)
+        return next((electors for electors in fewer if not self._is_vulnerable(electors)), usual)
 
-    def flaws(self, electors: set[Peer]) -> tuple[bool, int, int]:
+    def sort_key(self, electors: set[Peer]) -> tuple[bool, int, int]:
         """Returns a sort key that is lower for better electors. It is coarse, so joins rarely change them."""
-        control_planes = sum(self._of(elector).control_plane for elector in electors)
-        return self._is_exposed(electors), -elector_count(len(electors)), -control_planes
+        control_planes = sum(self._candidacy_of(elector).control_plane for elector in electors)
+        return self._is_vulnerable(electors), -elector_count(len(electors)), -control_planes
 
-    def _is_exposed(self, electors: set[Peer]) -> bool:
+    def _is_vulnerable(self, electors: set[Peer]) -> bool:
         """Returns whether the loss of a single zone or rack could cost these electors their quorum."""
         if self._has_zones:
-            zones = {self._of(elector).zone for elector in electors} - {""}
-            losses = [[elector for elector in electors if self._of(elector).zone == zone] for zone in zones]
+            zones = {self._candidacy_of(elector).zone for elector in electors} - {""}
+            losses = [
+                [elector for elector in electors if self._candidacy_of(elector).zone == zone]
+                for zone in zones
+            ]
         else:
             size = -(-len(self.members) // RACKS)
             places = (place for place, member in enumerate(self.members) if member in electors)
@@ -167,11 +170,13 @@ class _Field:
         if self._has_zones:
             zones: dict[str, list[Peer]] = {}
             for member in sorted(self.members, key=self._rank):
-                zones.setdefault(self._of(member).zone, []).append(member)
+                zones.setdefault(self._candidacy_of(member).zone, []).append(member)
             return list(zones.values())
         bounds = (place * len(self.members) // count for place in range(count + 1))
         slices = (self.members[start:end] for start, end in pairwise(bounds))
-        return [sorted(names, key=lambda member: not self._of(member).control_plane) for names in slices]
+        return [
+            sorted(names, key=lambda member: not self._candidacy_of(member).control_plane) for names in slices
+        ]
 
     def _rank(self, member: Peer) -> tuple[bool, bool, int]:
         """
@@ -179,14 +184,14 @@ class _Field:
 
         An incarnation number starts as a timestamp, so a lower number indicates an older identity.
         """
-        return not self._of(member).control_plane, member not in self.current, member.incarnation
+        return not self._candidacy_of(member).control_plane, member not in self.current, member.incarnation
 
-    def _of(self, member: Peer) -> Candidacy:
+    def _candidacy_of(self, member: Peer) -> Candidacy:
         return self.candidacies.get(member, _UNKNOWN)
 
     @property
     def _has_zones(self) -> bool:
-        return any(self._of(member).zone for member in self.members)
+        return any(self._candidacy_of(member).zone for member in self.members)
 
 
 _UNKNOWN = Candidacy()

@@ -42,10 +42,10 @@ def first_owners(
     groups = [((share,), [member]) for share, member in zip(shares, members, strict=False)]
     # A controller allocates from manual pools, which have one range for each of its objects. The controller
     # moves to another node if its node fails, so no range may depend on a single member.
-    few = members[: FIRST_OWNERS_MAX if pools and all(pool.manual for pool in pools) else 1]
+    owners_of_rest = members[: FIRST_OWNERS_MAX if pools and all(pool.manual for pool in pools) else 1]
     others = subtract(span.ranges, shares)
-    apart = [part for part in others if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
-    groups += [*(((part,), few) for part in apart), (subtract(others, apart), few)]
+    divided = [part for part in others if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
+    groups += [*(((part,), owners_of_rest) for part in divided), (subtract(others, divided), owners_of_rest)]
     runs = (takeover.new_space(RingRanges(span.ring, parts), owners) for parts, owners in groups if parts)
     return RingRuns(span.ring, tuple(Ring.of(sorted(chain(*runs), key=lambda run: run.start))))
 
@@ -58,7 +58,7 @@ def _shares(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
     """
     usable = [
         (piece, pool)
-        for pool in filter(_is_for_all, pools)
+        for pool in filter(_is_spread_over_all, pools)
         for part in pool.ranges
         if part.range.size >= SHARE_MIN * count and RingId(pool.network, part.family) == span.ring
         for piece in subtract(meeting(span.ranges, part.range), (*part.excluded, *part.reserved, NAMES))
@@ -84,6 +84,6 @@ def _units(addresses: Range, size: int) -> range:
     return range((addresses.start + size // 2) // size, (addresses.stop + size // 2) // size)
 
 
-def _is_for_all(pool: Pool) -> bool:
+def _is_spread_over_all(pool: Pool) -> bool:
     """Returns whether every member should get a share of the pool, and it does not matter which share."""
     return not (pool.per_node or pool.kind or only_host(pool.node_selector)) and pool.order is Order.SPREAD

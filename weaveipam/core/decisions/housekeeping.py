@@ -42,13 +42,13 @@ from weaveipam.core.rules import RULES
 from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.settings import AllocationSettings
 
-LOOKS_OF_PROPOSER = 1
+CHECKS_FOR_PROPOSER = 1
 LOOKS_OF_FIRST_ELECTOR = 2
 LOOKS_OF_ANYBODY = 6
 """The number of checks that must find the same unfinished ballot before a member finishes it, by role."""
-LOOKS_AT_AWAY = 2
+CHECKS_BEFORE_REPLACEMENT = 2
 """The number of checks that must find an elector unreachable before it is replaced. A restart is quicker."""
-LOOK_SOON = 0.2
+EARLY_CHECK_DELAY = 0.2
 """
 The delay of the check that follows a new member or a changed candidacy, as a multiple of `member_check_s`.
 """
@@ -72,20 +72,20 @@ class Housekeeping:
         self._candidacies = candidacies
         self._membership = membership
         self._rng = rng
-        self._next_look = Retry(settings.member_check_s, settings.member_check_s)
+        self._next_check = Retry(settings.member_check_s, settings.member_check_s)
         self.own_earlier: Peer | None = None
         """This daemon's most recent identity that has left the cluster, according to its own disk."""
         self.replaced: dict[str, Peer] = {}
         """By daemon name: the last identity that has left, as reported by its successor on the same disk."""
-        self._seen: tuple[int, Ballot | None, Ballot | None] | None = None
+        self._last_ballot_state: tuple[int, Ballot | None, Ballot | None] | None = None
         """The decision number, promised ballot and accepted ballot at the last check."""
-        self._looks = 0
+        self._unfinished_checks = 0
         """The number of consecutive checks that have found the same unfinished ballot."""
-        self._looks_at_left = 0
+        self._left_checks = 0
         """The number of consecutive checks that have found a member that has left but is not yet removed."""
         self._has_asked = False
         """Whether this member has asked for candidacies since it became the first elector."""
-        self._looks_at_away: dict[Peer, int] = {}
+        self._unreachable_checks: dict[Peer, int] = {}
         """For each unreachable elector, the number of consecutive checks that have found it unreachable."""
         self._saw_leaving_elector = False
         """Whether an elector was already leaving at the last check, so the first elector has had its turn."""
@@ -94,12 +94,12 @@ class Housekeeping:
     @property
     def wake_at(self) -> float:
         """When to call `look_later` and then `look`, in seconds on the monotonic clock."""
-        return self._next_look.at
+        return self._next_check.at
 
     def start(self, now: float) -> None:
         """Schedules the first check, which comes sooner while decisions still have to be unanimous."""
         if not self._acceptor.state.config.by_majority:
-            self._next_look.first_s = self._settings.repeat_s / 2
+            self._next_check.first_s = self._settings.repeat_s / 2
         self.schedule_return(now)
         self.look_later(now)
 
@@ -109,7 +109,7 @@ class Housekeeping:
 
     def look_later(self, now: float) -> None:
         """Schedules the next check. The interval doubles up to `member_check_s`, and has random jitter."""
-        self._next_look.again(now, stretch=self._rng.uniform(1, 2))
+        self._next_check.again(now, stretch=self._rng.uniform(1, 2))
 
     def look_soon(self, now: float) -> None:
         """
@@ -118,29 +118,31 @@ class Housekeeping:
         This is urgent while there is only one elector, because no daemon can join if that elector loses its
         disk or its host.
         """
-        self._next_look.at = min(self.wake_at, now + self._settings.member_check_s * LOOK_SOON)
+        self._next_check.at = min(self.wake_at, now + self._settings.member_check_s * EARLY_CHECK_DELAY)
 
     def ask_for_candidacies(self, now: float) -> list[SendMessage]:
         """Requests the missing candidacies if this member is the first elector. Call it after each check."""
         self._candidacies.forget_gone()
-        had_asked, self._has_asked = self._has_asked, self._is_first()
+        had_asked, self._has_asked = self._has_asked, self._is_first_elector()
         if self._has_asked and not had_asked:
             self.look_soon(now)
-        return self._candidacies.ask(self._able()) if self._has_asked else []
+        return self._candidacies.ask(self._participants()) if self._has_asked else []
 
     def would_change_electors(self, now: float) -> bool:
         """Returns whether a decision by the reachable members would choose different electors."""
         state, known = self._acceptor.state, self._candidacies
         current = state.electors - state.fenced
-        chosen = next_electors(current, self._able(), known.known(now), known.named(now), self.away)
+        chosen = next_electors(current, self._participants(), known.known(now), known.named(now), self.away)
         return current != frozenset(chosen)
 
     @property
     def away(self) -> frozenset[Peer]:
         """The electors that have been unreachable for so long that they should be replaced."""
         state = self._acceptor.state
-        long = (peer for peer, looks in self._looks_at_away.items() if looks >= LOOKS_AT_AWAY)
-        return (state.electors - state.fenced).intersection(long)
+        overdue = (
+            peer for peer, checks in self._unreachable_checks.items() if checks >= CHECKS_BEFORE_REPLACEMENT
+        )
+        return (state.electors - state.fenced).intersection(overdue)
 
     def look(self, now: float, *, busy: bool) -> DecisionRequest | None:
         """
@@ -155,20 +157,20 @@ class Housekeeping:
             busy: Whether this member is already proposing something that it can finish.
         """
         state = self._acceptor.state
-        self._count(state)
+        self._count_unfinished(state)
         away = (elector for elector in state.config.electors if not self._attendance.is_present(elector))
-        self._looks_at_away = {elector: self._looks_at_away.get(elector, 0) + 1 for elector in away}
+        self._unreachable_checks = {elector: self._unreachable_checks.get(elector, 0) + 1 for elector in away}
         present = self._attendance.present()
         has_majority = state.config.by_majority and RULES.is_majority(state.electors, present)
         # A member on the minority side of a partition must not mark the others when the partition heals.
         self.absences.count(self._attendance.absent() if has_majority else (), len(present))
         if busy or not state.admitted:
             return None
-        if self._looks >= LOOKS_OF_PROPOSER and self._proposer == self._acceptor.me:
+        if self._unfinished_checks >= CHECKS_FOR_PROPOSER and self._proposer == self._acceptor.me:
             return DecisionRequest()
-        first = self._is_first()
+        first = self._is_first_elector()
         left = self._left_members(state, present, first=first) | self.unremoved(state)
-        finishes = self._looks >= self._looks_needed(present, first=first)
+        finishes = self._unfinished_checks >= self._checks_needed(present, first=first)
         if finishes and state.withholds:
             # This ballot may wait indefinitely, but each member that promises can allocate the withheld
             # addresses again.
@@ -201,14 +203,16 @@ class Housekeeping:
 
     def restart_count(self) -> None:
         """Resets the count of checks that found an unfinished ballot. Call it when its proposer is active."""
-        self._looks = 0
+        self._unfinished_checks = 0
 
-    def _count(self, state: AcceptorState) -> None:
+    def _count_unfinished(self, state: AcceptorState) -> None:
         vote = state.vote
         unfinished = state.fenced or state.withholds or state.freezes_names or vote is not None
         seen = (state.config.number, state.promised, None if vote is None else vote.ballot)
-        self._looks = 0 if not unfinished else self._looks + 1 if seen == self._seen else 1
-        self._seen = seen
+        self._unfinished_checks = (
+            0 if not unfinished else self._unfinished_checks + 1 if seen == self._last_ballot_state else 1
+        )
+        self._last_ballot_state = seen
 
     @property
     def _proposer(self) -> Peer | None:
@@ -216,15 +220,15 @@ class Housekeeping:
         promised = self._acceptor.state.promised
         return None if promised is None else promised.proposer
 
-    def _looks_needed(self, present: Collection[Peer], *, first: bool) -> int:
+    def _checks_needed(self, present: Collection[Peer], *, first: bool) -> int:
         return LOOKS_OF_FIRST_ELECTOR if first or self._proposer not in present else LOOKS_OF_ANYBODY
 
-    def _is_first(self) -> bool:
+    def _is_first_elector(self) -> bool:
         """Returns whether this member is the first of the reachable electors."""
         electors = filter(self._attendance.is_present, self._acceptor.state.config.electors)
         return self._acceptor.me == min(electors, default=None)
 
-    def _able(self) -> frozenset[Peer]:
+    def _participants(self) -> frozenset[Peer]:
         """
         Returns the admitted members that would take part in a decision.
 
@@ -242,7 +246,7 @@ class Housekeeping:
         leaving = self._candidacies.named(now).union(member for member in known if known[member].leaving)
         was_leaving, self._saw_leaving_elector = self._saw_leaving_elector, bool(leaving & state.electors)
         is_overdue = self.away or (was_leaving and self._saw_leaving_elector)
-        can_replace = is_overdue and self._able() - state.electors
+        can_replace = is_overdue and self._participants() - state.electors
         return bool(can_replace or (first and self._has_asked)) and self.would_change_electors(now)
 
     def _left_members(
@@ -251,8 +255,8 @@ class Housekeeping:
         """Returns the members that have left, if it is this member's turn to propose their removal."""
         is_elector = self._acceptor.me in state.electors
         left = self.left(state.roster.difference(present)) if is_elector else frozenset()
-        self._looks_at_left = self._looks_at_left + 1 if left else 0
-        return left if first or self._looks_at_left >= LOOKS_OF_ANYBODY else frozenset()
+        self._left_checks = self._left_checks + 1 if left else 0
+        return left if first or self._left_checks >= LOOKS_OF_ANYBODY else frozenset()
 
     def left(self, members: Collection[Peer]) -> frozenset[Peer]:
         """Returns the `members` that have announced that they left the cluster, and own no addresses."""

@@ -59,7 +59,7 @@ def inherited(
     """
     if not gained:
         return {}
-    sent = {record_place(lease) for lease in local.grants.allocations() if not lease.waits}
+    sent_places = {record_place(sent) for sent in local.grants.allocations() if not sent.waits}
     # The loop runs over all kept allocations in one step, so it avoids creating `RingId` and `Range` objects.
     bounds: dict[tuple[str, Family], list[int]] = {
         ring: [bound for part in ranges for bound in (part.start, part.stop)]
@@ -70,7 +70,7 @@ def inherited(
         last = allocation.addresses[-1]
         # Starts and stops alternate in `bounds`, so an odd insertion point is inside a range.
         is_gained = bisect_right(bounds.get((allocation.network, last.family), ()), last.range.start) % 2
-        if is_gained and not (sent and record_place(allocation) in sent):
+        if is_gained and not (sent_places and record_place(allocation) in sent_places):
             found[index] = allocation
     return found
 
@@ -123,7 +123,7 @@ def keep_newest(
     adopted: dict[int, Allocation] = {}
     steps: list[Step] = []
     for index, record in kept.items():
-        if local.is_earlier(_former_holder(record, owners, removed)) and not _is_here(local, record):
+        if local.is_earlier(_former_holder(record, owners, removed)) and not _is_stored(local, record):
             # `others` are the conflicting local allocations that are newer, or that are not comparable.
             older, others = rivals_of(local, record, is_comparable)
             if any(is_comparable(allocation) and is_durable_record(allocation) for allocation in others):
@@ -167,7 +167,7 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
     reports: list[Report] = []
     for allocation, holder in kept:
         if not can_keep(local, allocation):
-            if not _is_here(local, allocation):
+            if not _is_stored(local, allocation):
                 reports.append(lose_name(local, allocation))
         elif allocation.waits:
             # A sticky name without a container counts as idle from now on, because its pod may have been
@@ -181,7 +181,7 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
     return [Persist(tuple(stored), (), Durability.HOST), *reports] if stored else [*reports]
 
 
-def _is_here(local: LocalState, allocation: Allocation) -> bool:
+def _is_stored(local: LocalState, allocation: Allocation) -> bool:
     """Returns whether this daemon already has the allocation, because it has rejoined with its old store."""
     if allocation.name:
         return has_name(local, allocation)

@@ -82,10 +82,10 @@ class DecisionMember:
         self.proposer = Proposer(
             self.acceptor, settings, membership, self.candidacies, self._lists, rng, local.advise
         )
-        self._told_at = -math.inf
+        self._notice_sent_at = -math.inf
         """When the last `RemovalNotice` was sent."""
         self._promised_at = -math.inf
-        self._behind: dict[str, int] = {}
+        self._lagging: dict[str, int] = {}
         """By member name: the decision number that the member reported when it last lagged behind."""
 
     def restore(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
@@ -194,10 +194,10 @@ class DecisionMember:
 
     def announce(self, now: float) -> list[Step]:
         """Notifies the electors if this member's candidacy has changed."""
-        tells = self.candidacies.announce(now)
-        if tells is not None and self.candidacies.own(now) != Candidacy():
+        announcements = self.candidacies.announce(now)
+        if announcements is not None and self.candidacies.own(now) != Candidacy():
             self.proposer.housekeeping.look_soon(now)
-        return [*(tells or ())]
+        return [*(announcements or ())]
 
     def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
         """
@@ -211,9 +211,11 @@ class DecisionMember:
             return []
         if state.promised is not None:
             other = state.promised.proposer
-            lists = state.freezes_names and other != self._me and is_present(other, self._membership)
-            patience_s = settings.member_check_s if lists else settings.donor_timeout_s + settings.repeat_s
-            if now < self._promised_at + patience_s:
+            is_listing = state.freezes_names and other != self._me and is_present(other, self._membership)
+            timeout_s = (
+                settings.member_check_s if is_listing else settings.donor_timeout_s + settings.repeat_s
+            )
+            if now < self._promised_at + timeout_s:
                 return []
         return self.proposer.take_names(owners, wanted, now)
 
@@ -222,9 +224,9 @@ class DecisionMember:
     def heard(self, header: Header, now: float) -> list[Step]:
         """Records a packet from a daemon. A removed daemon gets a rate-limited `RemovalNotice`."""
         self.acceptor.hear(header.sender, now)
-        if not self._local.trust.is_excluded(header.sender) or now < self._told_at + NOTICE_INTERVAL_S:
+        if not self._local.trust.is_excluded(header.sender) or now < self._notice_sent_at + NOTICE_INTERVAL_S:
             return []
-        self._told_at = now
+        self._notice_sent_at = now
         return [SendMessage(header.endpoint, RemovalNotice((header.sender,)))]
 
     def receive(  # noqa: C901 - a case for each kind of message
@@ -251,13 +253,13 @@ class DecisionMember:
             case AdmissionVote():
                 return self._receive_vote(header.sender, message, now)
             case Candidacy() | CandidacyQuery():
-                return self._hear_candidacy(header, message, now)
+                return self._receive_candidacy(header, message, now)
             case _ if isinstance(message, PageMessage):
-                return self._hear_of_pages(header, message, now)
+                return self._receive_page_message(header, message, now)
             case _:
                 return self._catch_up(header, message, now)
 
-    def _hear_of_pages(self, header: Header, message: PageMessage, now: float) -> list[Step]:
+    def _receive_page_message(self, header: Header, message: PageMessage, now: float) -> list[Step]:
         if isinstance(message, NamePageQuery):
             return self._lists.pages.answer(header, message, now)
         if isinstance(message, NamePage):
@@ -266,7 +268,9 @@ class DecisionMember:
             self._lists.pages.note_progress(now)
         return []
 
-    def _hear_candidacy(self, header: Header, message: Candidacy | CandidacyQuery, now: float) -> list[Step]:
+    def _receive_candidacy(
+        self, header: Header, message: Candidacy | CandidacyQuery, now: float
+    ) -> list[Step]:
         if isinstance(message, CandidacyQuery):
             return [*self.candidacies.answer(header, message, now)]
         if self.candidacies.hear(header.sender, message):
@@ -348,12 +352,12 @@ class DecisionMember:
             self.proposer.housekeeping.replaced[header.sender.name] = request.earlier
         busy = state.promised is not None and now < self._promised_at + 2 * self._settings.inquiry_s
         busy = busy or now < self._lists.pages.moves_until
-        fresh = header.sender not in state.roster
+        is_new = header.sender not in state.roster
         after, on_roster = state.add_to_roster(header.sender)
         # Admitting a new member during a ballot would force the ballot to restart.
-        if not on_roster or (busy and fresh):
+        if not on_roster or (busy and is_new):
             return []
-        if fresh:
+        if is_new:
             self.proposer.housekeeping.look_soon(now)
         return [
             *self.acceptor.save(after, now),
@@ -372,7 +376,7 @@ class DecisionMember:
     def _receive_number(self, header: Header, decided: Decided, now: float) -> list[Step]:
         state, number = self.acceptor.state, decided.number
         if number < state.config.number:
-            return [self._help_behind(header, number)]
+            return [self._help_lagging_member(header, number)]
         if state.has_accepted(number, ballot=decided.ballot):
             return self._complete(now)
         if number > state.config.number:
@@ -400,7 +404,7 @@ class DecisionMember:
             return self._stop(header.sender, (self._me,))
         return [*self.acceptor.adopt(config, now), *self.proposer.completed(now)]
 
-    def _help_behind(self, header: Header, number: int) -> SendMessage:
+    def _help_lagging_member(self, header: Header, number: int) -> SendMessage:
         """
         Sends the configuration to a member that is still at decision `number`, or asks it to confirm that.
 
@@ -408,11 +412,11 @@ class DecisionMember:
         configuration is sent only to a member that reports the same number twice.
         """
         is_large = len(self.acceptor.state.pools) > SHARED_AT_ONCE_MAX
-        if not is_large or self._behind.get(header.sender.name) == number:
+        if not is_large or self._lagging.get(header.sender.name) == number:
             return self._config_for(header)
-        if len(self._behind) >= HEARD_MAX:
-            self._behind.clear()
-        self._behind[header.sender.name] = number
+        if len(self._lagging) >= HEARD_MAX:
+            self._lagging.clear()
+        self._lagging[header.sender.name] = number
         return SendMessage(header.endpoint, Decided(self.number))
 
     def _config_for(self, header: Header) -> SendMessage:

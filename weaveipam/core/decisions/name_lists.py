@@ -36,7 +36,7 @@ MERGED_PAGES = 8
 
 
 @dataclass(slots=True)
-class _Promised:
+class _PagedPromise:
     """A member's latest promise, and the records from the pages of its list that have arrived so far."""
 
     promise: Promise
@@ -49,7 +49,7 @@ class _Promised:
 
 
 @dataclass(slots=True)
-class _Lists:
+class _BallotLists:
     """The state that belongs to one ballot, and is discarded when that ballot ends."""
 
     config: ClusterConfig
@@ -59,7 +59,7 @@ class _Lists:
     """The `offer` and `listed` fields for this member's promises, once it has offered a list."""
     proposed: int = 0
     """The offer number of the proposal's list, or 0 if there is none."""
-    promised: dict[Peer, _Promised] = field(default_factory=dict)
+    promised: dict[Peer, _PagedPromise] = field(default_factory=dict)
     is_chosen: bool = False
     """Whether the proposer has started to choose the command, and so counts no more promises."""
 
@@ -72,16 +72,16 @@ class NameLists:
     ) -> None:
         self._acceptor = acceptor
         self._local = local
-        self._size = local.settings.names_per_page
+        self._page_size = local.settings.names_per_page
         self._new_pages = partial(NamePages, acceptor.me, local.settings.repeat_s, membership, rng)
-        self._latest = _Lists(acceptor.state.config, None, self._new_pages())
+        self._latest = _BallotLists(acceptor.state.config, None, self._new_pages())
 
     @property
-    def _lists(self) -> _Lists:
+    def _lists(self) -> _BallotLists:
         """The state for the currently promised ballot. A new promise or a decision resets it."""
         state = self._acceptor.state
         if self._latest.config is not state.config or self._latest.ballot != state.promised:
-            self._latest = _Lists(state.config, state.promised, self._new_pages())
+            self._latest = _BallotLists(state.config, state.promised, self._new_pages())
         return self._latest
 
     @property
@@ -96,7 +96,7 @@ class NameLists:
 
     def wake(self, now: float) -> list[Step]:
         """Continues processing the lists. A former elector also deletes a batch of its stored records."""
-        return [*self._local.names.sweep(MERGED_PAGES * self._size), *self.pages.wake(now)]
+        return [*self._local.names.sweep(MERGED_PAGES * self._page_size), *self.pages.wake(now)]
 
     # As an acceptor
 
@@ -108,14 +108,14 @@ class NameLists:
         promise = replace(promise, fetches=True)
         if lists.own is None:
             own = own_names(self._local)
-            first = tuple(islice(own, self._size + 1))
-            if store.size + len(first) <= self._size:
+            first = tuple(islice(own, self._page_size + 1))
+            if store.size + len(first) <= self._page_size:
                 names, ended, listed = store.as_list()
                 return replace(promise, names=(*names, *first), ended=ended, listed=listed)
             names, ended, listed = store.snapshot()
             pages = chain(
-                map(NameList, in_pages(chain(names, first, own), self._size)),
-                (NameList(ended=page) for page in in_pages(ended, self._size)),
+                map(NameList, in_pages(chain(names, first, own), self._page_size)),
+                (NameList(ended=page) for page in in_pages(ended, self._page_size)),
             )
             lists.own = lists.pages.offer(pages), listed
         return replace(promise, offer=lists.own[0], listed=lists.own[1])
@@ -133,7 +133,7 @@ class NameLists:
 
         def take(page: NamePage, _now: float) -> list[Step]:
             if page.is_last:
-                lists.pages.work(intake.finish(self._size), partial(accept, without_names(request)))
+                lists.pages.work(intake.finish(self._page_size), partial(accept, without_names(request)))
             return [*intake.add(page.names)]
 
         lists.pages.fetch(proposer, request.offer, take)
@@ -154,7 +154,7 @@ class NameLists:
         if known is not None and known.promise.offer == promise.offer:
             known.promise = promise
             return count(member, known.whole(), now) if known.is_whole else lists.pages.remind(member)
-        new = lists.promised[member] = _Promised(promise)
+        new = lists.promised[member] = _PagedPromise(promise)
 
         def take(page: NamePage, now: float) -> list[Step]:
             new.names += map(self._local.names.shared, page.names)
@@ -174,7 +174,7 @@ class NameLists:
         If the lists are long, `vote` is called later, after they have been merged and stored.
         """
         lists, acceptor = self._lists, self._acceptor
-        is_short = sum(len(known.names) + len(known.ended) for known in proposal.listed) <= self._size
+        is_short = sum(len(known.names) + len(known.ended) for known in proposal.listed) <= self._page_size
         assert not self.is_dropped(proposal), "only a member that has promised may store the list"
         if is_short:
             chosen = proposal.with_command(acceptor.rings, is_settled=acceptor.is_settled)
@@ -183,17 +183,17 @@ class NameLists:
         def pieces() -> Iterator[list[Persist]]:
             nonlocal proposal
             merged = NameStore()
-            yield from ([] for _ in merged.merge(proposal.listed, MERGED_PAGES * self._size))
+            yield from ([] for _ in merged.merge(proposal.listed, MERGED_PAGES * self._page_size))
             names = merged.snapshot().names
             proposal = proposal.with_command(acceptor.rings, is_settled=acceptor.is_settled, names=names)
-            if len(names) > self._size:
-                lists.proposed = lists.pages.offer(map(NameList, in_pages(names, self._size)))
+            if len(names) > self._page_size:
+                lists.proposed = lists.pages.offer(map(NameList, in_pages(names, self._page_size)))
             if proposal.accept(acceptor.me).lists_names:
                 intake = ListIntake(self._local.names, proposal.number)
-                yield from map(intake.add, in_pages(names, self._size))
-                yield from intake.finish(self._size)
+                yield from map(intake.add, in_pages(names, self._page_size))
+                yield from intake.finish(self._page_size)
             assert proposal.command is not None, "it was just chosen"
-            yield from ([] for _ in encode_ahead(proposal.command.kept, MERGED_PAGES * self._size))
+            yield from ([] for _ in encode_ahead(proposal.command.kept, MERGED_PAGES * self._page_size))
 
         lists.is_chosen = True
         lists.pages.work(
@@ -209,7 +209,9 @@ class NameLists:
 
     def is_dropped(self, proposal: Proposal) -> bool:
         """Returns whether a ballot has lost its pages, because its proposer has promised a higher ballot."""
-        needs_pages = proposal.asks_names and (proposal.command is None or len(proposal.names) > self._size)
+        needs_pages = proposal.asks_names and (
+            proposal.command is None or len(proposal.names) > self._page_size
+        )
         return needs_pages and self._lists.ballot != proposal.ballot
 
     def is_awaited(self, proposal: Proposal) -> bool:

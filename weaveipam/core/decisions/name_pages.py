@@ -22,7 +22,7 @@ from weaveipam.core.state.name_store import NameList
 
 FETCHES_MAX = 4
 """The maximum number of lists that a member fetches concurrently."""
-PATIENCE = 16
+PAGE_TIMEOUT = 16
 """
 How long members wait for the next page before they continue without the list, as a multiple of `repeat_s`.
 """
@@ -75,7 +75,7 @@ class NamePages:
 
     def note_progress(self, now: float) -> None:
         """Records that the ballot has made progress, which extends `moves_until`."""
-        self.moves_until = now + PATIENCE * self._repeat_s
+        self.moves_until = now + PAGE_TIMEOUT * self._repeat_s
 
     def offer(self, pages: Iterator[NameList]) -> int:
         """Offers a list, and returns the number under which members can fetch it. Pages are read lazily."""
@@ -122,7 +122,7 @@ class NamePages:
         """When `wake` is next due, in seconds on the monotonic clock."""
         if self._work is not None:
             return -math.inf
-        return min(fetch.ask_at for _, fetch in self._turns()) if self._fetches else math.inf
+        return min(fetch.ask_at for _, fetch in self._active_fetches()) if self._fetches else math.inf
 
     def wake(self, now: float) -> list[Step]:
         """Advances the current task by one step, or else requests the next pages."""
@@ -134,7 +134,7 @@ class NamePages:
             self._work = None
             return then(now)
         steps: list[Step] = []
-        for member, fetch in self._turns():
+        for member, fetch in self._active_fetches():
             if fetch.until <= now:
                 self._stalled[member] = self._fetches.pop(member)
             elif fetch.ask_at <= now and member == self._me:
@@ -143,11 +143,11 @@ class NamePages:
                 steps += self.receive(member, page, now)
             elif fetch.ask_at <= now:
                 fetch.ask_at = now + self._repeat_s
-                fetch.until = min(fetch.until, now + PATIENCE * self._repeat_s)
+                fetch.until = min(fetch.until, now + PAGE_TIMEOUT * self._repeat_s)
                 steps += self._query(member, fetch)
         return steps
 
-    def _turns(self) -> list[tuple[Peer, _Fetch]]:
+    def _active_fetches(self) -> list[tuple[Peer, _Fetch]]:
         return list(islice(self._fetches.items(), FETCHES_MAX))
 
     def _query(self, member: Peer, fetch: _Fetch) -> list[Step]:

@@ -36,10 +36,10 @@ def stores_records(member: Peer, electors: Collection[Peer]) -> bool:
 def name_space(pools: Iterable[Pool]) -> tuple[RingRanges, ...]:
     """Returns the name addresses that the pools contain."""
     return merge_spans(
-        RingRanges(RingId(pool.network, part.family), (both,))
+        RingRanges(RingId(pool.network, part.family), (overlap,))
         for pool in pools
         for part in pool.ranges
-        if (both := part.range.meet(NAMES))
+        if (overlap := part.range.meet(NAMES))
     )
 
 
@@ -59,8 +59,8 @@ def unused_names(
     found = []
     for span in space:
         runs = (run for part in span.ranges for run in rings.get(span.ring, EMPTY).within(part))
-        theirs = [run.range for run in runs if run.owner in owners or run.author in owners]
-        found.append(RingRanges(span.ring, subtract(theirs, used.get(span.ring, ()))))
+        owned = [run.range for run in runs if run.owner in owners or run.author in owners]
+        found.append(RingRanges(span.ring, subtract(owned, used.get(span.ring, ()))))
     return merge_spans(found)
 
 
@@ -110,13 +110,13 @@ def orphaned(
             # Ending a record raises the ring's token, so a record whose token is still current ranks first.
             found.append((run.token == record.token, record.kept.since, record.kept))
     kept = [allocation for _, _, allocation in found]
-    if _overlap(kept):
+    if _may_overlap(kept):
         ranked = sorted(found, key=lambda ranked: ranked[:2], reverse=True)
         kept = _without_overlaps(allocation for _, _, allocation in ranked)
     return tuple(sorted(kept, key=_place_order))
 
 
-def _overlap(allocations: Iterable[Allocation]) -> bool:
+def _may_overlap(allocations: Iterable[Allocation]) -> bool:
     """Returns whether two allocations may share an address. This quick check ignores their networks."""
     bounds = sorted(
         (address.range.start, address.range.stop) for each in allocations for address in each.addresses
@@ -166,7 +166,9 @@ def keepers(
     for allocation in kept:
         if _is_within(allocation, last):
             continue
-        runs = [(ring, run) for ring, part in allocation.ranges for run in _runs_meeting(rings, ring, part)]
+        runs = [
+            (ring, run) for ring, part in allocation.ranges for run in _overlapping_runs(rings, ring, part)
+        ]
         owners = [run.owner for _, run in runs]
         if len(set(owners)) == 1 and owners[0] in heirs:
             whole.setdefault(heirs[owners[0]], set()).update(runs)
@@ -191,7 +193,7 @@ def _is_within(allocation: Allocation, runs: Mapping[tuple[str, Family], Run]) -
     return True
 
 
-def _runs_meeting(rings: Mapping[RingId, Ring], ring: RingId, addresses: Range) -> list[Run]:
+def _overlapping_runs(rings: Mapping[RingId, Ring], ring: RingId, addresses: Range) -> list[Run]:
     """Returns the runs that overlap a range, without clipping them to the range."""
     owners = rings.get(ring, EMPTY)
     if (first := owners.at(addresses.start)) is not None and addresses.stop <= first.stop:
@@ -237,11 +239,11 @@ def may_end_names(before: ClusterConfig, after: ClusterConfig) -> bool:
     """Returns whether `EndedNames` may find more, because name addresses were taken or kept names changed."""
     earlier = {statement.ring: statement.runs for statement in before.statements}
     for statement in after.statements:
-        runs, were = (_in_names(each) for each in (statement.runs, earlier.get(statement.ring, ())))
-        if runs and (runs != were or after.still_kept != before.still_kept):
+        runs, runs_before = (_name_runs(each) for each in (statement.runs, earlier.get(statement.ring, ())))
+        if runs and (runs != runs_before or after.still_kept != before.still_kept):
             return True
     return False
 
 
-def _in_names(runs: Sequence[Run]) -> list[Run]:
+def _name_runs(runs: Sequence[Run]) -> list[Run]:
     return [run for run in runs if run.start < NAMES.stop and NAMES.start < run.stop]

@@ -103,7 +103,7 @@ def removal_command(gone: Collection[Peer], state: AcceptorState, membership: Me
         state: This daemon's acceptor state.
         membership: The members that this daemon knows.
     """
-    command = f"weaveipam peer remove {' '.join(_word(peer, membership) for peer in sorted(gone))}"
+    command = f"weaveipam peer remove {' '.join(_shell_word(peer, membership) for peer in sorted(gone))}"
     # Members that have left are automatically added to a removal that waits for them.
     left = (elector for elector in state.electors if membership.state_of(elector) is MemberState.LEFT)
     fenced = state.fenced.union(gone, left)
@@ -122,7 +122,7 @@ def answering_names(
     return {peer.name for peer in peers.difference(besides, state.config.former_peers)}
 
 
-def _word(identity: Peer, membership: MembershipView) -> str:
+def _shell_word(identity: Peer, membership: MembershipView) -> str:
     """Quotes an identity for the shell. `#incarnation` needs no quotes, because `#` is not at the start."""
     return shlex.quote(identity.name) + display_name(identity, membership).removeprefix(identity.name)
 
@@ -140,7 +140,7 @@ def unremoved(identities: Collection[Peer], state: AcceptorState, membership: Me
     Identities that have left the cluster are omitted, because the members remove them automatically.
     """
     candidates = sorted(set(identities) - state.config.former_peers - {state.me})
-    return [identity for identity in candidates if not _answers_or_left(identity, membership)]
+    return [identity for identity in candidates if not _is_reachable_or_left(identity, membership)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -163,12 +163,12 @@ class RemovalAdvisor:
         closed = set(self.state.config.closed).intersection(about)
         gone = self.silent.intersection(about)
         if closed and not gone:
-            return self._about_closed(closed)
+            return self._advice_for_closed(closed)
         if not gone:
             return ""
         if len(gone) == len(self.silent) or len(self.silent) > SPELLED_OUT_MAX:
-            return self._ways()
-        return f"a removal also needs a response from {self._names(self.silent - gone)}; {self._ways()}"
+            return self._options()
+        return f"a removal also needs a response from {self._names(self.silent - gone)}; {self._options()}"
 
     def problems(self, owned: Mapping[Peer, int]) -> list[Problem]:
         """
@@ -185,12 +185,12 @@ class RemovalAdvisor:
         closed = set(self.state.config.closed).intersection(owned)
         earlier = {peer for peer in self.silent if is_earlier(peer, self.membership)}
         down = self.silent - earlier
-        ending = owned.keys() - self.silent - closed
+        transferring = owned.keys() - self.silent - closed
         facts = [
             (down, f"there is no response from {self._names(down)}"),
             (earlier, f"an earlier identity was never removed: {self._names(earlier)}"),
             (closed, f"the removal of {self._names(closed)} is decided, and has not freed the addresses yet"),
-            (ending, f"the addresses of {self._names(ending)} are not transferred yet"),
+            (transferring, f"the addresses of {self._names(transferring)} are not transferred yet"),
         ]
         cause = "; ".join(text for peers, text in facts if peers)
         if owned:
@@ -203,7 +203,7 @@ class RemovalAdvisor:
         if down:
             sentences.append(REMOVAL_RISK)
         if self.silent:
-            sentences.append(self._removal())
+            sentences.append(self._removal_advice())
         detail = ". ".join(text[0].upper() + text[1:] for text in sentences)
         return [Problem(OWNER_AWAY if owned else LEFT_OVER, detail)]
 
@@ -225,26 +225,26 @@ class RemovalAdvisor:
             "if it is not running, start it",
         ]
 
-    def _about_closed(self, closed: Collection[Peer]) -> str:
+    def _advice_for_closed(self, closed: Collection[Peer]) -> str:
         what = f"the removal of {self._names(closed)} is decided, and frees the addresses"
         if not self.silent:
             return f"{what} in a moment"
-        return f"{what} after a response from {self._names(self.silent)}: {self._ways()}"
+        return f"{what} after a response from {self._names(self.silent)}: {self._options()}"
 
-    def _ways(self) -> str:
+    def _options(self) -> str:
         """Returns what the operator can do: first check the unresponsive daemons, and then remove them."""
         down = [peer for peer in self.silent if not is_earlier(peer, self.membership)]
         if len(self.silent) > SPELLED_OUT_MAX:
             many = f"{len(self.silent)} members are not responding"
-            return f"{many}, so check the network, and run weaveipam check; {self._removal()}"
+            return f"{many}, so check the network, and run weaveipam check; {self._removal_advice()}"
         if not down:
-            return self._removal()
+            return self._removal_advice()
         names = self._names(down)
         if self.on_kubernetes:
-            return f"bring {names} back online (see kubectl weaveipam check); {self._removal()}"
-        return f"run weaveipam check on {names}, which may be down or unreachable; {self._removal()}"
+            return f"bring {names} back online (see kubectl weaveipam check); {self._removal_advice()}"
+        return f"run weaveipam check on {names}, which may be down or unreachable; {self._removal_advice()}"
 
-    def _removal(self) -> str:
+    def _removal_advice(self) -> str:
         """Returns the condition under which the unresponsive identities may be removed, and the command."""
         if len(self.silent) > SPELLED_OUT_MAX:
             action = "delete only the Nodes" if self.on_kubernetes else "remove only those"
@@ -271,5 +271,5 @@ class RemovalAdvisor:
         return listed([display_name(peer, self.membership) for peer in sorted(identities)])
 
 
-def _answers_or_left(identity: Peer, membership: MembershipView) -> bool:
+def _is_reachable_or_left(identity: Peer, membership: MembershipView) -> bool:
     return is_present(identity, membership) or membership.state_of(identity) is MemberState.LEFT

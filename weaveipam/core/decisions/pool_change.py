@@ -45,7 +45,7 @@ def clashes(pools: Collection[Pool]) -> list[str]:
     names = sorted(pool.name for pool in pools)
     found = [f"there are two pools named {name}" for name, other in pairwise(names) if name == other]
     found += [f"pool {pool.name} has no ranges" for pool in pools if not pool.ranges]
-    found += _misplaced(pools)
+    found += _nesting_problems(pools)
     return [*found, *_overlaps(pools)]
 
 
@@ -64,13 +64,13 @@ def exceeded_limit(
         totals: The cluster's `Pools.counts` before the change, if `pools` and `before` are only subsets.
     """
     new, old = _counts(pools), _counts(before)
-    had_pools, had = totals or old
-    pools_count, count = had_pools + new[0] - old[0], had + new[1] - old[1]
+    had_pools, had_ranges = totals or old
+    pools_count, ranges_count = had_pools + new[0] - old[0], had_ranges + new[1] - old[1]
     if pools_count > max(POOLS_MAX, had_pools):
         return f"there would be {pools_count} pools. A cluster has at most {POOLS_MAX}."
-    if count > max(RANGES_MAX, had):
+    if ranges_count > max(RANGES_MAX, had_ranges):
         return (
-            f"all pools together would have {count} ranges. A cluster has at most {RANGES_MAX}: "
+            f"all pools together would have {ranges_count} ranges. A cluster has at most {RANGES_MAX}: "
             "write neighbouring ranges as one."
         )
     return ""
@@ -118,7 +118,7 @@ def _overlaps(pools: Iterable[Pool]) -> list[str]:
     return list(found.values())
 
 
-def _misplaced(pools: Collection[Pool]) -> list[str]:
+def _nesting_problems(pools: Collection[Pool]) -> list[str]:
     """Returns a message for each invalid pool with a `kind`, or, if all are valid, for each nesting error."""
     found: list[str] = []
     placed: dict[str, list[Prefix]] = {}
@@ -151,28 +151,28 @@ def request_for(
         The request, a `Refusal` if the change is not possible, or None if it is already in effect.
     """
     if isinstance(change, ChangeNetwork):
-        return _network_for(change, config, index)
+        return _network_request_for(change, config, index)
     current = config.pool(change.name)
     beside = tuple(pool for pool in change.beside if pool != config.pool(pool.name))
     if is_identical([current], [change.wanted]) and not beside:
         return None
     if current != change.base:
-        return Refusal(Reason.CONFLICT, _meanwhile(change, current))
+        return Refusal(Reason.CONFLICT, _conflict_message(change, current))
     put = tuple(marked(pool, None) for pool in beside)
     if change.wanted is not None:
         put = (marked(change.wanted, current), *put)
     missing = sorted(pool.network for pool in put if not config.has_network(pool.network))
     if missing:
-        return Refusal(Reason.NOT_FOUND, _no_network(missing[0], config))
+        return Refusal(Reason.NOT_FOUND, _no_network_message(missing[0], config))
     drop = (change.name,) if change.wanted is None else ()
     pools = config.pools if index is None else index.concerned(put, drop)
-    replaced = _replaced(pools, put)
+    replaced = _replaced_automatic_pools(pools, put)
     others = [pool for pool in pools if pool.name != change.name and pool.name not in replaced]
     after = [*others, *put]
     too_many = exceeded_limit(after, pools, None if index is None else index.counts)
     if too_many:
         return Refusal(Reason.CONFLICT, too_many)
-    refusal = None if current is None else _unchangeable(current, change.wanted, others)
+    refusal = None if current is None else _refuse_invalid_change(current, change.wanted, others)
     problems = clashes(after)
     if refusal is None and problems:
         # The advice for a misplaced prefix suggests a free location, so it needs all pools of the network.
@@ -195,7 +195,7 @@ def request_for(
     )
 
 
-def _replaced(pools: Iterable[Pool], put: Iterable[Pool]) -> dict[str, str]:
+def _replaced_automatic_pools(pools: Iterable[Pool], put: Iterable[Pool]) -> dict[str, str]:
     """Maps each automatic pool to the new pool that replaces it by covering name addresses, both by name."""
     new = {
         pool.network: pool.name
@@ -205,7 +205,7 @@ def _replaced(pools: Iterable[Pool], put: Iterable[Pool]) -> dict[str, str]:
     return {pool.name: new[pool.network] for pool in pools if pool.network in new and is_automatic(pool)}
 
 
-def _unchangeable(pool: Pool, wanted: Pool | None, others: Collection[Pool]) -> Refusal | None:
+def _refuse_invalid_change(pool: Pool, wanted: Pool | None, others: Collection[Pool]) -> Refusal | None:
     """Returns why an existing pool cannot be changed to `wanted` (or deleted, if None); None if it can."""
     if wanted is None:
         for gone in prefixes([pool], pool.network):
@@ -219,7 +219,7 @@ def _unchangeable(pool: Pool, wanted: Pool | None, others: Collection[Pool]) -> 
     return None
 
 
-def _network_for(
+def _network_request_for(
     change: ChangeNetwork, config: ClusterConfig, index: Pools | None
 ) -> DecisionRequest | Refusal | None:
     if change.exists == config.has_network(change.name):
@@ -243,12 +243,12 @@ def _network_for(
     )
 
 
-def _no_network(name: str, config: ClusterConfig) -> str:
-    meant = did_you_mean(name, config.all_networks)
-    return f"there is no network {name}.{meant} To create it: weaveipam network create {name}"
+def _no_network_message(name: str, config: ClusterConfig) -> str:
+    suggestion = did_you_mean(name, config.all_networks)
+    return f"there is no network {name}.{suggestion} To create it: weaveipam network create {name}"
 
 
-def _meanwhile(change: ChangePool, current: Pool | None) -> str:
+def _conflict_message(change: ChangePool, current: Pool | None) -> str:
     """Explains that the pool is not in the state on which the client has based its change."""
     if current is None:
         return f"there is no pool {change.name}. To list the pools: weaveipam pools"

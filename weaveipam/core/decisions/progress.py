@@ -44,7 +44,7 @@ class Progress:
         self._advise = advise
         self.objections: dict[Peer, str] = {}
         """A message that describes each member's last objection. The proposer maintains this mapping."""
-        self._about_survivors = ""
+        self._survivors_objection = ""
         """This member's own most recent objection to a list of survivors."""
         self._missing_survivors: frozenset[Peer] = frozenset()
         """The unreachable members that were not to be removed, at the time of that objection."""
@@ -75,16 +75,18 @@ class Progress:
             if self._missing_survivors and not why:
                 why = "with --survivors, the removal begins only when all remaining daemons answer"
         if why:
-            self.objections[state.me] = self._about_survivors = why
+            self.objections[state.me] = self._survivors_objection = why
         return not why
 
     @property
-    def _objects(self) -> bool:
-        return self.objections.get(self._acceptor.me) == self._about_survivors
+    def _objects_to_survivors(self) -> bool:
+        return self.objections.get(self._acceptor.me) == self._survivors_objection
 
     def needs_survivors(self, proposal: Proposal | None) -> bool:
         """Returns whether a missing or incorrect list of survivors is among the `obstacles`."""
-        return (self._objects and not self._missing_survivors) or bool(survivors_problem(proposal))
+        return (self._objects_to_survivors and not self._missing_survivors) or bool(
+            survivors_problem(proposal)
+        )
 
     def obstacles(self, proposal: Proposal | None, now: float) -> str:
         """Returns all reasons why the members cannot decide, in one message; empty if there are none."""
@@ -95,7 +97,7 @@ class Progress:
     def awaited(self, proposal: Proposal | None, now: float) -> tuple[str, ...]:
         """Returns the names of the members yet to respond, or `name#incarnation` for an earlier identity."""
         awaited = {*self._awaited_owners(now), *(() if proposal is None else proposal.awaited)}
-        if self._objects:
+        if self._objects_to_survivors:
             awaited |= self._missing_survivors
         if self._changes and proposal is None:
             awaited |= self._attendance.missing_electors()
@@ -117,7 +119,7 @@ class Progress:
         """Lists the unreachable members that block a change or the ballot, with advice; empty if none do."""
         owners = self._awaited_owners(now)
         electors = self._attendance.missing_electors() if busy or self._changes else ()
-        if not owners and all(map(self._attendance.is_present, _needed(proposal, electors))):
+        if not owners and all(map(self._attendance.is_present, _blocking_members(proposal, electors))):
             return ""
         return self._why_waiting(proposal, owners, electors)
 
@@ -144,15 +146,15 @@ class Progress:
             return f"{owners_away(owners, self._membership)}; {advice}"
         if proposal is not None and proposal.uses:
             return f"{in_use(proposal.uses)}; release them, or wait longer"
-        needed = _needed(proposal, electors)
+        needed = _blocking_members(proposal, electors)
         if not needed:
             return ""
-        waits = listed([display_name(peer, self._membership) for peer in sorted(needed)])
+        names = listed([display_name(peer, self._membership) for peer in sorted(needed)])
         who = "all members" if proposal is not None and proposal.needs_all() else "a quorum of the electors"
-        return with_advice(f"waiting for {waits}, because {who} must agree", self._advise(needed))
+        return with_advice(f"waiting for {names}, because {who} must agree", self._advise(needed))
 
 
-def _needed(proposal: Proposal | None, electors: Collection[Peer]) -> Collection[Peer]:
+def _blocking_members(proposal: Proposal | None, electors: Collection[Peer]) -> Collection[Peer]:
     """Returns the members whose missing responses block the ballot, or `electors` if there is no ballot."""
     if proposal is None:
         return electors

@@ -125,7 +125,7 @@ class Proposer:
         """
         Whether the ballot should change the electors. It is computed only while some members are closed.
         """
-        self._back_off = Backoff(settings, rng)
+        self._backoff = Backoff(settings, rng)
 
     @property
     def busy(self) -> bool:
@@ -145,7 +145,7 @@ class Proposer:
         a daemon that restarts a week later.
         """
         is_closed = set(peers) <= set(self._acceptor.state.config.closed)
-        if is_closed and not self._can_free(now):
+        if is_closed and not self._can_reclaim(now):
             return []
         self._is_housekeeping = False
         before = self.request or DecisionRequest()
@@ -181,7 +181,7 @@ class Proposer:
         if isinstance(request, Refusal):
             return [*self.changes.refuse_last(request)]
         self._is_housekeeping = False
-        steps = self._answer_changes(now)
+        steps = self._reply_to_changes(now)
         if self.busy:
             # A ballot that only reclaims addresses stops waiting for members, now that a client is waiting.
             return [*steps, *self._advance_ballot(now)]
@@ -215,7 +215,7 @@ class Proposer:
 
     # Queued pool and network changes
 
-    def _answer_changes(self, now: float) -> list[Step]:
+    def _reply_to_changes(self, now: float) -> list[Step]:
         """Replies to the clients whose change is in effect, has become impossible, or has timed out."""
         config, first = self._acceptor.state.config, self.changes.first
         explain = partial(self.progress.why_late, self.proposal, now)
@@ -299,7 +299,7 @@ class Proposer:
         self._wants_other_electors = bool(state.config.closed) and self.housekeeping.would_change_electors(
             now
         )
-        self._back_off.ask(now)
+        self._backoff.ask(now)
         return self._send_prepare(now)
 
     def _send_prepare(self, now: float) -> list[Step]:
@@ -374,7 +374,7 @@ class Proposer:
         if self.proposal is None:
             return []
         if promise.ballot == self.proposal.ballot:
-            self._back_off.hear(now)
+            self._backoff.hear(now)
         return self._lists.collect(header.sender, promise, self._count_promise, now)
 
     def _count_promise(self, member: Peer, promise: Promise, now: float) -> list[Step]:
@@ -388,15 +388,15 @@ class Proposer:
         """Returns whether to wait for more promises, although there are already enough for a decision."""
         if proposal.all_promised():
             return False
-        if self._only_frees(now):
+        if self._only_reclaims(now):
             needed = proposal.awaited.difference(proposal.state.config.absent_since)
             if needed:
                 return all(map(self.attendance.is_present, needed))
-        is_patient = now < self._grace_until < math.inf
+        in_grace_period = now < self._grace_until < math.inf
         awaited = proposal.awaited - proposal.request.names_of
-        return is_patient and any(self.attendance.is_expected(member, now) for member in awaited)
+        return in_grace_period and any(self.attendance.is_expected(member, now) for member in awaited)
 
-    def _only_frees(self, now: float) -> bool:
+    def _only_reclaims(self, now: float) -> bool:
         """Returns whether the ballot's only purpose is to reclaim the addresses of closed members."""
         proposal, state = self.proposal, self._acceptor.state
         if proposal is None or proposal.fenced or proposal.votes:
@@ -409,7 +409,7 @@ class Proposer:
         is_needed = is_needed or changes_marks
         return not (is_needed or self._has_ready_change(now) or self._wants_other_electors)
 
-    def _can_free(self, now: float) -> bool:
+    def _can_reclaim(self, now: float) -> bool:
         """Returns whether a ballot to reclaim closed members' addresses may succeed and delays no change."""
         return self.attendance.can_free() and not self._has_ready_change(now)
 
@@ -425,19 +425,19 @@ class Proposer:
         if self._lists.pages.is_busy or self._waits_for_more(proposal, now):
             return []
         self.attendance.note(proposal, now)
-        more = proposal.with_next_question()
-        if more is not None:
-            self.proposal = more
+        next_round = proposal.with_next_question()
+        if next_round is not None:
+            self.proposal = next_round
             return self._send_prepare(now)
         if proposal.is_blocked():
-            return self._wait_for_users(now)
+            return self._handle_addresses_in_use(now)
         if proposal.lacks_owners():
             self.attendance.note_unconfirmed(proposal, now)
             self.changes.postpone_first()
             self.proposal, self._retry.at = None, now + self._settings.repeat_s
             return []
-        if (more := proposal.with_names_question()) is not None:
-            self.proposal = more
+        if (next_round := proposal.with_names_question()) is not None:
+            self.proposal = next_round
             return self._send_prepare(now)
         return self._lists.choose(proposal, self._send_accept, now)
 
@@ -453,7 +453,7 @@ class Proposer:
         steps = [*self._acceptor.save_vote(state, request, now)]
         return [*steps, *self._send_requests(self.proposal.awaited), *self._commit_if_accepted(now)]
 
-    def _wait_for_users(self, now: float) -> list[Step]:
+    def _handle_addresses_in_use(self, now: float) -> list[Step]:
         """Handles a change that would remove addresses in use: retries later if it drains, or rejects it."""
         assert self.proposal is not None, "members have named the uses in a ballot"
         if self.changes.drains:
@@ -496,16 +496,16 @@ class Proposer:
         removed, former = state.config.removed_peers, state.config.former_peers
         has_closed = self.proposal is None or bool(self.proposal.fenced)
         self.proposal = None
-        self._back_off.reset()
+        self._backoff.reset()
         self.housekeeping.schedule_return(now)
         self._also_fenced = self._also_fenced - former
         self.progress.objections.clear()
-        steps = self._answer_changes(now)
+        steps = self._reply_to_changes(now)
         if self.request is not None and self.request.removes <= former and not state.fenced:
             left = self.request.removes - removed
             # If a ballot has already failed to reclaim the addresses without the unreachable members, another
             # ballot would fail too.
-            if left and (has_closed or not self.attendance.absent()) and self._can_free(now):
+            if left and (has_closed or not self.attendance.absent()) and self._can_reclaim(now):
                 self.request = DecisionRequest(removes=left, forced=self.request.forced)
             else:
                 self.request = None
@@ -523,7 +523,7 @@ class Proposer:
         proposal = self.proposal
         if proposal is None or (declined.number, declined.ballot) != (proposal.number, proposal.ballot):
             return []
-        self._back_off.hear(now)
+        self._backoff.hear(now)
         self.progress.objections[header.sender] = objection(header.sender, declined)
         match declined.why:
             case Objection.DECIDED | Objection.HEARD:
@@ -561,7 +561,7 @@ class Proposer:
             return []
         if not self.changes:
             self.request = self.request or DecisionRequest()
-        self._retry.at = now + self._back_off.next_pause_s()
+        self._retry.at = now + self._backoff.next_pause_s()
         return []
 
     # Timers
@@ -570,14 +570,14 @@ class Proposer:
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
         late_at = self.changes.late_at(self._accepted_change) if self.changes else math.inf
-        chores_at = min(self.housekeeping.wake_at, self.housekeeping.absences.return_at)
-        return min(self._retry.at, self._grace_until, self._recheck_at, chores_at, late_at)
+        housekeeping_at = min(self.housekeeping.wake_at, self.housekeeping.absences.return_at)
+        return min(self._retry.at, self._grace_until, self._recheck_at, housekeeping_at, late_at)
 
     def wake(self, now: float) -> list[Step]:
         """Runs the timers that are due: change deadlines, retransmissions and the housekeeping check."""
         steps: list[Step] = []
         if self.changes.late_at(self._accepted_change) <= now:
-            steps += self._answer_changes(now)
+            steps += self._reply_to_changes(now)
         if self._grace_until <= now:
             self._grace_until = math.inf
             steps += self._advance_ballot(now)
@@ -596,10 +596,10 @@ class Proposer:
             steps += [*self._run_housekeeping(now), *self.housekeeping.ask_for_candidacies(now)]
         if self.housekeeping.absences.return_at <= now:
             self.housekeeping.schedule_return(now)
-            steps += self._end_own_mark(now)
+            steps += self._clear_own_mark(now)
         return steps
 
-    def _end_own_mark(self, now: float) -> list[Step]:
+    def _clear_own_mark(self, now: float) -> list[Step]:
         """Proposes a decision to clear this member's mark as absent, which blocks all transfers to it."""
         if self.busy or not self._acceptor.state.admitted or self.attendance.missing_electors():
             return []
@@ -611,8 +611,8 @@ class Proposer:
         me, command = self._acceptor.me, proposal.command
         if self._lists.is_dropped(proposal):
             return self._back_off_and_retry(now)
-        moves = now < self._lists.pages.moves_until
-        if self._lists.is_awaited(proposal) and not moves:
+        is_progressing = now < self._lists.pages.moves_until
+        if self._lists.is_awaited(proposal) and not is_progressing:
             # An elector may have been downgraded to a release without pagination, which only its next promise
             # would reveal.
             if proposal.is_decided():
@@ -624,23 +624,23 @@ class Proposer:
         if may_change and not self._lists.pages.is_busy:
             self.proposal = proposal.again()  # the promises may be different by now
             return self._send_prepare(now)
-        if command is not None and not proposal.needs_all() and not moves:
+        if command is not None and not proposal.needs_all() and not is_progressing:
             electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
             if not all(map(self.attendance.is_present, electors)):
                 return self._start_ballot(now)  # only electors that have promised can replace them
         self._retry.again(now)
-        waiting = self._addressable(proposal.quorum - {me}) if moves else []
-        notes = [
+        waiting = self._addressable(proposal.quorum - {me}) if is_progressing else []
+        listings = [
             SendMessage(member.endpoint, Listing(proposal.number, proposal.ballot)) for member in waiting
         ]
-        return [*notes, *self._send_requests(proposal.awaited), *self._advance_ballot(now)]
+        return [*listings, *self._send_requests(proposal.awaited), *self._advance_ballot(now)]
 
     def _run_housekeeping(self, now: float) -> list[Step]:
         """Proposes what `housekeeping` finds, and removes members that have left since the ballot started."""
         if not self.busy:
             self.progress.objections.clear()
-        can_finish = self.busy and not self._is_stuck() and not self._only_frees(now)
-        request, left = self.housekeeping.look(now, busy=can_finish), self._left_meanwhile(now)
+        can_finish = self.busy and not self._is_stuck() and not self._only_reclaims(now)
+        request, left = self.housekeeping.look(now, busy=can_finish), self._left_during_ballot(now)
         if request is None and not left:
             return []
         if self.busy:
@@ -657,7 +657,7 @@ class Proposer:
             return False
         return not self.attendance.is_present(promised.proposer)
 
-    def _left_meanwhile(self, now: float) -> frozenset[Peer]:
+    def _left_during_ballot(self, now: float) -> frozenset[Peer]:
         """Returns the awaited members that have left during the ballot. Only its proposer can remove them."""
         left = self.housekeeping.left(() if self.proposal is None else self.proposal.awaited)
         return left.difference(self._acceptor.heard_lately(left, now))

@@ -22,7 +22,7 @@ from weaveipam.core.protocol.decisions import RingRanges
 from weaveipam.core.protocol.values import Pool, RingId, RingRuns
 from weaveipam.core.state.extent import without_owner
 
-_NOBODY = Peer("", 0)
+_NO_OWNER = Peer("", 0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,7 +44,9 @@ class Takeover:
 
     def removed_space(self, ring: RingId, known: Ring) -> Ring:
         """Returns the new owners of all addresses that the removed members own in a ring."""
-        return self._left_to_users(ring, take_over(known, self.removed, sorted(self.remaining), self.number))
+        return self._assign_to_users(
+            ring, take_over(known, self.removed, sorted(self.remaining), self.number)
+        )
 
     def new_space(self, span: RingRanges, owners: Sequence[Peer]) -> Ring:
         """
@@ -52,8 +54,8 @@ class Takeover:
 
         The addresses are divided roughly equally among `owners`, except those that a member already uses.
         """
-        new = Ring.of(Run(part.start, part.stop, Token(0, 0), _NOBODY, _NOBODY) for part in span.ranges)
-        return self._left_to_users(span.ring, take_over(new, [_NOBODY], owners, self.number))
+        new = Ring.of(Run(part.start, part.stop, Token(0, 0), _NO_OWNER, _NO_OWNER) for part in span.ranges)
+        return self._assign_to_users(span.ring, take_over(new, [_NO_OWNER], owners, self.number))
 
     def restated(self, owned: Collection[tuple[Peer, RingRanges]]) -> list[RingRuns]:
         """Returns statements that confirm the current owners with this decision's generation, by ring."""
@@ -63,7 +65,7 @@ class Takeover:
             rings[ring] = merge(rings.get(ring, EMPTY), runs).ring
         return [RingRuns(ring, tuple(rings[ring])) for ring in sorted(rings)]
 
-    def _left_to_users(self, ring: RingId, taken: Ring) -> Ring:
+    def _assign_to_users(self, ring: RingId, taken: Ring) -> Ring:
         """Reassigns the addresses in `keepers` and `foreign_uses` to the members that need them."""
         for member, spans in (*sorted(self.keepers.items()), *sorted(self.foreign_uses.items())):
             used = (addresses for span in spans if span.ring == ring for addresses in span.ranges)

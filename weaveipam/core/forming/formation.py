@@ -77,10 +77,10 @@ class Formation:
         """Whether this daemon forms a cluster immediately, because it was told that none exists."""
         self._wait_reason = options.waits_for
         """The externally supplied reason why this daemon waits; empty if there is none."""
-        self._differed = False
+        self._has_reported_options = False
         """Whether a daemon with different bootstrap options has already been reported."""
         self._inquire_at = now
-        self._alone_at = now + settings.listen_s
+        self._form_alone_at = now + settings.listen_s
         """When this daemon may form a cluster on its own, unless it has found one by then."""
         self._greeters: list[Endpoint] = []
         """
@@ -90,7 +90,7 @@ class Formation:
         """The name of the daemon that formed the cluster on its own; empty if several daemons formed it."""
         self.refused = ""
         """The reason why this daemon must not join the cluster that it has found; empty if it may join."""
-        self._name_lasts_s = settings.name_conflict_s
+        self._name_conflict_s = settings.name_conflict_s
         self._in_use_at = math.inf
         """When a member first reported that this daemon's name is in use."""
         self._in_use_until = -math.inf
@@ -136,8 +136,8 @@ class Formation:
         self._options = replace(self._options, init=init)
         self._seeds = Seeds(self._me, init, self._options.pools, self._others, self._rng)
         self._election = FounderElection(self._me, init.consensus, self._election.vote)
-        self._differed = False
-        self._inquire_at, self._alone_at = now, now + self._listen_s
+        self._has_reported_options = False
+        self._inquire_at, self._form_alone_at = now, now + self._listen_s
 
     def set_endpoint(self, endpoint: Endpoint) -> None:
         """Changes this daemon's own endpoint."""
@@ -154,7 +154,7 @@ class Formation:
         return tuple(endpoint for endpoint in found if endpoint != self._options.endpoint)
 
     @property
-    def _asked(self) -> tuple[Endpoint, ...]:
+    def _inquiry_endpoints(self) -> tuple[Endpoint, ...]:
         """The endpoints to which inquiries are sent."""
         return (*self.endpoints(), *self._greeters)
 
@@ -186,7 +186,7 @@ class Formation:
         steps: list[Persist | SendMessage] = []
         if self._inquire_at <= now:
             self._inquire_at = now + self._inquiry_s * self._rng.uniform(0.9, 1.1)
-            for endpoint in self._asked:
+            for endpoint in self._inquiry_endpoints:
                 self._others.ask(endpoint)
                 inquiry = Inquiry(*self._options.init, back=endpoint in self._greeters)
                 steps.append(SendMessage(endpoint, inquiry))
@@ -198,13 +198,15 @@ class Formation:
         """Responds to the inquiry of a daemon that belongs to no cluster."""
         # A cluster member stores only the identities of other members, because space is limited and the
         # inquiring daemon may never join.
-        met = self.known.store(asker.sender, asker.endpoint) if genesis is None else []
+        stored = self.known.store(asker.sender, asker.endpoint) if genesis is None else []
         if genesis is None and asker.sender not in self.known:
             # Responding before the identity is on disk could allow a second cluster to form.
-            return [*met]
-        noted = [] if genesis is not None else self._note(asker, Init(inquiry.seeds, inquiry.consensus))
+            return [*stored]
+        warnings = (
+            [] if genesis is not None else self._record_daemon(asker, Init(inquiry.seeds, inquiry.consensus))
+        )
         reply = self.reply(asker, genesis, in_use=in_use, back=inquiry.back)
-        return [*met, *noted, *self.compare_init(asker, inquiry), reply]
+        return [*stored, *warnings, *self.compare_init(asker, inquiry), reply]
 
     def receive_foreign(
         self, header: Header, source: Endpoint, ours: bytes, genesis: ClusterGenesis | None, now: float
@@ -220,7 +222,7 @@ class Formation:
         are passed to `OtherClusters.heard`.
         """
         if genesis is None and self._forms_alone and header.cluster_id != UNFORMED:
-            if header.endpoint not in self._asked and len(self._greeters) < GREETERS:
+            if header.endpoint not in self._inquiry_endpoints and len(self._greeters) < GREETERS:
                 self._greeters.append(header.endpoint)
                 self._inquire_at = now  # this daemon may have been a member
             return []
@@ -243,33 +245,33 @@ class Formation:
         self, header: Header, reply: InquiryReply, now: float
     ) -> list[Persist | Report | SendMessage]:
         """Records the reply of a daemon that belongs to no cluster either, and votes if possible."""
-        met = self.known.store(header.sender, header.endpoint)
+        stored = self.known.store(header.sender, header.endpoint)
         if self._options.init.consensus and reply.earlier is not None:
             # Persist this daemon's earlier identity, because the daemon that knows it may be gone after the
             # next restart.
-            met += self.known.store(reply.earlier, self._options.endpoint)
-        noted = self._note(header, Init(reply.seeds, reply.consensus))
+            stored += self.known.store(reply.earlier, self._options.endpoint)
+        warnings = self._record_daemon(header, Init(reply.seeds, reply.consensus))
         other = self._others.others.get(header.sender.name)
         if other is not None:
             other.answered, other.earlier, other.answered_at = True, reply.earlier, now
             other.vote = reply.vote
-        return [*met, *noted, *self.compare_init(header, reply), *self._vote()]
+        return [*stored, *warnings, *self.compare_init(header, reply), *self._vote()]
 
     def compare_init(self, header: Header, message: Inquiry | InquiryReply) -> list[Report]:
         """Logs a warning about the first daemon whose bootstrap options conflict with this daemon's."""
         theirs, ours = Init(message.seeds, message.consensus), self._options.init
-        if self._differed or theirs == ours or NOT_TO_FORM in {theirs, ours}:
+        if self._has_reported_options or theirs == ours or NOT_TO_FORM in {theirs, ours}:
             return []
-        self._differed = True
+        self._has_reported_options = True
         return [Report.warning("seeds-differ", peer=str(header.sender), theirs=str(theirs), ours=str(ours))]
 
-    def _note(self, header: Header, init: Init) -> list[Report]:
+    def _record_daemon(self, header: Header, init: Init) -> list[Report]:
         needed = header.sender.name in self._options.init.seeds
         if self._others.note(header, init, needed=needed):
             return []
         return [Report.warning("answers-full", peer=str(header.sender))]
 
-    def _alike(self) -> list[OtherDaemon]:
+    def _with_same_options(self) -> list[OtherDaemon]:
         """Returns the other daemons that have the same bootstrap options, sorted by name."""
         return [other for _, other in sorted(self._others.others.items()) if other.init == self._options.init]
 
@@ -279,7 +281,7 @@ class Formation:
 
         A daemon with an earlier identity is left out, because that identity may have voted too.
         """
-        votes = {other.header.sender: other.vote for other in self._alike()}
+        votes = {other.header.sender: other.vote for other in self._with_same_options()}
         return {
             peer: vote
             for peer, vote in votes.items()
@@ -296,14 +298,14 @@ class Formation:
             return []
         assert self._election.vote is not None, "a vote is only changed"
         vote = BirthVote(GenesisBallot(ROUND_MAX, self._election.vote), None, None)
-        replies = [self.reply(other.header, None, in_use=False) for other in self._alike()]
+        replies = [self.reply(other.header, None, in_use=False) for other in self._with_same_options()]
         return [Persist((vote,), (), Durability.HOST), *replies]
 
     def _why_no_vote(self) -> str:
         """Returns the reason why this daemon must not vote, or an empty string if it may."""
-        alike = self._alike()
-        if len(alike) + 1 > self._options.init.consensus:
-            names = ",".join((self._me.name, *(other.header.sender.name for other in alike)))
+        voters = self._with_same_options()
+        if len(voters) + 1 > self._options.init.consensus:
+            names = ",".join((self._me.name, *(other.header.sender.name for other in voters)))
             return (
                 f"more daemons than expected were started with --init {self._options.init} ({names}): start "
                 "the surplus with --init observe; if one of them is permanently gone, start the others again"
@@ -323,7 +325,7 @@ class Formation:
                 "weaveipam status there, since it may be down or cut off; if its host is permanently down, "
                 "stop all, remove their data directories, and start them again"
             )
-        return "" if self._election.vote is not None else self._others.still_asking(self._asked)
+        return "" if self._election.vote is not None else self._others.still_asking(self._inquiry_endpoints)
 
     def check_name(self, reply: InquiryReply, now: float) -> str:
         """Updates and returns `refused`, which explains a name conflict that prevents joining the cluster."""
@@ -334,7 +336,7 @@ class Formation:
                 f"the name {name} is in use by {earlier}; give this daemon another --name, or start it again "
                 "once that one is gone"
             )
-        elif self._in_use_until >= self._in_use_at + self._name_lasts_s:
+        elif self._in_use_until >= self._in_use_at + self._name_conflict_s:
             self.refused = (
                 f"the name {name} was in use by another daemon, which may come back; give this one another "
                 "--name, or start it again if the other one is permanently gone"
@@ -364,7 +366,7 @@ class Formation:
         """Returns the genesis of a new cluster if this daemon may form one now, and otherwise None."""
         if self._is_first:
             return self._seeds.new_genesis()
-        if self._forms_alone and (now < self._alone_at or self.refused):
+        if self._forms_alone and (now < self._form_alone_at or self.refused):
             return None
         if not self._options.init.consensus:
             return self._seeds.decide([*self._join_others, *self._greeters])
@@ -378,9 +380,13 @@ class Formation:
 
     def why(self) -> str:
         """Explains why this daemon belongs to no cluster yet, and what the operator can do."""
-        return self.refused or self._wait_reason or self._why() + self._others.silence(self.endpoints())
+        return (
+            self.refused
+            or self._wait_reason
+            or self._bootstrap_status() + self._others.silence(self.endpoints())
+        )
 
-    def _why(self) -> str:
+    def _bootstrap_status(self) -> str:
         init = self._options.init
         if init.consensus:
             why = self._why_no_vote() or self._election.why(self._votes())

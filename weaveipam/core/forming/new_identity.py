@@ -37,12 +37,12 @@ def lost_statement(me: Peer, learned: RingChange) -> Run | None:
     the owner's behalf.
     """
     own = (run for run in learned.won if run.author == me and run.token.epoch > 0)
-    both = (
+    conflicting = (
         conflict.theirs
         for conflict in learned.conflicts
         if conflict.mine.author == conflict.theirs.author == me
     )
-    return next(own, None) or next(both, None)
+    return next(own, None) or next(conflicting, None)
 
 
 def next_identity(identities: Iterable[Peer], rng: Random) -> Peer:

@@ -24,7 +24,7 @@ class OtherClusters:
     """The other clusters from which this daemon has recently received packets."""
 
     def __init__(self) -> None:
-        self._heard: dict[bytes, tuple[float, str]] = {}
+        self._clusters: dict[bytes, tuple[float, str]] = {}
         """By cluster ID: the time of the cluster's last packet, and the advice for the operator."""
         self._unreported_count = 0
         """The number of packets from other clusters since the last report."""
@@ -48,8 +48,8 @@ class OtherClusters:
             "addresses, stop its daemons, remove their data directories, and start them with --init observe "
             "and --join a member of the other cluster"
         )
-        if header.cluster_id in self._heard or len(self._shown(now)) < CLUSTERS_MAX:
-            self._heard[header.cluster_id] = (now, advice)
+        if header.cluster_id in self._clusters or len(self._recent_clusters(now)) < CLUSTERS_MAX:
+            self._clusters[header.cluster_id] = (now, advice)
         self._unreported_count += 1
         if now < self._report_at:
             return []
@@ -67,9 +67,11 @@ class OtherClusters:
 
     def conflicts(self, now: float) -> tuple[str, ...]:
         """Returns a message with advice for each other cluster that still sends packets, sorted."""
-        return tuple(sorted(advice for _, advice in self._shown(now).values()))
+        return tuple(sorted(advice for _, advice in self._recent_clusters(now).values()))
 
-    def _shown(self, now: float) -> dict[bytes, tuple[float, str]]:
+    def _recent_clusters(self, now: float) -> dict[bytes, tuple[float, str]]:
         """Forgets the clusters that have stopped sending packets, and returns the rest."""
-        self._heard = {cluster: heard for cluster, heard in self._heard.items() if now < heard[0] + LASTS_S}
-        return self._heard
+        self._clusters = {
+            cluster: heard for cluster, heard in self._clusters.items() if now < heard[0] + LASTS_S
+        }
+        return self._clusters

@@ -56,11 +56,11 @@ class OtherDaemons:
 
     def __init__(self) -> None:
         self.others: dict[str, OtherDaemon] = {}
-        self._asked: dict[Endpoint, int] = {}
+        self._inquiry_counts: dict[Endpoint, int] = {}
 
     def ask(self, endpoint: Endpoint) -> None:
         """Counts an inquiry that is sent to an endpoint."""
-        self._asked[endpoint] = self._asked.get(endpoint, 0) + 1
+        self._inquiry_counts[endpoint] = self._inquiry_counts.get(endpoint, 0) + 1
 
     def note(self, header: Header, init: Init, *, needed: bool) -> bool:
         """
@@ -93,14 +93,16 @@ class OtherDaemons:
         """
         answered = {other.header.endpoint for other in self.others.values() if other.answered}
         for endpoint in endpoints:
-            if endpoint not in answered and self._asked.get(endpoint, 0) < INQUIRIES_BEFORE_ALONE:
+            if endpoint not in answered and self._inquiry_counts.get(endpoint, 0) < INQUIRIES_BEFORE_ALONE:
                 return f"{endpoint} is still being asked for a cluster"
         return ""
 
     def silence(self, endpoints: Sequence[Endpoint]) -> str:
         """Returns a message suffix with advice on unresponsive endpoints, or "" if any daemon responded."""
         silent = [
-            str(endpoint) for endpoint in endpoints if self._asked.get(endpoint, 0) >= INQUIRIES_BEFORE_ALONE
+            str(endpoint)
+            for endpoint in endpoints
+            if self._inquiry_counts.get(endpoint, 0) >= INQUIRIES_BEFORE_ALONE
         ]
         if not silent or any(other.answered for other in self.others.values()):
             return ""

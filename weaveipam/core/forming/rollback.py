@@ -83,7 +83,7 @@ class RollbackWitness:
         self._mark = 0
         self._proven = 0
         """The last mark that was raised while members had confirmed this disk."""
-        self._began = 0
+        self._initial_mark = 0
         """The mark that was on disk when this process started."""
         self.confirmed = True
         """
@@ -95,15 +95,15 @@ class RollbackWitness:
         """
         Returns the rendezvous weight of a member name. Cached, because startup needs each one repeatedly.
         """
-        self._noted: dict[str, RollbackMark] = {}
+        self._stored_marks: dict[str, RollbackMark] = {}
         """The marks that this daemon stores as a witness, by daemon name."""
-        self._knows: dict[Peer, int] = {}
+        self._confirmed_marks: dict[Peer, int] = {}
         """The mark that each member has confirmed to this process."""
-        self._asked: dict[str, tuple[int, int | None]] = {}
+        self._last_senders: dict[str, tuple[int, int | None]] = {}
         """By daemon name: the process that last sent a mark, and the mark that was stored before it did."""
-        self._due_at = math.inf
+        self._raise_at = math.inf
         """When to raise the mark next."""
-        self._tell_at = math.inf
+        self._send_at = math.inf
         """When to check that all witnesses know the mark. `wake_at` omits it, because daemons wake often."""
 
     @property
@@ -112,14 +112,14 @@ class RollbackWitness:
 
     def restore(self, records: Iterable[RollbackMark], now: float) -> None:
         """Loads this daemon's own mark, and the marks that it stores as a witness."""
-        self._noted = {record.peer.name: record for record in records}
-        mine = self._noted.pop(self._me.name, None)
+        self._stored_marks = {record.peer.name: record for record in records}
+        mine = self._stored_marks.pop(self._me.name, None)
         self.confirmed = mine is None or mine.peer != self._me  # there is nothing to confirm
         if mine is not None and mine.peer == self._me:
-            self._mark, self._began, self._proven = mine.mark, mine.mark, mine.proven
-        self._tell_at = now + REPEAT_S
+            self._mark, self._initial_mark, self._proven = mine.mark, mine.mark, mine.proven
+        self._send_at = now + REPEAT_S
         self.doubt_until = now + self._settings.sync_wait_s
-        self._review()
+        self._update_doubt()
 
     def identity_keys(self) -> tuple[RecordKey, ...]:
         """Returns the keys of the records to delete when this daemon takes a new identity."""
@@ -135,31 +135,35 @@ class RollbackWitness:
         self._electors = state.electors if self._me in state.electors else frozenset()
         if before is not None and state.vote is not None and state.vote != before.vote:
             self.doubt_until = -math.inf  # it voted as a non-elector, or its disk was not in doubt
-            self._due_at = now if self._electors else self._due_at
-        self._review()
+            self._raise_at = now if self._electors else self._raise_at
+        self._update_doubt()
         if self._readiness.may_lack_votes:
-            self._tell_at = min(self._tell_at, now + self._settings.inquiry_s)
+            self._send_at = min(self._send_at, now + self._settings.inquiry_s)
 
     @property
     def unheard(self) -> frozenset[Peer]:
         """The electors whose confirmation this daemon awaits before it votes; empty if it is not waiting."""
-        return self._electors.difference(self._knows, (self._me,)) if self._is_in_doubt else frozenset()
+        return (
+            self._electors.difference(self._confirmed_marks, (self._me,))
+            if self._is_in_doubt
+            else frozenset()
+        )
 
     def write_off(self, gone: Iterable[Peer]) -> None:
         """Stops waiting if all awaited electors are being removed, because they will never respond."""
         if self._is_in_doubt and not self.unheard.difference(gone):
             self.doubt_until = -math.inf
-            self._review()
+            self._update_doubt()
 
     @property
     def _is_in_doubt(self) -> bool:
         """Whether this daemon is an elector whose disk may have lost votes."""
         return self.doubt_until > -math.inf and bool(self._electors)
 
-    def _review(self) -> None:
+    def _update_doubt(self) -> None:
         """Stops waiting once enough electors have confirmed the mark, and updates the node's readiness."""
         awaited = self.unheard.difference(() if self._state is None else self._state.fenced)
-        if self._is_in_doubt and (not awaited or RULES.is_majority(self._electors, self._knows)):
+        if self._is_in_doubt and (not awaited or RULES.is_majority(self._electors, self._confirmed_marks)):
             self.doubt_until = -math.inf
         self._readiness.may_lack_votes = self._is_in_doubt
 
@@ -168,29 +172,31 @@ class RollbackWitness:
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
-        return min(self._due_at, self.doubt_until) if self.doubt_until > -math.inf else self._due_at
+        return min(self._raise_at, self.doubt_until) if self.doubt_until > -math.inf else self._raise_at
 
     def raise_soon(self, now: float) -> None:
         """Schedules raising the mark within `rollback_mark_s`, because others rely on a new record."""
-        self._due_at = min(self._due_at, now + self._settings.rollback_mark_s)
+        self._raise_at = min(self._raise_at, now + self._settings.rollback_mark_s)
 
     def wake(self, now: float) -> list[Step]:
         """Raises the mark if that is due, and sends it to the witnesses that have not confirmed it."""
         steps: list[Step] = []
         if -math.inf < self.doubt_until <= now:
             self.doubt_until = -math.inf
-            self._review()
-        if self._due_at <= now:
-            self._due_at = math.inf
-            proven = self.confirmed and bool(self._knows) and (self._proven == self._mark or self.known)
+            self._update_doubt()
+        if self._raise_at <= now:
+            self._raise_at = math.inf
+            proven = (
+                self.confirmed and bool(self._confirmed_marks) and (self._proven == self._mark or self.known)
+            )
             self._mark += 1
             self._proven = self._mark if proven and not self._is_in_doubt else self._proven
             steps.append(Persist((RollbackMark(self._me, self._mark, self._proven),), (), Durability.HOST))
-            self._tell_at = now
-        if self._tell_at <= now:
+            self._send_at = now
+        if self._send_at <= now:
             requests = self.ask()
             repeat_s = self._settings.inquiry_s if self._is_in_doubt else REPEAT_S
-            self._tell_at = now + (repeat_s if requests else LOOK_S)
+            self._send_at = now + (repeat_s if requests else LOOK_S)
             steps += requests
         return steps
 
@@ -199,29 +205,32 @@ class RollbackWitness:
         electors = (as_identity(elector, self._membership) for elector in sorted(self._electors - {self._me}))
         present = (elector for elector in electors if elector is not None and elector.present)
         asked = {witness.peer: witness for witness in (*self._witnesses(count), *present)}
-        unaware = (witness for peer, witness in asked.items() if self._knows.get(peer) != self._mark)
+        unaware = (
+            witness for peer, witness in asked.items() if self._confirmed_marks.get(peer) != self._mark
+        )
         return [
             SendMessage(
-                neighbour.endpoint,
-                WitnessRequest(self._mark, self._proven, self._process, neighbour.peer.name),
+                member.endpoint,
+                WitnessRequest(self._mark, self._proven, self._process, member.peer.name),
             )
-            for neighbour in unaware
+            for member in unaware
         ]
 
     @property
     def known(self) -> bool:
         """Whether all witnesses that are queried after a restart have confirmed the current mark."""
-        count = sum(mark == self._mark for mark in self._knows.values())
+        count = sum(mark == self._mark for mark in self._confirmed_marks.values())
         if count < min(WITNESSES_ASKED, len(self._membership.alive())):
             return False  # a shortcut, because this runs for every packet after a start
         return all(
-            self._knows.get(witness.peer) == self._mark for witness in self._witnesses(WITNESSES_ASKED)
+            self._confirmed_marks.get(witness.peer) == self._mark
+            for witness in self._witnesses(WITNESSES_ASKED)
         )
 
     @property
     def partly_known(self) -> bool:
         """Whether any member has responded, even if it is not a witness."""
-        return bool(self._knows)
+        return bool(self._confirmed_marks)
 
     def receive_reply(self, header: Header, reply: WitnessReply, *, serving: bool) -> list[TakeNewIdentity]:
         """
@@ -238,13 +247,13 @@ class RollbackWitness:
             ]
         if reply.identity != self._me:
             return []
-        lost = reply.before is not None and reply.before > self._began
+        lost = reply.before is not None and reply.before > self._initial_mark
         if lost or reply.mark > self._mark or reply.proven > self._proven:
             why = "members know of later allocations than its own store, so its disk went back in time"
             return [TakeNewIdentity(why)]
-        self.confirmed = self.confirmed or reply.before == self._began
-        self._knows[header.sender] = reply.mark
-        self._review()
+        self.confirmed = self.confirmed or reply.before == self._initial_mark
+        self._confirmed_marks[header.sender] = reply.mark
+        self._update_doubt()
         return []
 
     def _witnesses(self, count: int) -> list[MemberView]:
@@ -255,10 +264,10 @@ class RollbackWitness:
     def receive_mark(self, header: Header, request: WitnessRequest) -> list[Persist | Report | SendMessage]:
         """Stores a member's mark if it is new, and responds with the stored mark."""
         peer = header.sender
-        stored = self._noted.get(peer.name)
+        stored = self._stored_marks.get(peer.name)
         if request.witness != self._me.name or (stored is not None and stored.peer > peer):
             return []  # the request is for another member, or from an earlier identity
-        if stored is None and len(self._noted) >= NOTED_MAX:
+        if stored is None and len(self._stored_marks) >= NOTED_MAX:
             return [Report.warning("marks-full", peer=str(peer))]
         known = RollbackMark(peer, 0, 0, request.process)
         if stored is not None and stored.peer == peer:
@@ -267,18 +276,21 @@ class RollbackWitness:
             return [
                 SendMessage(header.endpoint, WitnessReply(peer, known.mark, request.process, known.proven))
             ]
-        if self._asked.get(peer.name, (0, None))[0] != request.process:
-            self._asked[peer.name] = request.process, None if known.process == request.process else known.mark
-        _, before = self._asked[peer.name]
-        noted = RollbackMark(peer, request.mark, max(known.proven, request.proven), request.process)
+        if self._last_senders.get(peer.name, (0, None))[0] != request.process:
+            self._last_senders[peer.name] = (
+                request.process,
+                None if known.process == request.process else known.mark,
+            )
+        _, before = self._last_senders[peer.name]
+        updated = RollbackMark(peer, request.mark, max(known.proven, request.proven), request.process)
         response = SendMessage(
-            header.endpoint, WitnessReply(peer, noted.mark, request.process, noted.proven, before)
+            header.endpoint, WitnessReply(peer, updated.mark, request.process, updated.proven, before)
         )
-        if noted == stored:
+        if updated == stored:
             return [response]
-        self._noted[peer.name] = noted
+        self._stored_marks[peer.name] = updated
         # No fsync is needed: if this host fails, two other witnesses still have the mark.
-        return [Persist((noted,), (), Durability.PROCESS), response]
+        return [Persist((updated,), (), Durability.PROCESS), response]
 
 
 def _weight(me: str, name: str) -> bytes:

@@ -16,7 +16,7 @@ from ring.ring import Peer
 from weaveipam.core.forming.other_daemons import Init, OtherDaemons
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, Pool
 
-BIRTH_NONCE_BYTES = 16
+GENESIS_NONCE_BYTES = 16
 
 
 class Seeds:
@@ -45,15 +45,15 @@ class Seeds:
 
     def why(self, join_others: Sequence[Endpoint]) -> str:
         """Explains why no cluster has been formed yet, and what the operator can do."""
-        waits = f"waiting for seed {self._init.seeds[0]} to form the cluster"
+        message = f"waiting for seed {self._init.seeds[0]} to form the cluster"
         if self._init.seeds == (self._me.name,):
-            waits = "waiting a few seconds in case this daemon belongs to an existing cluster"
-        return self._missing(join_others) or waits
+            message = "waiting a few seconds in case this daemon belongs to an existing cluster"
+        return self._missing(join_others) or message
 
     def new_genesis(self, others: Iterable[Peer] = ()) -> ClusterGenesis:
         """Returns the genesis of a new cluster whose founding members are this daemon and `others`."""
         seeds = tuple(sorted((self._me, *others)))
-        return ClusterGenesis(self._rng.randbytes(BIRTH_NONCE_BYTES), seeds, self._pools, by_majority=True)
+        return ClusterGenesis(self._rng.randbytes(GENESIS_NONCE_BYTES), seeds, self._pools, by_majority=True)
 
     def _missing(self, join_others: Sequence[Endpoint]) -> str:
         """Returns the reason why this daemon cannot form the cluster yet, or an empty string if it can."""

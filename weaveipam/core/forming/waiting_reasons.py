@@ -26,7 +26,7 @@ class WaitingReasons:
     def __init__(self, readiness: Readiness, refusal: Callable[[float], Refusal]) -> None:
         self._readiness = readiness
         self._refusal = refusal
-        self._said = ""
+        self._last_logged = ""
         self._repeat_at = -math.inf
 
     def say(self, now: float) -> list[Report]:
@@ -34,7 +34,7 @@ class WaitingReasons:
         if self._readiness.serving and self._readiness.admitted:
             return []
         why = self._readiness.reason = self._refusal(now).detail
-        if now < self._repeat_at and same_reason(why, self._said):
+        if now < self._repeat_at and same_reason(why, self._last_logged):
             return []
-        self._said, self._repeat_at = why, now + REPEAT_S
+        self._last_logged, self._repeat_at = why, now + REPEAT_S
         return [Report.info("waiting", detail=why)]

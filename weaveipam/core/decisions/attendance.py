@@ -53,9 +53,7 @@ class Attendance:
         The addresses that recent ballots could not remove from their pools, because no owner confirmed them.
         """
         self._possible_holders: frozenset[Peer] = frozenset()
-        """
-        The members that the last such ballot was still waiting for. Any of them may hold those addresses.
-        """
+        """The members that had not responded to the last of those ballots, and so may hold the addresses."""
         self._unconfirmed_retry = Retry(
             settings.repeat_s, UNCONFIRMED_PAUSE_MAX * settings.repeat_s, at=-math.inf
         )

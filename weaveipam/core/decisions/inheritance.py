@@ -8,7 +8,7 @@ remaining member, the *heir*. When `Acceptor` applies the decision, it uses this
 1. `gained_ranges` finds the addresses that this daemon has gained.
 2. `inherited` selects the kept allocations within those addresses.
 3. `keep_newest` resolves conflicts with this daemon's own disk. They can arise if the removed member is an
-earlier identity of this daemon, for example after the disk was restored from a snapshot.
+   earlier identity of this daemon, for example after the disk was restored from a snapshot.
 4. `inherit` stores the allocations. `Adoption` calls it, in slices if there are many.
 """
 
@@ -93,7 +93,7 @@ def keep_newest(
     - If the disk has a newer durable allocation, the record is discarded.
     - If the record is newer than all conflicting allocations, they are deleted. As an exception, an idle
       sticky name replaces only durable allocations.
-    - Otherwise both stay, and `inherit` handles the conflict.
+    - Otherwise nothing is deleted, and `inherit` later handles the conflict.
 
     Args:
         local: The state of this daemon, after the decision.
@@ -115,8 +115,8 @@ def keep_newest(
         """
         Returns whether a local allocation may be an older or newer version of an inherited record.
 
-        An allocation that has its own record in `kept` is not. A second record with the same key may then
-        belong to an unrelated allocation that was inherited from another node.
+        That is not the case if `kept` contains the allocation's own record, because a second record with the
+        same key may then describe an unrelated allocation that came from another node.
         """
         return allocation in from_disk and not is_same(allocation, by_place.get(record_place(allocation)))
 
@@ -127,8 +127,8 @@ def keep_newest(
             # `others` are the conflicting local allocations that are newer, or that are not comparable.
             older, others = rivals_of(local, record, is_comparable)
             if any(is_comparable(allocation) and is_durable_record(allocation) for allocation in others):
-                # The record is stale: its allocation was released, but the electors missed the tombstone.
-                # Have the electors updated instead of adopting the record.
+                # The record is stale: its allocation was released, but the electors missed the release.
+                # Schedule an update of the electors instead of adopting the record.
                 local.allocations.mark_changed(record_place(record))
                 continue
             # A container whose allocation is on the disk may still be running. Its allocation therefore

@@ -43,7 +43,8 @@ class Retry:
 
     def slow_down(self) -> None:
         """Doubles the next delay, unless it has reached `longest_s`."""
-        self.doublings += self.pause_s < self.longest_s
+        if self.pause_s < self.longest_s:
+            self.doublings += 1
 
     def late(self, now: float) -> None:
         """Schedules an attempt after the longest delay."""

@@ -323,7 +323,7 @@ class AcceptorState:
 
     def records_since(self, before: AcceptorState) -> tuple[list[Record], list[RecordKey]]:
         """Returns the records to write and the keys to delete in a store that has the state `before`."""
-        first = self.config.number > 0 == before.config.number  # the initial roster is not on disk
+        first = self.config.number > 0 and before.config.number == 0  # the initial roster is not on disk
         known = frozenset[Peer]() if first else before.roster
         put: list[Record] = [RosterEntry(peer) for peer in sorted(self.roster - known)]
         delete = [RosterEntry(peer).record_key for peer in sorted(before.roster - self.roster)]

@@ -410,7 +410,9 @@ class Proposal:
             is_settled: The value of `Acceptor.is_settled`.
             names: The names in use according to `listed`, if the caller has already merged those lists.
         """
-        vote, names = self._vote(rules), names_in_use(self.listed, rules) if names is None else names
+        vote = self._vote(rules)
+        if names is None:
+            names = names_in_use(self.listed, rules)
         command = (
             self._new_command(rings, names, rules, is_settled=is_settled) if vote is None else vote.command
         )

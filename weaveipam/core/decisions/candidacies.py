@@ -95,11 +95,9 @@ class Candidacies:
         """Repeats the candidacy with the ack to an elector's ping, in case an announcement was lost."""
         if not self._has_announced_non_default or self._announced is None:
             return []
-        return (
-            [SendMessage(header.endpoint, self._announced)]
-            if header.sender in self._acceptor.state.electors
-            else []
-        )
+        if header.sender not in self._acceptor.state.electors:
+            return []
+        return [SendMessage(header.endpoint, self._announced)]
 
     def ask(self, members: Collection[Peer]) -> list[SendMessage]:
         """Requests the candidacy of each of the `members` for which none is known."""

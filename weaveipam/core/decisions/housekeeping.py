@@ -209,9 +209,12 @@ class Housekeeping:
         vote = state.vote
         unfinished = state.fenced or state.withholds or state.freezes_names or vote is not None
         seen = (state.config.number, state.promised, None if vote is None else vote.ballot)
-        self._unfinished_checks = (
-            0 if not unfinished else self._unfinished_checks + 1 if seen == self._last_ballot_state else 1
-        )
+        if not unfinished:
+            self._unfinished_checks = 0
+        elif seen == self._last_ballot_state:
+            self._unfinished_checks += 1
+        else:
+            self._unfinished_checks = 1
         self._last_ballot_state = seen
 
     @property

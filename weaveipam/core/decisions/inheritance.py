@@ -172,11 +172,13 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
         elif allocation.waits:
             # A sticky name without a container counts as idle from now on, because its pod may have been
             # running until the removal.
-            local.receive_allocation(idle := local.dated(allocation, now))
+            idle = local.dated(allocation, now)
+            local.receive_allocation(idle)
             stored.append(Leased(idle))
         else:
             adopted, conflicts = keep_allocation(local, as_inherited(allocation, holder), holder)
-            stored += [] if adopted is None else [Leased(adopted)]
+            if adopted is not None:
+                stored.append(Leased(adopted))
             reports += conflicts
     return [Persist(tuple(stored), (), Durability.HOST), *reports] if stored else [*reports]
 

@@ -1,6 +1,10 @@
 """
 Invariant checkers, one property per module.
 
-Checkers rely on what can be observed from outside a daemon, not on its internal state, so they work for both
-simulated and real clusters. `base` defines their interface, and `uniqueness` checks for duplicate IPs.
+A checker consumes a stream of *facts*, which `simulations.simulator.facts` defines: client requests,
+responses, injected faults, and the state that daemons report. It never reads a daemon's internal state, so it
+works for both simulated and real clusters. Many checks apply only once the cluster has *settled*, which means
+that all faults are over and the daemons have had time to converge.
+
+`base` defines the interface, and `uniqueness`, which detects duplicate IPs, is a good first example.
 """

@@ -1,10 +1,12 @@
 """
-What each key holds according to the answers to its client, as long as that is certain.
+Tracks the allocations that daemons have acknowledged to their clients.
 
-A key holds an allocation from the answer on, until its client asks to release it; a refused release changes
-nothing.  A temporary allocation is certain for its TTL, counted from the request; afterwards the key may hold
-it or not.  If requests of one key overlap, their answers may arrive in another order than they took effect,
-so they prove nothing.
+Several checkers need to know which addresses a key is guaranteed to hold. The guarantee starts with the
+response, and ends when the client requests a release, unless the release is rejected. An allocation with a
+TTL is guaranteed for that time, counted from the request, and may or may not exist afterwards.
+
+If a release overlaps with another request for the same key, the responses may arrive in a different order
+than the requests took effect, so they guarantee nothing.
 """
 
 from __future__ import annotations
@@ -18,61 +20,62 @@ from simulations.checkers.base import Address
 from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Given, Moved, Refused, Taken, Vanished
 
 Holder = tuple[str, str]
-"""Machine and key."""
+"""A machine name and a key, which together identify an allocation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """What a key holds."""
+    """An acknowledged allocation."""
 
     addresses: tuple[Address, ...]
     durable: bool
     since: float
-    """When an answer last confirmed this, in seconds."""
+    """When a response last confirmed the allocation, in seconds."""
     until: float = math.inf
-    """Until when this is certain; infinity: until the key releases it."""
+    """When the guarantee expires, in seconds. Infinity means that it lasts until the key is released."""
 
 
 @dataclass(slots=True, eq=False)
 class Question:
-    """A request, and what is known of its key."""
+    """A client request, together with what is known about its key."""
 
     asked: Asked
     held: Held | None = None
-    """What the key held for certain: before the answer, or for a release, when it was requested."""
+    """The key's guaranteed allocation just before the response or, for a release, before the request."""
     crossed: bool = False
     """
-    Whether its answer may be outdated.
+    Whether the response may be outdated when it arrives.
 
-    Another release of the key was open meanwhile, or its machine has lost something.
+    That is the case if the request overlapped with another request for its key and either was a release, if
+    the key moved to another machine, or if the machine lost power or its disk.
     """
 
     @property
     def holder(self) -> Holder:
-        """The key that it concerns, with its machine."""
+        """The machine and the key of the request."""
         return self.asked.machine, self.asked.key
 
 
 class Acknowledged:
-    """Follows the requests of all keys."""
+    """The guaranteed allocations of all keys, derived from requests and responses."""
 
     def __init__(self) -> None:
         self._open: dict[int, Question] = {}
         self._of: dict[Holder, list[Question]] = {}
-        """The open requests, by holder."""
+        """The pending requests of each holder."""
         self._held: dict[Holder, Held] = {}
         self._ends: list[tuple[float, Holder]] = []
-        """A heap of expiry times; outdated if the holder's allocation now lasts longer."""
+        """A heap of expiry times. An entry is stale if the allocation was renewed or released since."""
         self.ended: list[Holder] = []
-        """Holders whose allocations have expired since the last fact: nothing is certain about them."""
+        """The holders whose guarantee expired between the previous fact and the latest one."""
 
     def addresses(self, holder: Holder) -> tuple[Address, ...]:
-        """What a key holds for certain."""
+        """Returns the addresses that a key is guaranteed to hold."""
         held = self._held.get(holder)
         return () if held is None else held.addresses
 
     def hear(self, fact: Fact) -> Question | None:
-        """Take a fact; returns the request that it answers, or ends without an answer."""
+        """Processes a fact, and returns the request that it completes or abandons, if any."""
         self._end(fact.when)
         match fact:
             case Asked():
@@ -88,7 +91,7 @@ class Acknowledged:
         return None
 
     def _end(self, now: float) -> None:
-        """Drop allocations that may have expired."""
+        """Drops the allocations whose TTL may have expired."""
         self.ended.clear()
         while self._ends and self._ends[0][0] <= now:
             _, holder = heapq.heappop(self._ends)
@@ -103,7 +106,7 @@ class Acknowledged:
             heapq.heappush(self._ends, (held.until, holder))
 
     def _move(self, before: Holder, after: Holder) -> None:
-        """Move a key's allocation to another machine; answers to its earlier requests may ignore the move."""
+        """Moves an allocation to another machine. Pending responses for the key may predate the move."""
         for question in (*self._of.get(before, ()), *self._of.get(after, ())):
             question.crossed = True
         held = self._held.pop(before, None)
@@ -152,13 +155,13 @@ class Acknowledged:
                 del self._held[holder]
 
     def everybody(self) -> Iterator[Holder]:
-        """All holders that hold something for certain, in the order of their first answers."""
+        """Returns all holders that have a guaranteed allocation, in the order of their first responses."""
         return iter(tuple(self._held))
 
     def held(self, holder: Holder) -> Held | None:
-        """What a key holds for certain, and since when."""
+        """Returns the guaranteed allocation of a key, or None if it has none."""
         return self._held.get(holder)
 
     def holders(self, machine: str) -> Iterator[Holder]:
-        """Holders at a machine that hold something for certain, in the order of their first answers."""
+        """Returns a machine's holders that have a guaranteed allocation, in the order of first responses."""
         return (holder for holder in self._held if holder[0] == machine)

@@ -1,4 +1,4 @@
-"""All checkers together: each gets every fact, and violations are recorded with their time."""
+"""Runs all checkers on one stream of facts, and collects the violations that they report."""
 
 from __future__ import annotations
 
@@ -33,11 +33,16 @@ from simulations.simulator.facts import Fact
 from simulations.simulator.outcome import Violation
 
 VIOLATIONS_MAX = 50
-"""Maximum number of recorded violations; after the first few, most are mere consequences."""
+"""The maximum number of recorded violations. After the first few, most are only consequences."""
 
 
 def all_checkers(cooldown_s: float) -> list[Checker]:
-    """Every checker; `cooldown_s` is the shortest cooldown to demand, 0 if no clock can be trusted."""
+    """
+    Returns a new instance of every checker.
+
+    Args:
+        cooldown_s: The minimum cooldown to enforce, in seconds, or 0 if the clocks cannot be trusted.
+    """
     return [
         Uniqueness(),
         Ownership(),
@@ -67,7 +72,7 @@ def all_checkers(cooldown_s: float) -> list[Checker]:
 
 
 class AllCheckers:
-    """Passes facts to all checkers, in order."""
+    """A group of checkers, and the violations that they have found so far."""
 
     def __init__(self, checkers: Sequence[Checker]) -> None:
         self.violations: list[Violation] = []
@@ -77,13 +82,13 @@ class AllCheckers:
         self._said: set[tuple[str, str]] = set()
 
     def hear(self, fact: Fact) -> None:
-        """Let every checker judge one more fact."""
+        """Passes a fact to each checker in order, and records the violations that it reveals."""
         for checker in self._checkers:
             for text in checker.hear(fact):
                 self.report(checker.name, fact.when, text)
 
     def report(self, checker: str, when: float, text: str) -> None:
-        """Record a violation, once."""
+        """Records a violation, unless it is a duplicate or `VIOLATIONS_MAX` has been reached."""
         if (checker, text) in self._said or len(self.violations) >= VIOLATIONS_MAX:
             return
         self._said.add((checker, text))

@@ -1,4 +1,4 @@
-"""The interface of every checker, and what several of them need."""
+"""The `Checker` interface, and helpers that several checkers share."""
 
 from __future__ import annotations
 
@@ -10,13 +10,14 @@ from simulations.simulator.facts import Asked, Fact, Given, Refused, Taken, Vani
 from weaveipam.core.protocol.values import RingId
 
 Address = tuple[RingId, Range]
+"""A single address or a block, as a ring and a range in that ring."""
 
 CLIENTS_OWN = frozenset({"conflict", "in-use", "invalid", "no-such-pool", "not-found", "not-owner"})
-"""Reasons for a refusal that lie in the request itself, whatever state the daemon is in."""
+"""The refusal reasons that are caused by the request itself, regardless of the daemon's health."""
 
 
 class Checker(Protocol):
-    """Judges one property by the facts, in order."""
+    """A monitor for one invariant, which receives all facts of a run in order."""
 
     @property
     def name(self) -> str:
@@ -24,18 +25,18 @@ class Checker(Protocol):
         ...
 
     def hear(self, fact: Fact) -> Iterable[str]:
-        """Take a fact, and yield a sentence for each violation that it reveals."""
+        """Processes a fact, and yields a message for each violation that it reveals."""
         ...
 
 
 class Questions:
-    """The requests that have no answer yet."""
+    """The client requests that are still waiting for a response."""
 
     def __init__(self) -> None:
         self._open: dict[int, Asked] = {}
 
     def hear(self, fact: Fact) -> Asked | None:
-        """The request that a fact answers, or ends without an answer; None for other facts."""
+        """Processes a fact, and returns the request that it completes or abandons, if any."""
         match fact:
             case Asked():
                 self._open[fact.request] = fact
@@ -46,16 +47,16 @@ class Questions:
         return None
 
     def __iter__(self) -> Iterator[Asked]:
-        """In the order in which they were asked."""
+        """Iterates over the pending requests, oldest first."""
         return iter(self._open.values())
 
 
 def meet(some: Iterable[Address], others: Collection[Address]) -> bool:
-    """Whether two sets of ranges have an address in common."""
+    """Returns whether two sets of ranges have an address in common."""
     return any(ring == other and mine.meet(theirs) for ring, mine in some for other, theirs in others)
 
 
 def shown(address: Address) -> str:
-    """A range of a ring as readable text."""
+    """Formats an address or a block, with its network, for a violation message."""
     ring, held = address
     return f"{format_range(ring.family, held)} of {ring.network}"

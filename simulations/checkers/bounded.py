@@ -1,4 +1,9 @@
-"""Checks that the ring stays small: its size depends on members and allocations, not on past events."""
+"""
+Checks that the ring stays small: its size must depend on members and allocations, not on history.
+
+The size of a ring is its number of *runs*, which are contiguous ranges with one owner. Transfers fragment the
+ring, and idle daemons defragment it again by giving small isolated runs (*islands*) to an adjacent owner.
+"""
 
 from __future__ import annotations
 
@@ -13,15 +18,20 @@ from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.refill import REFILL_DOUBLINGS_MAX
 
 DRIFTS = 5
-"""Checks for islands after which every island has its final owner; two suffice if no two grants cross."""
+"""
+The number of defragmentation passes after which every island has reached its final owner.
+
+Two passes suffice unless two grants cross each other.
+"""
 
 
 def quiet_s(settings: AllocationSettings) -> float:
     """
-    Seconds without requests after which the ring is small.
+    Returns how many seconds a cluster must be idle before its ring is guaranteed to be small.
 
-    By then all released addresses have cooled, and daemons that lacked space have asked again and got some.
-    After that every daemon has checked a few times for islands to transfer, and merged what it gained.
+    By then all cooldowns have ended, and daemons that were short of addresses have retried and received some.
+    After that, every daemon has made several defragmentation passes, and has coalesced the runs that it
+    gained.
     """
     refill_s = settings.refill_pause_s * 2.0**REFILL_DOUBLINGS_MAX
     return settings.cooldown_s + refill_s + 2 * DRIFTS * settings.defragment_pause_s + 2 * settings.coalesce_s
@@ -29,22 +39,23 @@ def quiet_s(settings: AllocationSettings) -> float:
 
 class Bounded:
     """
-    Invariant 9, also if some owners are lost for good.
+    Checks the number of runs in each ring of a settled cluster against an upper bound.
 
-    Their runs stay as they are, including those that they were transferring, and may separate the runs of
-    others: this allows one more run for each.
+    The bound also holds if some owners are permanently lost. Their runs stay unchanged, including the runs
+    that they were transferring. Each of those can split the run of another member, so the bound allows one
+    extra run for it.
 
-    A node's block is a run of its own, and can divide the range around it: this allows two more runs.
+    A `per_node` block is a separate run and can split the range around it, so the bound allows two extra runs
+    for each block.
     """
 
     name = "bounded"
 
     def __init__(self) -> None:
         self._pools: tuple[Pool, ...] = ()
-        """The pools at the beginning."""
+        """The initial pools."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         match fact:
             case Began():
                 self._pools = fact.pools

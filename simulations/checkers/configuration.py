@@ -1,9 +1,9 @@
 """
-Checks that members agree on the result of their decisions: on its content, and not only on its number.
+Checks that members agree on the cluster configuration, which is the result of their decisions.
 
-Once the cluster has settled, all have the same configuration. Before that, two that know the same number of
-decisions have the same one, unless a majority of the electors was lost, or a disk was restored and its daemon
-did not wait for the others.
+Once the cluster has settled, all members must have the same configuration. Before that, any two members that
+know the same number of decisions must have the same configuration. That earlier check is skipped if a
+majority of the electors was lost, or if a daemon with a restored disk served without waiting for its peers.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from simulations.simulator.facts import Configuration, Fact, Forgot, Observed, V
 
 
 class SameConfiguration:
-    """Invariant 8, for decisions."""
+    """Checks that the configurations of members have the same content, and not only the same number."""
 
     name = "configuration"
 
     def __init__(self) -> None:
         self._electorate = Electorate()
         self._apart = False
+        """Whether a daemon with a restored disk served without reaching an up-to-date member."""
         self._first: dict[int, tuple[str, Configuration]] = {}
-        """By number of decisions: the first machine that showed it, and its configuration."""
+        """For each number of decisions, the first machine that reported it, and its configuration."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         self._electorate.hear(fact)
         self._apart = self._apart or (isinstance(fact, Forgot) and fact.apart)
         if not isinstance(fact, Observed):
@@ -35,13 +35,14 @@ class SameConfiguration:
             yield from differences(fact.views)
         elif not self._apart and not self._electorate.was_broken:
             for machine, shown in _configurations(fact.views):
-                mine = shown._replace(removed=())  # a view has those of the identities that had ended by then
+                # A view lists only removals of identities that had already ended when it was taken.
+                mine = shown._replace(removed=())
                 other, theirs = self._first.setdefault(mine.decisions, (machine, mine))
                 yield from _compared(machine, mine, other, theirs)
 
 
 def differences(views: Mapping[str, View]) -> Iterator[str]:
-    """A sentence for each serving daemon whose configuration is not that of the first one."""
+    """Yields a message for each serving daemon whose configuration differs from the first daemon's."""
     shown = list(_configurations(views))
     for machine, mine in shown[1:]:
         yield from _compared(machine, mine, *shown[0])

@@ -1,4 +1,9 @@
-"""Checks that settled daemons hold the same rings, pools and profiles, see each other, and owe no grants."""
+"""
+Checks that all daemons converge on the same state once the cluster has settled.
+
+They must have the same rings, pools and node profiles, must see exactly the running daemons as alive, and
+must have no unacknowledged grants.
+"""
 
 from __future__ import annotations
 
@@ -8,18 +13,17 @@ from simulations.simulator.facts import Departed, Fact, Forgot, Observed, Remove
 
 
 class Convergence:
-    """Invariant 8."""
+    """Checks that the views of all daemons agree in a settled cluster."""
 
     name = "convergence"
 
     def __init__(self) -> None:
         self._forgetful = False
-        """Whether a daemon lost its records, or left: a grant to that identity is never acknowledged."""
+        """Whether a daemon has lost its disk or has left. A grant to its identity is never acknowledged."""
         self._removed: set[str] = set()
-        """Machines whose daemons were removed: grants to them are not repeated."""
+        """The machines whose daemons were removed. Grants to them are not retransmitted."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         if isinstance(fact, Forgot):
             self._forgetful = True
         if isinstance(fact, Removed):
@@ -33,12 +37,11 @@ class Convergence:
 
 def disagreements(views: Mapping[str, View], *, lost: bool = False) -> Iterator[str]:
     """
-    Why these daemons do not agree, a sentence for each reason.
+    Yields a message for each way in which the daemons have not converged.
 
     Args:
-        views: What they show, by machine.
-        lost: Whether grants may stay open, because the daemon that should acknowledge them is gone or lost
-            its records.
+        views: The state that each daemon reports, by machine name.
+        lost: Whether grants may stay unacknowledged, because a receiver is gone or has lost its disk.
     """
     first = next((name for name, view in views.items() if view.serving), "")
     profiled = next((name for name, view in views.items() if view.profiles is not None), "")

@@ -1,9 +1,13 @@
 """
-Checks that a released address cools before another client gets it, as long as others are free.
+Checks that a released address is not reused during its cooldown while other addresses are free.
 
-There are three exceptions: the machine has lost its power or its disk, as cooldowns are not on stable
-storage; the address has moved to another daemon that had no other free address; or the address was in no pool
-for a time. If clocks run wrong, the caller must allow for that in the cooldown.
+Early reuse is allowed in three cases:
+
+- The machine has lost power or its disk, because cooldowns are not on stable storage.
+- The address has moved to another daemon that had no other free address.
+- The address was temporarily outside all pools.
+
+If clocks drift or jump, the caller must compensate by passing a shorter cooldown.
 """
 
 from __future__ import annotations
@@ -34,9 +38,9 @@ from weaveipam.core.protocol.values import Pool
 
 FREE_ENOUGH = 8
 """
-With this many free addresses, a daemon has no reason to allocate a cooling one.
+The number of free addresses above which a daemon has no reason to allocate a cooling address.
 
-With fewer, they may have come back from a daemon that had no other free addresses.
+If it has fewer, they may have come back from a daemon that had no other free addresses.
 """
 
 
@@ -44,17 +48,17 @@ With fewer, they may have come back from a daemon that had no other free address
 class _Release:
     machine: str
     asked: float
-    """The earliest time at which the release may have happened."""
+    """When the release was requested, which is the earliest time at which it can have happened."""
     taken: float
-    """The latest."""
+    """When the release was acknowledged, which is the latest time at which it can have happened."""
 
 
 DRIFT_MARGIN = 0.9
-"""Share of a cooldown that is checked: the slowest clock takes 5 % more, the fastest less."""
+"""The fraction of a cooldown that is enforced, because clocks can run up to 5% fast or slow."""
 
 
 class Cooldown:
-    """The promise of the `cooldown` setting; a pool's own cooldown takes precedence."""
+    """Checks that daemons respect the `cooldown` setting. A pool's own cooldown takes precedence."""
 
     name = "cooldown"
 
@@ -65,14 +69,13 @@ class Cooldown:
         self._releases: deque[tuple[Address, _Release]] = deque()
         """All releases in `_resting`, oldest first."""
         self._first: dict[Holder, int] = {}
-        """The first request of each key; a later one may return the earlier allocation."""
+        """The number of each key's first request. A later request may return the existing allocation."""
         self._changes: dict[int, Changing] = {}
-        """Open changes of pools, by request."""
+        """The pending pool changes, by request number."""
         self._seen: dict[str, list[Pool]] = {}
-        """Every definition that each pool may have had."""
+        """Every definition that each pool may have had, by pool name."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         match fact:
             case Asked(give=True):
@@ -114,12 +117,17 @@ class Cooldown:
                     )
 
     def _leave(self, machine: str, given: Collection[Address]) -> None:
-        """An address that a daemon allocates has moved there, even if it later returns to a former owner."""
+        """
+        Forgets other machines' releases of the addresses that `machine` has just allocated.
+
+        The addresses have evidently moved, so those cooldowns no longer apply, even if an address later
+        returns to its former owner.
+        """
         if any(release.machine != machine for address in given for release in self._resting.meeting(address)):
             self._forget(lambda address, release: release.machine != machine and meet([address], given))
 
     def _rest_s(self, address: Address) -> float:
-        """The shortest cooldown of an address under any definition of its pool."""
+        """Returns the shortest cooldown of an address under any definition of its pool, in seconds."""
         found = [pool for seen in self._seen.values() for pool in pools_at(seen, address)]
         if not self._cooldown_s or not found:
             return self._cooldown_s
@@ -127,12 +135,20 @@ class Cooldown:
         return min(self._cooldown_s if seconds is None else DRIFT_MARGIN * seconds for seconds in own)
 
     def _thaw(self, now: float) -> None:
-        """Forget cooled addresses; they are in the order of the answers, so some are kept a little longer."""
+        """
+        Forgets the releases whose cooldown has ended.
+
+        The queue is in the order of the responses, so some releases are kept slightly longer than necessary.
+        """
         while self._releases and self._releases[0][1].taken + self._cooldown_s <= now:
             self._resting.remove(*self._releases.popleft())
 
     def _change(self, change: Changing) -> None:
-        """Addresses that the pool loses by this change may belong to another pool at any time."""
+        """
+        Records a pool change, and forgets the releases of the addresses that it removes from the pool.
+
+        Another pool may take over those addresses at any time.
+        """
         seen = self._seen.setdefault(change.name, [])
         left = domains_of([] if change.wanted is None else [change.wanted])
         gone = [

@@ -1,8 +1,9 @@
 """
-Checks that no address is lost: in a settled cluster every address of the pools has one owner, which knows it.
+Checks that no address leaks: in a settled cluster, every pool address has exactly one owner.
 
-A removed daemon owns nothing, unless it is back and serves: all daemons that knew of its removal may be gone.
-If some daemon still knows of the removal, other checkers report the disagreement.
+The owner must also know that it owns the address. A removed daemon must own nothing, unless it has returned
+and is serving, which can happen if all daemons that knew of its removal are gone. If a daemon still knows of
+the removal, other checkers report the disagreement.
 """
 
 from __future__ import annotations
@@ -18,20 +19,19 @@ from weaveipam.core.protocol.values import Pool, RingId
 
 
 class Coverage:
-    """Invariant 3."""
+    """Checks that the rings cover the pools, and assign nothing to members that were removed or have left."""
 
     name = "coverage"
 
     def __init__(self) -> None:
         self._pools: tuple[Pool, ...] = ()
-        """The pools at the beginning."""
+        """The initial pools."""
         self._removed: set[Peer] = set()
         self._departed: set[Peer] = set()
         self._forgetful = False
-        """Whether a daemon has lost its disk, and with it its open grants."""
+        """Whether a daemon has lost its disk, and with it its unacknowledged grants."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         match fact:
             case Began():
                 self._pools = fact.pools
@@ -52,10 +52,10 @@ class Coverage:
 
     def _abandoned(self, observed: Observed) -> Iterator[str]:
         """
-        Addresses that belong to daemons that have left.
+        Reports addresses that are still owned by a daemon that has left the cluster.
 
-        An open grant is an exception: its donor could not be reached when the receiver left, and no other
-        daemon knew of it.
+        The check is skipped if a grant may be unacknowledged. If the donor was unreachable when the receiver
+        left, no other daemon knew of that grant.
         """
         if any(view.outgoing for view in observed.views.values()) or observed.gone or self._forgetful:
             return
@@ -70,15 +70,16 @@ class Coverage:
 def _judge(
     ring: RingId, domain: Sequence[Range], observed: Observed, removed: Collection[Peer]
 ) -> Iterator[str]:
+    """Checks each serving daemon's copy of one ring against `domain`, the addresses of the ring's pools."""
     serving = {name: view for name, view in observed.views.items() if view.serving}
     own = {
         view.life: _owned(view.rings.get(ring, ())).get(view.life, [])
-        for view in serving.values()  # daemons that are down or removed cannot be asked
+        for view in serving.values()  # daemons that are down or removed cannot be queried
     }
     judged: list[tuple[Run, ...]] = []
     for machine, view in serving.items():
         runs = view.rings.get(ring, ())
-        if runs in judged:  # nearly all daemons show the same runs
+        if runs in judged:  # nearly all daemons report the same runs
             continue
         judged.append(runs)
         yield from (f"{machine}, ring {ring}: {violation}" for violation in violations(runs, domain))

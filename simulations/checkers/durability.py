@@ -1,8 +1,9 @@
 """
-Checks that acknowledged allocations persist: a client that releases an address finds what it was given.
+Checks that acknowledged allocations persist: a release must return the addresses that were allocated.
 
-The exceptions are a lost disk, and pods' addresses after a power loss, which ends the pods too.  A daemon
-that leaves transfers its durable allocations, and does not leave while a pod holds an address.
+Allocations may be lost with a disk. Pod addresses may also be lost in a power failure, which ends the pods
+too. A daemon that leaves the cluster must transfer its durable allocations, and must not leave while a pod
+holds an address.
 """
 
 from __future__ import annotations
@@ -15,18 +16,18 @@ from simulations.simulator.facts import Departed, Fact, Forgot, Moved, Observed,
 
 
 class Durability:
-    """Invariant 7, and the part of invariant 10 that concerns releases."""
+    """Checks that no acknowledged allocation is lost when a daemon crashes, restarts or leaves."""
 
     name = "durability"
 
     def __init__(self) -> None:
         self._told = Acknowledged()
         self._adrift: list[Holder] = []
-        """Keys whose daemon has left, and which have not been found elsewhere since."""
+        """The durable keys whose daemon has left, and which have not appeared at another daemon yet."""
         self._forgetful = False
+        """Whether any daemon has lost its disk."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         question = self._told.hear(fact)
         match fact:
             case Departed():
@@ -51,7 +52,7 @@ class Durability:
                 )
 
     def _leave(self, departed: Departed) -> Iterator[str]:
-        """Pods' addresses keep a daemon from leaving; durable allocations must be elsewhere in the end."""
+        """Reports pod addresses at a daemon that has left, and notes its durable keys, which must move."""
         for holder in self._told.holders(departed.machine):
             held = self._told.held(holder)
             if held is not None and held.durable:

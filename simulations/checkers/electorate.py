@@ -1,4 +1,9 @@
-"""Follows the electors, and tells when so many are lost that decisions and names may be lost too."""
+"""
+Tracks the electors (voting members) of a cluster, and detects the loss of their quorum.
+
+When a quorum is lost, decisions and sticky names can be lost with it, so several checkers then relax their
+checks.
+"""
 
 from __future__ import annotations
 
@@ -11,31 +16,32 @@ from simulations.simulator.facts import Condemned, Departed, Elected, Emptied, F
 
 class Electorate:
     """
-    The electors that daemons show, and which identities are lost.
+    The electors that the daemons report, and the daemon identities that are lost.
 
-    An identity is lost with its host or its disk, when it has left, and when an operator removes it. One that
-    was restored from a snapshot is lost too, even if its daemon goes on: it lacks what it has stored since.
+    An identity is lost when its host or its disk is lost, when it leaves, and when an operator removes it. An
+    identity that was restored from a snapshot also counts as lost, even if its daemon continues, because it
+    lacks everything that it stored after the snapshot.
     """
 
     def __init__(self) -> None:
         self.lost: set[Peer] = set()
         self.is_broken = False
-        """Whether a majority of the present electors is lost. The others may lack what they have stored."""
+        """Whether a quorum of the current electors is lost, possibly with data that no other member has."""
         self.was_broken = False
-        """Whether that was ever so."""
+        """Whether `is_broken` was ever true."""
         self._lost_at_replication: int | None = None
         self._lives: dict[str, Peer] = {}
         """The latest identity of each machine."""
         self._known: dict[Peer, tuple[int, tuple[Peer, ...]]] = {}
-        """By identity: the number of its last decision, and the electors after it."""
+        """For each identity, the number of its last decision and the electors after that decision."""
 
     @property
     def losses_since_replication(self) -> float:
-        """The identities lost since the last observation with `replicated`; infinite before the first."""
+        """The number of identities lost since the cluster was last fully replicated; infinite if never."""
         return math.inf if self._lost_at_replication is None else len(self.lost) - self._lost_at_replication
 
     def hear(self, fact: Fact) -> None:
-        """Take a fact."""
+        """Updates the electors and the lost identities from a fact."""
         match fact:
             case Elected():
                 self._lives[fact.machine] = fact.life
@@ -55,13 +61,14 @@ class Electorate:
                 self.lost.add(fact.life)
             case _:
                 return
-        # The last decision may be known only to lost members. The others then go on from the one before.
+        # The last decision may be known only to lost members. The others then continue from an earlier one,
+        # so check the electors of both decisions.
         left = (known for life, known in self._known.items() if life not in self.lost)
         latest = (max(known, default=(0, ()))[1] for known in (self._known.values(), left))
         self.is_broken = any(map(self._lacks_majority, latest))
         self.was_broken = self.was_broken or self.is_broken
 
     def _lacks_majority(self, electors: Collection[Peer]) -> bool:
-        """Whether the lost ones can have decided alone: they are most, or the half with the first elector."""
+        """Returns whether the lost electors form a quorum: a majority, or the half with the first elector."""
         twice = 2 * len(self.lost.intersection(electors))
         return twice > len(electors) or (twice == len(electors) > 0 and min(electors) in self.lost)

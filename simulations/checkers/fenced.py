@@ -1,7 +1,9 @@
 """
-Checks that duplicate and foreign addresses occur only after a daemon has lost its records.
+Checks that address conflicts occur only after a daemon has lost its records.
 
-It also checks that an owner withholds only addresses that are in use at another daemon.
+Daemons report two kinds of conflict: *duplicate* addresses, which two keys hold, and *foreign* addresses,
+which are in use at a daemon that does not own them. The module also checks that an owner withholds an address
+from allocation only if the address is in use at another daemon.
 """
 
 from __future__ import annotations
@@ -12,20 +14,19 @@ from simulations.simulator.facts import Changing, Fact, Forgot, Observed
 
 
 class Fenced:
-    """Judges a settled cluster."""
+    """Checks the duplicate, foreign and withheld addresses that daemons report in a settled cluster."""
 
     name = "fenced"
 
     def __init__(self) -> None:
         self._forgetful = False
-        """Whether a daemon has lost its records: its ranges may have no daemon left to grant them."""
+        """Whether a daemon has lost its disk. There may then be no daemon left to grant its ranges."""
         self._restored = False
         """Whether a daemon was restored from a snapshot."""
         self._changing = False
-        """Whether pools are changed: a change waits for lost daemons, and withholds addresses meanwhile."""
+        """Whether a pool change was requested. A change withholds addresses while it waits for a daemon."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         if isinstance(fact, Forgot):
             self._forgetful = True
             self._restored = self._restored or fact.older

@@ -1,7 +1,8 @@
 """
-Checks that a repeated request gets the same answer, and that a second release is no error.
+Checks that a repeated request gets the same response, and that a second release is not an error.
 
-After a change of pools, the same request may mean something else.
+Once a pool change has been requested, a repeated request may be rejected as invalid, because the same request
+can mean something else under the new pools.
 """
 
 from __future__ import annotations
@@ -14,13 +15,15 @@ from simulations.simulator.facts import Changing, Fact, Given, Refused
 from weaveipam.core.protocol.requests.allocation import Allocate
 
 ALLOWED = frozenset({"not-ready", "overloaded"})
-"""Why any request may be refused: the daemon could not do anything at all."""
+"""The refusal reasons that are acceptable for any request, because the daemon could not process it at all."""
 ELSEWHERE = "not-owner"
-"""Why a daemon may refuse a durable key: it was leaving, and has transferred the allocation."""
+"""
+The refusal reason for a durable key whose allocation a leaving daemon has transferred to another daemon.
+"""
 
 
 class Idempotence:
-    """Invariant 10."""
+    """Checks the responses to repeated requests against the acknowledged allocation of their key."""
 
     name = "idempotence"
 
@@ -29,10 +32,9 @@ class Idempotence:
         self._wishes: dict[str, Allocate] = {}
         """The latest successful request of each key."""
         self._changing = False
-        """Whether any change of a pool was requested."""
+        """Whether any pool change was requested."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         self._changing = self._changing or isinstance(fact, Changing)
         question = self._told.hear(fact)
         if question is None:
@@ -59,7 +61,11 @@ def _compared(question: Question, given: Given) -> Iterator[str]:
 
 
 def _refused(question: Question, refused: Refused, *, same: bool) -> Iterator[str]:
-    """`same`: whether this request succeeded for the key before, so that the client cannot be at fault."""
+    """
+    Reports a rejected release, or a rejected request for a key that already has an allocation.
+
+    `same` means that an identical request has succeeded before, so the client cannot be at fault.
+    """
     asked, held = question.asked, question.held
     if refused.reason == ELSEWHERE and (asked.durable or not asked.give):
         return

@@ -1,9 +1,9 @@
 """
-Checks cluster-wide keys and shared addresses: each name has one answer, and nobody else has its addresses.
+Checks that all daemons return the same addresses for a cluster-wide key or a shared address.
 
-A key holds its addresses for certain from an answer on, until a client asks to release it or a daemon loses
-records. An answer that overlaps with one of these may be outdated when it arrives. It must still have been
-true at some moment of its request.
+No other key may have those addresses. A key is guaranteed to hold its addresses from the response until a
+client requests their release or a daemon loses its records. A response that overlaps with either event may be
+outdated when it arrives, but it must still have been correct at some moment during its request.
 """
 
 from __future__ import annotations
@@ -28,30 +28,35 @@ from simulations.simulator.facts import (
 
 @dataclass(frozen=True, slots=True)
 class _Held:
+    """An acknowledged allocation of a cluster-wide key or a shared address."""
+
     asked: NameAsked
     addresses: tuple[Address, ...]
     since: float
 
 
 class Keys:
-    """Invariant 11, for names that several daemons answer for."""
+    """Checks that the responses of different daemons for the same name are consistent."""
 
     name = "keys"
 
     def __init__(self) -> None:
         self._others = Acknowledged()
-        """The addresses of ordinary keys."""
+        """The allocations of ordinary keys."""
         self._open: dict[int, NameAsked] = {}
         self._crossed: set[int] = set()
-        """Open requests whose answers may be outdated."""
+        """The numbers of the pending requests whose responses may be outdated."""
         self._held: dict[str | None, _Held] = {}
-        """By key: the addresses that it holds for certain."""
+        """The allocation that each key is guaranteed to hold."""
         self._released_remotely: set[str | None] = set()
         self._unsure: set[str | None] = set()
-        """Keys that a late copy of a release may end: a restarted daemon does not know that it is a copy."""
+        """
+        The keys that a late duplicate of a release may still release.
+
+        A restarted daemon cannot recognize such a message as a duplicate.
+        """
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         question = self._others.hear(fact)
         match fact:
             case NameAsked():
@@ -64,7 +69,7 @@ class Keys:
                         yield f"{_told(held)}, and {question.asked.machine} gave it to {question.asked.key}"
             case Forgot() | Condemned() | Removed() | Emptied(for_good=True):
                 self._end(lambda _asked: True)
-            case Emptied():  # containers end with their host
+            case Emptied():  # containers do not outlive their host
                 self._end(lambda asked: asked.machine == fact.machine and _is_container(asked))
             case Down():
                 self._unsure |= self._released_remotely
@@ -85,7 +90,7 @@ class Keys:
             self._open[asked.request] = asked
 
     def _end(self, chosen: Callable[[NameAsked], bool]) -> None:
-        """Nothing is certain any more about some keys."""
+        """Drops the guarantees of all matching requests, and marks their pending responses as outdated."""
         self._held = {key: held for key, held in self._held.items() if not chosen(held.asked)}
         self._crossed.update(number for number, asked in self._open.items() if chosen(asked))
 
@@ -97,7 +102,7 @@ class Keys:
         new = _Held(asked, response.addresses, response.when)
         if asked.wish.durable and not response.durable:
             yield f"{_told(new)}, but not as durable, which the client asked for"
-        # An outdated answer is wrong only if the other key had the address during the whole request.
+        # An outdated response is wrong only if the other key held the address throughout the request.
         since = asked.when if crossed else response.when
         for held in (held for held in self._held.values() if held.since <= since):
             if held.asked.name != asked.name and meet(held.addresses, new.addresses):

@@ -1,4 +1,9 @@
-"""Checks that a running daemon answers every request in time, and correctly once the cluster has settled."""
+"""
+Checks that a running daemon responds to every request in time.
+
+Once the cluster has settled, a daemon may also reject a request only for a legitimate reason, such as a full
+pool.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +15,16 @@ from simulations.simulator.facts import Fact, Forgot, Observed, Refused
 
 ANSWER_S = 30.0
 """
-Seconds within which a daemon that runs without interruption answers every request.
+Seconds within which a daemon that runs without interruption must respond to a request.
 
-The wait that requests ask for, and as much again for slow disks and slow machines.
+This is the wait that requests specify, doubled to allow for slow disks and slow machines.
 """
 EXCUSES = CLIENTS_OWN | {"exhausted"}
-"""Why a request may still be refused after the cluster has settled."""
+"""The reasons for which a request may still be rejected after the cluster has settled."""
 
 
 class Liveness:
-    """Progress: the other half of safety."""
+    """Checks for overdue responses, and for unjustified refusals in a settled cluster."""
 
     name = "liveness"
 
@@ -27,13 +32,13 @@ class Liveness:
         self._questions = Questions()
         self._settled_at = math.inf
         self._late: set[int] = set()
+        """The numbers of the requests that have already been reported as overdue."""
         self._paused_at: dict[str, float] = {}
-        """By machine: when its daemon was last seen paused."""
+        """For each machine, when its daemon was last seen paused."""
         self._has_absent_owners = False
-        """Whether an identity is gone. A name that it has stays with it until it is removed."""
+        """Whether an identity is gone. Its sticky names are unavailable until it is removed."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         match fact:
             case Observed():

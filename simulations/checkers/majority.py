@@ -1,9 +1,9 @@
 """
-Checks that nodes which are away stop nothing but their own addresses.
+Checks that a node that is down blocks only the requests that need its own addresses.
 
-While most electors are connected, daemons create and widen pools, and serve every client at once. That
-includes clients of new daemons, and clients with new names. A name from an earlier time may be at a node
-that is away.
+While a quorum of the electors is connected, daemons must promptly create and widen pools, and serve every
+client. That includes the clients of new daemons, and clients with new sticky names. Names that were requested
+earlier are exempt, because they may belong to a node that is down.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from simulations.simulator.facts import (
 from weaveipam.core.state.sticky_names import sticky_name_of
 
 PROMPT_S = 2.0
-"""Seconds within which each of these requests is done."""
+"""Seconds within which a request must succeed while a quorum is connected."""
 HEALTHY_COMMIT_S = 0.25
-"""This holds if no disk takes longer for a commit. A daemon answers nobody while it waits for its disk."""
+"""The slowest disk commit for which `PROMPT_S` holds. A daemon cannot respond while it waits for its disk."""
 
 
 class Majority:
-    """Invariant 13."""
+    """Checks that allocations and additive pool changes succeed promptly while a quorum is connected."""
 
     name = "majority"
 
@@ -38,10 +38,9 @@ class Majority:
         self._is_connected = False
         self._earlier_names: set[str] = set()
         self._open: dict[int, Asked | Changing] = {}
-        """The requests that must be done, and have no answer yet."""
+        """The pending requests that must succeed in time, by request number."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         match fact:
             case Connected():
                 yield from self._unanswered(fact.when)
@@ -51,7 +50,7 @@ class Majority:
                 yield from self._unanswered(fact.when)
             case Asked(give=True):
                 self._ask(fact)
-            case Asked():  # a release ends the requests of its key
+            case Asked():  # a release cancels the pending requests of its key
                 self._open = {
                     number: other
                     for number, other in self._open.items()

@@ -1,13 +1,15 @@
 """
-Checks that a sticky name has the same addresses from its first answer on, and that a released one stays so.
+Checks that a sticky name keeps its addresses from the first response on, and stays released once released.
 
-No protocol can keep this in two cases, which are exempt:
+Two cases are exempt, because no protocol can guarantee this in them:
 
-- A majority of the electors is lost, and so is a daemon that may have had the name. All copies may be gone.
-  That does not excuse the loss of a single daemon after the name was replicated, even of the only elector.
-- A disk was restored, and its daemon served without waiting for the members that know better.
+- A quorum of the electors is lost, and so is a daemon that may have held the name, so all copies may be gone.
+  This does not excuse the loss of a single daemon after the name was replicated, even if that daemon was the
+  only elector.
+- A daemon with a restored disk served without waiting for the members that have newer state.
 
-Nothing is certain about a name while a request to release it is open, or has got no answer.
+Nothing is guaranteed for a name while a request to release it is pending, or if that request never got a
+response.
 """
 
 from __future__ import annotations
@@ -31,18 +33,22 @@ _Key: TypeAlias = tuple[str, str]
 
 @dataclass(slots=True)
 class _Name:
+    """What the responses so far guarantee about one sticky name."""
+
     addresses: tuple[Address, ...] = ()
-    """What it has for certain."""
+    """The addresses that the name is guaranteed to have. Empty if there is no guarantee."""
     is_released: bool = False
-    """Whether it was released for certain, and not requested since."""
+    """Whether the name was definitely released, and has not been requested since."""
     is_replicated: bool = False
-    """Whether it had these addresses at the last observation with `replicated`."""
+    """Whether the name had these addresses when the cluster was last fully replicated."""
     holders: set[Peer] = field(default_factory=set)
-    """The identities that may have it: the last one to answer, and all that were asked or got it since."""
+    """
+    The daemons that may hold the name: the last to respond, and all that were asked or received it since.
+    """
 
 
 class Names:
-    """Invariant 14."""
+    """Checks that sticky names keep their addresses, whichever nodes are lost or return."""
 
     name = "names"
 
@@ -51,11 +57,11 @@ class Names:
         self._electorate = Electorate()
         self._names: dict[_Key, _Name] = {}
         self._crossed: set[int] = set()
-        """Open requests that overlap with one of the other kind for the same name."""
+        """The numbers of requests that overlapped with an allocation or release that opposes them."""
         self._apart = False
+        """Whether a daemon with a restored disk served without reaching an up-to-date member."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         self._electorate.hear(fact)
         match fact:
@@ -81,6 +87,7 @@ class Names:
         self._exempt()
 
     def _exempt(self) -> None:
+        """Stops tracking the names that may legitimately have been lost."""
         if self._apart:
             self._names.clear()
         elif self._electorate.is_broken:
@@ -95,7 +102,11 @@ class Names:
         }
 
     def _note_holder(self, owns: Owns) -> None:
-        """A name also moves without a request: from a daemon that leaves, is cordoned, or was removed."""
+        """
+        Adds a daemon to the holders of each name whose name address it owns.
+
+        A name can move without a client request, when its daemon leaves, is cordoned or is removed.
+        """
         for (network, text), name in self._names.items():
             if meeting(owns.ranges.get(RingId(network, Family.V6), ()), name_address(text)):
                 name.holders.add(owns.life)
@@ -139,7 +150,7 @@ def _key_of(asked: Asked) -> _Key:
 
 
 def _name_of(asked: Asked) -> str:
-    """The sticky name that a request asks for or releases; empty if there is none."""
+    """Returns the sticky name that a request allocates or releases, or an empty string if it has none."""
     if asked.give:
         return sticky_name_of(asked.wish) if asked.wish is not None and asked.wish.sticky else ""
     return asked.key.removeprefix(KEPT) if asked.key.startswith(KEPT) else ""

@@ -1,15 +1,16 @@
 """
-Checks that no two running daemons show the same address as their own.
+Checks that no two running daemons claim to own the same address.
 
-In a small cluster this is checked with every change, in a large one whenever all daemons are observed. After
-an old snapshot was restored without contact to up-to-date members, it is checked only once the cluster has
-settled: until they meet, two daemons may claim the same range. Daemons that an operator is removing do not
-count: they may not know it yet.
+A small cluster is checked on every change of ownership, and a large one whenever all daemons are observed.
+Daemons that an operator is removing are ignored, because they may not know of their removal yet. If a
+snapshot was restored out of reach of up-to-date members, two daemons may claim the same range until they
+reconnect, so the check is then postponed until the cluster has settled.
 
-A decision takes two kinds of addresses without waiting until their owner knows of it: unused addresses of
-names, and those that the owner withholds for a change of a pool, which a later pool may get. The owner cannot
-give them out, but still shows them. It is *overruled*: the other daemon has these addresses by a decision
-that the owner does not know yet. That is no violation until the cluster has settled.
+A decision can take two kinds of addresses before their owner learns of it: unused name addresses, and
+addresses that the owner withholds for a pool change, which a later pool may reuse. The former owner cannot
+allocate them, but still reports them as its own. Its claim is *overruled*, because another daemon got the
+addresses through a decision that the former owner does not know yet. An overruled claim is a violation only
+once the cluster has settled.
 """
 
 from __future__ import annotations
@@ -37,34 +38,34 @@ from weaveipam.core.protocol.values import NAMES, Pool, RingId
 
 
 class _Claim(NamedTuple):
-    """A range that a daemon shows as its own."""
+    """A range that a daemon reports as its own."""
 
     ring: RingId
     range: Range
     machine: str
     generation: int
-    """The number of the last decision that named an owner for it."""
+    """The number of the last decision that assigned an owner to the range."""
     decisions: int
     """The number of the last decision that the daemon knows."""
 
 
 class Ownership:
-    """Invariant 2."""
+    """Checks that the ranges that different daemons claim never overlap."""
 
     name = "ownership"
 
     def __init__(self) -> None:
         self._shown: dict[str, Owns] = {}
+        """The latest ownership report of each running daemon, by machine name."""
         self._condemned: set[Peer] = set()
         self._apart = False
-        """Whether a daemon may claim ranges that it owned in the past."""
+        """Whether a restored daemon may still claim ranges that it owned in the past."""
         self._pools: dict[str, list[Pool]] = {}
-        """Every definition that each pool may have had."""
+        """Every definition that each pool may have had, by pool name."""
         self._vacated: dict[int, Mapping[RingId, tuple[Range, ...]]] = {}
-        """By request that was not refused: the addresses that it may have taken from a pool."""
+        """The addresses that each pool change may have removed, by request number, unless it was rejected."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         match fact:
             case Began():
                 self._pools = {pool.name: [pool] for pool in fact.pools}
@@ -103,7 +104,7 @@ class Ownership:
         before += wanted
 
     def _sweep(self, claims: Iterable[_Claim], *, settled: bool = False) -> Iterator[str]:
-        """A sentence for each overlap. The claims of one daemon never overlap."""
+        """Yields a message for each overlap between claims. The claims of one daemon never overlap."""
         reaching: list[_Claim] = []
         for claim in sorted(claims):
             reaching = [
@@ -127,7 +128,7 @@ class Ownership:
 
 
 def _overrules(claim: _Claim, other: _Claim) -> bool:
-    """Whether a claim rests on a decision that the daemon of the other one does not know."""
+    """Returns whether `claim` is based on a decision that the daemon of `other` does not know."""
     return claim.generation > other.decisions
 
 

@@ -1,9 +1,12 @@
 """
-Checks that daemons apply the policies of pools to every request.
+Checks that daemons enforce pool policies, such as exclusions, reservations, selectors and node limits.
 
-After a change of a pool, any of its definitions may apply, as a daemon that cannot be reached learns of the
-change late. A key is judged by its first answer: its daemon may transfer it to one that the pools do not
-select.
+The module reimplements pool selection independently of the daemon. A request consists of *wants*, each of
+which asks for one address or block.
+
+After a pool has changed, any of its definitions may apply, because an unreachable daemon learns of the change
+late. Only the first response for a key is checked, because the key may later be transferred to a node that
+the pool does not select.
 """
 
 from __future__ import annotations
@@ -23,33 +26,32 @@ from weaveipam.core.protocol.values import Pool, PoolRange, RingId
 Labels = tuple[tuple[str, str], ...]
 
 WRONG = frozenset({"invalid", "no-such-pool"})
-"""Why a request is refused that the present pools can never serve."""
+"""The refusal reasons for a request that the current pools can never serve."""
 NO_ADDRESSES = "(0 of 0 in use)"
-"""In the refusal for a family whose addresses are all reserved."""
+"""The text that a refusal contains if all addresses of the requested family are reserved."""
 
 
 class Policies:
-    """Judges allocations, and refusals of requests as impossible."""
+    """Checks that allocations obey the pool policies, and that no valid request is rejected as impossible."""
 
     name = "policies"
 
     def __init__(self) -> None:
         self._questions = Questions()
         self._seen: dict[str, list[Pool]] = {}
-        """Every definition that each pool may have had."""
+        """Every definition that each pool may have had, by pool name."""
         self._changing: set[str] = set()
-        """Networks in which a change of a pool was requested."""
+        """The networks in which a pool change was requested."""
         self._told: set[str] = set()
-        """Keys that got an allocation."""
+        """The keys that have received an allocation."""
         self._lives: dict[str, Peer] = {}
-        """The daemon that each key asked first."""
+        """The identity of the daemon at which each key was first requested."""
         self._left: set[str] = set()
-        """Keys with a release request: they may hold nothing, even if an answer says that they do."""
+        """The keys whose release was requested. They may hold nothing, even if a later response says so."""
         self._used: dict[Peer, dict[str, tuple[Address, ...]]] = {}
-        """What pods' keys surely hold, by the daemon's identity that allocated it."""
+        """The guaranteed pod addresses, by the daemon that allocated them and then by key."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         match fact:
             case Began():
@@ -110,7 +112,7 @@ class Policies:
         yield from self._count(asked, wish, given)
 
     def _at(self, address: Address) -> Iterator[tuple[Pool, PoolRange]]:
-        """The pools that contain an address, under any of their definitions, with the matching range."""
+        """Yields each pool definition that contains an address, together with the matching pool range."""
         ring, held = address
         for pools in self._seen.values():
             for pool in pools:
@@ -119,7 +121,7 @@ class Policies:
                         yield pool, addresses
 
     def _particular(self, wish: Allocate, want: Want, family: Family, node_labels: Labels) -> Range | None:
-        """The address that a want selects by index or by name; None: any address, or unknown."""
+        """Returns the address that a want selects by index or by name, or None if there is no known one."""
         if wish.network in self._changing or want.within or want.prefix_length is not None:
             return None
         pools = self._serving(wish, want, node_labels)
@@ -137,7 +139,7 @@ class Policies:
         return next((Range(address, address + 1) for address in mine), None)
 
     def _serving(self, wish: Allocate, want: Want, node_labels: Labels) -> list[Pool]:
-        """The pools that may serve a want, in the order in which they are tried, if none was changed."""
+        """Returns the pools that may serve a want, in the order tried. Assumes that no pool has changed."""
         pools = [
             seen[0] for _, seen in sorted(self._seen.items()) if seen and seen[0].network == wish.network
         ]
@@ -158,10 +160,10 @@ class Policies:
 
     def _count(self, asked: Asked, wish: Allocate, given: Given) -> Iterator[str]:
         """
-        Whether a daemon has allocated more of a pool than it may.
+        Reports if a daemon has allocated more addresses from a pool than its `node_limit` allows.
 
-        Only allocations to pods count: durable ones may have been transferred, and temporary ones may have
-        expired.
+        Only pod allocations count, because durable allocations may have been transferred, and allocations
+        with a TTL may have expired.
         """
         lasts = not wish.durable and given.held_s is None
         if not lasts or asked.key in self._left or self._lives[asked.key] != asked.life:
@@ -191,14 +193,14 @@ class Policies:
             yield f"{asked.machine} refused {asked.key} for a reserved family: {refused.detail}"
 
     def _has_open_family(self, wish: Allocate, node_labels: Labels) -> bool:
-        """Whether a request leaves the families to its pools, and they have unreserved addresses."""
+        """Returns whether a request specifies no family, and its pools have unreserved addresses."""
         if wish.wants or wish.network in self._changing:
             return False
         parts = (part for pool in self._serving(wish, Want(), node_labels) for part in pool.ranges)
         return any(subtract((part.range,), (*part.excluded, *part.reserved)) for part in parts)
 
     def _is_possible(self, wish: Allocate, node_labels: Labels) -> bool:
-        """Whether the pools, if they were never changed, can serve the whole request; False if in doubt."""
+        """Returns whether the pools can certainly serve the whole request. False if they may have changed."""
         wants = wish.wants or (Want(),)
         return wish.network not in self._changing and all(
             self._is_one_possible(wish, want, node_labels) for want in wants
@@ -208,7 +210,8 @@ class Policies:
         if want.prefix_length is not None:
             return False
         pools = self._serving(wish, want, node_labels)
-        # Named pools decide the family, even if only the fallback has addresses for this node.
+        # The pools that the want specifies determine the family, even if only a fallback pool has addresses
+        # for this node.
         named = [pool for pool in pools if pool.name in want.pools and not (want.family or want.within)]
         families = {addresses.family for pool in named or pools for addresses in pool.ranges}
         carried = [
@@ -216,11 +219,12 @@ class Policies:
             for pool in pools
             for addresses in pool.ranges
             if want.family in {None, addresses.family} and addresses.family in families
-            if not pool.per_node or _selects(pool.node_selector, dict(node_labels))  # or it has no block
+            # Or the node has no block.
+            if not pool.per_node or _selects(pool.node_selector, dict(node_labels))
         ]
         is_particular = wish.sticky or wish.name or want.within or want.index is not None
         if is_particular and any(pool.per_node for pool, _ in carried):
-            return False  # a node has only the addresses of its block, and they cannot move
+            return False  # a node has only the addresses of its own block, and they cannot move
         if want.within:
             return any(
                 not _broken(
@@ -245,7 +249,12 @@ class Policies:
 
 
 def _each_choice(want: Want, among: Range) -> Iterator[Range]:
-    """What a want with `within` may get: any single address `among` some, or else exactly what it names."""
+    """
+    Yields the results that a want with `within` can get.
+
+    A ranged want can get any of its addresses that lie in `among`. Any other want gets exactly the ranges
+    that it specifies.
+    """
     for addresses in want.within:
         if want.ranged:
             starts = range(max(addresses.start, among.start), min(addresses.stop, among.stop))
@@ -255,14 +264,14 @@ def _each_choice(want: Want, among: Range) -> Iterator[Range]:
 
 
 def _unnamed(want: Want) -> Want:
-    """The want without the names of pools."""
+    """Returns a copy of a want that specifies no pools, which is how its fallback pools are chosen."""
     return replace(want, pools=(), selector="" if want.pools else want.selector, fallback=False)
 
 
 def _broken(
     pool: Pool, one: PoolRange, wish: Allocate, want: Want, address: Address, node_labels: Labels
 ) -> str:
-    """Which policy of a pool keeps a client from an address in one of its ranges; empty if none does."""
+    """Returns why a client must not get an address from a pool range, or an empty string if it may."""
     ring, held = address
     if want.family not in {None, ring.family}:
         return f"IPv{want.family} was wanted"
@@ -272,6 +281,7 @@ def _broken(
 
 
 def _kept_from(pool: Pool, one: PoolRange, wish: Allocate, want: Want, held: Range) -> str:
+    """Returns why a pool keeps an address from this request, or an empty string if it does not."""
     exact = want.index is not None or want.within == (held,)
     if any(addresses.meet(held) for addresses in one.excluded):
         return f"pool {pool.name} excludes it"
@@ -291,7 +301,7 @@ def _kept_from(pool: Pool, one: PoolRange, wish: Allocate, want: Want, held: Ran
 
 
 def _unserved(pool: Pool, wish: Allocate, want: Want, node_labels: Labels) -> str:
-    """Why a pool does not serve a want; empty if it does."""
+    """Returns why a pool does not serve a want, or an empty string if it does."""
     told = _told(wish.subject, node_labels)
     selects = all(_selects(text, labels) for text, labels in zip(_selectors(pool), told, strict=True))
     if pool.restricted and wish.subject.name and not selects:
@@ -313,7 +323,7 @@ def _unserved(pool: Pool, wish: Allocate, want: Want, node_labels: Labels) -> st
 
 
 def _selects(text: str, labels: Mapping[str, str] | None) -> bool:
-    """Unknown labels (None) match only the empty selector."""
+    """Returns whether a selector matches labels. Unknown labels (None) match only the empty selector."""
     return not text if labels is None else parse_selector(text).matches(labels)
 
 
@@ -322,12 +332,13 @@ def _selectors(pool: Pool) -> Sequence[str]:
 
 
 def _told(subject: Subject, node_labels: Labels) -> Sequence[Mapping[str, str] | None]:
+    """Returns the node, namespace and pod labels of a request, in the order of `_selectors`."""
     said = (subject.namespace_labels, subject.labels)
     return dict(node_labels), *(None if labels is None else dict(labels) for labels in said)
 
 
 def _numbered(pool: Pool, family: Family, index: int) -> Range | None:
-    """The address with this index, counted over a pool's ranges of one family."""
+    """Returns the address at an index, counting through a pool's ranges of one family."""
     left = index
     for addresses in pool.ranges:
         if addresses.family is family:

@@ -1,11 +1,16 @@
 """
-Checks that pools are what operators were told, and that no key holds an address outside of all pools.
+Checks that pools match the responses that operators received, and that no key has an address outside them.
 
-A confirmed change is made, a refused one is not, and one whose daemon stopped before it answered may be made.
-A request that changes nothing is confirmed only if the pool can have had that definition meanwhile.
-Of concurrent changes of one pool, any may be the last.  If a majority of the electors is lost, so may be
-every daemon that knew the latest definitions: then a pool may have any definition that was ever
-requested.  The daemons create pools for names without being asked.
+The checker tracks the set of definitions that each pool may currently have:
+
+- A confirmed change has been applied, and a rejected change has not. If the daemon stopped before it
+  responded, the change may have been applied.
+- Concurrent changes of one pool can take effect in any order.
+- If a quorum of the electors is lost, every daemon that knew the latest definitions may be lost too. A pool
+  may then have any definition that was ever requested.
+
+A request that changes nothing may be confirmed only if the pool can have had that definition during the
+request. The pools that daemons create automatically for sticky names are ignored.
 """
 
 from __future__ import annotations
@@ -33,41 +38,42 @@ from weaveipam.core.protocol.name_pools import automatic_pool
 from weaveipam.core.protocol.values import Pool, RingId
 
 REFUSALS = frozenset({"conflict", "in-use", "not-found", "not-ready"})
-"""Why a valid change may be refused; its network may be deleted meanwhile."""
+"""The reasons for which a valid change may be rejected. `not-found` means that its network was deleted."""
 
 
 @dataclass(eq=False, slots=True)
 class _Change:
     asked: Changing
     beside: list[_Change] = field(default_factory=list)
-    """Other changes of the same pool that were open, or could still be made, while this one was open."""
+    """The other changes of the same pool that could still take effect while this change was pending."""
     refused: bool = False
 
 
 class Pools:
-    """Judges changes of pools, and what keys hold meanwhile."""
+    """Checks the outcome of pool changes, and that all allocations stay inside the pools."""
 
     name = "pools"
 
     def __init__(self) -> None:
         self._told = Acknowledged()
         self._began = False
-        """Whether the initial pools are known; before that, no address can be outside of them."""
+        """Whether the initial pools are known. Until then, allocations are not checked against the pools."""
         self._open: dict[int, _Change] = {}
         self._repeats: dict[int, tuple[Changing, list[Pool | None]]] = {}
-        """The open requests that change nothing, each with the definitions that its pool may have had."""
+        """The pending requests that change nothing, each with the definitions that its pool may have had."""
         self._certain: dict[str, tuple[Pool | None, ...]] = {}
-        """What each pool may have been when its last change was confirmed; None: it did not exist."""
+        """The possible definitions of each pool as of its last confirmed change. None means no pool."""
         self._since: dict[str, list[_Change]] = {}
-        """Changes of each pool that may have been made since, or may still be made."""
+        """
+        The changes of each pool that may have taken effect since its last confirmed change, or still may.
+        """
         self._wanted: dict[str, list[Pool | None]] = {}
         """Every definition that was ever requested for each pool."""
         self._electorate = Electorate()
         self._domains: dict[RingId, tuple[Range, ...]] = {}
-        """Addresses of all pools that may exist."""
+        """The addresses of all pools that may exist, by ring."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         question = self._told.hear(fact)
         was_broken = self._electorate.was_broken
         self._electorate.hear(fact)
@@ -125,7 +131,7 @@ class Pools:
             yield f"pool {name} was to be {wanted}, and the operator was told that it is {told.pool}"
         beside = [call for call in change.beside if not call.refused]
         self._certain[name] = (wanted, *(call.asked.wanted for call in beside))
-        # A change that was open all the time may still be made; the others are over, or were made before.
+        # A change that is still pending may take effect later. All others have failed or took effect earlier.
         self._since[name] = [call for call in self._since[name] if call.asked.request in self._open]
         yield from self._narrow()
 
@@ -140,7 +146,7 @@ class Pools:
         yield from self._narrow()
 
     def _possible(self, name: str) -> Iterator[Pool | None]:
-        """The possible present definitions of a pool."""
+        """Yields the definitions that a pool may currently have. None means that it does not exist."""
         if self._electorate.was_broken:
             yield None
             yield from self._wanted.get(name, ())
@@ -153,7 +159,7 @@ class Pools:
         self._domains = domains_of(pools)
 
     def _narrow(self) -> Iterator[str]:
-        """Drop pools that can no longer exist; no key may hold an address that only they contained."""
+        """Drops definitions that are no longer possible, and reports keys that are then outside the pools."""
         before = self._domains
         self._look_again()
         if any(subtract(ranges, self._domains.get(ring, ())) for ring, ranges in before.items()):

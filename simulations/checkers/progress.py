@@ -1,8 +1,9 @@
 """
-Checks that a connected majority decides, however many daemons propose at once and however far apart they are.
+Checks that a connected quorum keeps making decisions, despite competing proposers and high latency.
 
-While changes of pools wait, one of them is made within a bound that depends only on the round trip. A daemon
-that is asked for a pool that another one has just created does not deny that it exists.
+While pool changes are pending, one of them must complete within a bound that depends only on the round-trip
+time. Once the creation of a pool has been confirmed, no daemon may reject a request on the grounds that the
+pool does not exist.
 """
 
 from __future__ import annotations
@@ -14,16 +15,16 @@ from simulations.simulator.facts import Asked, Changed, Changing, Fact, Observed
 
 DECISION_S = 5.0
 DECISION_TRIPS = 15
-"""A decision takes at most `DECISION_S`, and so many round trips."""
+"""A decision may take `DECISION_S` seconds plus this many round trips."""
 
 
 def decision_s(round_trip_s: float) -> float:
-    """Seconds within which a connected majority makes its next decision."""
+    """Returns the seconds within which a connected quorum must make its next decision."""
     return DECISION_S + DECISION_TRIPS * round_trip_s
 
 
 class Progress:
-    """Invariant 13, with rival proposers and long round trips."""
+    """Checks that pool changes complete in time, and that new pools are immediately usable everywhere."""
 
     name = "progress"
 
@@ -32,12 +33,11 @@ class Progress:
         self._reachable: Reachable | None = None
         self._open: dict[int, Changing] = {}
         self._since = 0.0
-        """When the last change was made, or the first of the open ones was requested."""
+        """When the last change completed, or when the first of the pending changes was requested."""
         self._created: dict[str, float] = {}
-        """When operators were told that each pool exists."""
+        """When the operator received the confirmation for each pool, by pool name."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         if self._reachable is not None:
             yield from self._judge(fact, asked, decision_s(self._reachable.round_trip_s))

@@ -1,33 +1,35 @@
 """
-Checks that each durable record has the addresses that its client was last told, through any one lost disk.
+Checks that durable allocations and sticky names survive the loss of any one disk.
 
-A *statement* is a successful response: a key has these addresses, or is released. It holds until the client
-asks for the opposite. An ordinary key belongs to the node name at which it was requested, so its statement
-also holds for a later identity of that node. A *loss* is a disk that is replaced, damaged or restored from a
-snapshot, or a daemon that is lost, removed or leaves.
+A *statement* is a successful response, which says either that a key has certain addresses or that it is
+released. A statement must stay true until the client requests the opposite. An ordinary key belongs to the
+node name at which it was requested, so its statement also applies to later identities of that node. A *loss*
+occurs when a disk is replaced, damaged or restored from a snapshot, or when a daemon is lost, is removed or
+leaves.
 
-A loss excuses a statement only if no protocol could have kept it:
+A loss excuses a broken statement only if no protocol could have preserved it:
 
-- The statement was not replicated yet, and the lost disk may have held the key. A statement is replicated
-  once the cluster has been healthy for a while after it (`Replicated`). The allocation of a cluster-wide key,
-  and the allocation or release of a sticky name, wait for a quorum. They are therefore replicated
-  immediately if there are three or more electors, or if the cluster is healthy.
-- The cluster had no redundancy, because it had not been healthy for a while since the previous loss,
-  or since it formed. Such a loss excuses all statements.
-- A daemon took a new identity before it had replicated a release. Its ends are only in memory.
-- A restored daemon served without waiting for the other members. That excuses all statements too.
+- The statement was not replicated yet, and the lost disk may have held the key. A statement counts as
+  replicated once the cluster has been healthy for a while after it (`Replicated`). The allocation of a
+  cluster-wide key, and the allocation or release of a sticky name, wait for a quorum. They are therefore
+  replicated immediately if there are three or more electors, or if the cluster is healthy.
+- The cluster had no redundancy, because it had not been healthy for long enough since the previous loss or
+  since it formed. Such a loss excuses all statements.
+- A daemon took a new identity before it had replicated a release. The tombstones that it still had to send
+  were only in memory.
+- A restored daemon served without waiting for the other members. This also excuses all statements.
 
 Nothing is known about an excused key until its next statement.
 
 Each violation starts with a tag, `[RULE/KIND/CAUSE]`. KIND is `ordinary`, `cluster` or `sticky`. CAUSE is the
 latest loss in the run: `replaced`, `damaged`, `rolled-back`, `restored`, `removed`, or `none`. The rules are:
 
-- `changed`: a repeated request got other addresses.
+- `changed`: a repeated request got different addresses.
 - `taken`: another key got one of the addresses.
 - `refused`: a healthy cluster rejected a repeated request.
 - `missing`: no daemon of a healthy cluster lists the key with its addresses.
 - `leftover`: a daemon of a healthy cluster also lists the key with other addresses.
-- `revived`: a daemon of a healthy cluster lists a released key, or an operator found one to release.
+- `revived`: a daemon of a healthy cluster lists a released key, or a later release still found it.
 """
 
 from __future__ import annotations
@@ -56,16 +58,18 @@ from simulations.simulator.facts import (
 )
 
 QUORUM_OF_TWO = 3
-"""With this many electors, every quorum has two disks."""
+"""The number of electors from which every quorum includes at least two disks."""
 QUIET_S = 1.0
-"""Seconds after a request in which the lists of the daemons are not checked, because a name may be moving."""
+"""Seconds after a response during which a key's listings are not checked, because a name may be moving."""
 
 
 @dataclass(slots=True)
 class _Key:
+    """What is known about one durable key or sticky name."""
+
     kind: RecordKind
     addresses: tuple[Address, ...] | None = None
-    """The statement. Empty: the key is released. None: nothing is known."""
+    """The addresses in the latest statement. Empty if the key is released, and None if nothing is known."""
     stated_at: float = 0.0
     is_replicated: bool = False
     holders: set[str] = field(default_factory=set)
@@ -73,14 +77,15 @@ class _Key:
     life: Peer | None = None
     """The identity of the daemon that made the statement."""
     asked: RecordAsked | None = None
-    """The open request."""
+    """The pending request for the key, if any."""
     is_crossed: bool = False
-    """Whether a disk was lost during the open request, so that its response may come from that disk."""
+    """Whether a disk was lost during the pending request, so that the response may come from that disk."""
     quiet_at: float = 0.0
+    """The time from which the daemons' listings of the key can be checked."""
 
 
 class Records:
-    """Invariants 14 and 16, throughout a run."""
+    """Checks every statement about a durable key or a sticky name throughout a run."""
 
     name = "records"
 
@@ -88,17 +93,21 @@ class Records:
         self._keys: dict[str, _Key] = {}
         self._questions = Questions()
         self._other_durable: set[str] = set()
-        """The durable keys of `Asked`. Their clients end with their hosts, so only releases are checked."""
+        """
+        The durable keys of the regular clients, which send `Asked` instead of `RecordAsked`.
+
+        Those clients do not outlive their hosts, so only their releases are checked.
+        """
         self._electors: dict[str, int] = {}
-        """By machine: the number of electors that its daemon knows."""
+        """The number of electors that each daemon knows, by machine name."""
         self._lost: set[Peer] = set()
         self._lives: dict[str, set[Peer]] = {}
         self._is_redundant = False
         self._is_apart = False
+        """Whether a daemon with a restored disk served without reaching an up-to-date member."""
         self._cause = "none"
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         match fact:
             case RecordAsked():
@@ -141,11 +150,13 @@ class Records:
                 pass
 
     def _end_identity(self, machine: str) -> None:
+        """Excuses the unreplicated releases of a machine whose daemon has taken a new identity."""
         for key in self._keys.values():
             if key.addresses == () and not key.is_replicated and key.life in self._lives[machine]:
                 key.addresses = None
 
     def _lose(self, machine: str, cause: str) -> None:
+        """Records a loss at a machine, and drops the statements that the loss excuses."""
         self._lost |= self._lives.get(machine, set())
         for key in self._keys.values():
             key.is_crossed = key.asked is not None
@@ -203,9 +214,10 @@ class Records:
                 yield from self._report("taken", key, text)
 
     def _audit(self, fact: Replicated) -> Iterator[str]:
+        """Marks the statements that are old enough as replicated, and compares them with the listings."""
         self._is_redundant = True
         listed: dict[str, list[Holding]] = {}
-        for holding in fact.holdings:  # a daemon renames a key that it gets twice to `KEY of NODE`
+        for holding in fact.holdings:  # a daemon renames a duplicate key to `KEY of NODE`
             listed.setdefault(holding.key.partition(" of ")[0], []).append(holding)
         for name, key in self._keys.items():
             holdings = listed.get(name, [])
@@ -231,7 +243,11 @@ class Records:
             yield from self._report("leftover", key, f"{name} has {_listed(key.addresses)}, but {found}")
 
     def _report(self, rule: str, key: _Key, text: str) -> Iterator[str]:
-        """Yield a violation unless a daemon served alone. Drop the statement, so it is reported once."""
+        """
+        Yields a violation, unless a restored daemon has served without waiting for its peers.
+
+        The statement is dropped, so that the violation is reported only once.
+        """
         key.addresses = None
         tag = f"{rule}/{key.kind}/{self._cause}"
         if not self._is_apart:

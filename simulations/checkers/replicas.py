@@ -1,10 +1,12 @@
 """
 Checks that a replicated durable allocation survives the loss and removal of any one daemon.
 
-An observation with `replicated` states that the cluster is connected, and has had time to replicate. All
-durable allocations that it shows count as replicated. So does a durable cluster-wide key from its response
-on, until the next daemon is lost. The next such observation must show each of them with the same addresses,
-unless a client has asked to release it, or more than one daemon was lost in between.
+An observation with the flag `replicated` means that the cluster is connected and has had time to replicate,
+so all durable allocations in it count as replicated. A durable cluster-wide key counts as replicated as soon
+as its response arrives, provided that no daemon has been lost since the last such observation.
+
+The next such observation must contain each of these allocations with the same addresses, unless a client has
+requested its release or more than one daemon was lost in between.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from weaveipam.core.protocol.keys import CLUSTER
 
 
 class Replicas:
-    """Invariant 16."""
+    """Checks that no durable allocation disappears between two observations of a replicated cluster."""
 
     name = "replicas"
 
@@ -27,10 +29,9 @@ class Replicas:
         self._replicated: dict[tuple[Address, ...], str] = {}
         """The keys of the replicated allocations, by their addresses."""
         self._asked: dict[int, str] = {}
-        """The keys of the open requests for cluster-wide keys."""
+        """The key of each pending request for a cluster-wide key, by request number."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         losses = self._electorate.losses_since_replication
         self._electorate.hear(fact)
         match fact:

@@ -1,8 +1,9 @@
 """
-Checks that a quiet cluster is as resilient as one that was formed with its live members.
+Checks that a cluster regains its fault tolerance after nodes have failed.
 
-Its electors must tolerate as many further failures, and every member that is down must be marked as absent,
-so that it blocks no later removal. A cluster that fails this still works, until the next node fails.
+Once the cluster has had time to adapt, its electors must tolerate as many further failures as those of a new
+cluster of its live members. Every member that is down must also be marked as absent, so that it does not
+block later removals. A cluster that fails this check still works, but only until the next node fails.
 """
 
 from __future__ import annotations
@@ -13,18 +14,17 @@ from simulations.simulator.facts import Fact, Quiet
 
 
 class Resilience:
-    """Invariant 13, for nodes that fail one after the other."""
+    """Checks that a cluster can keep making decisions while its nodes fail one after another."""
 
     name = "resilience"
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         if isinstance(fact, Quiet):
             yield from weaknesses(fact)
 
 
 def weaknesses(quiet: Quiet) -> Iterator[str]:
-    """A sentence for each respect in which a cluster is worse than a new one."""
+    """Yields a message for each way in which a cluster is less resilient than a newly formed one."""
     tolerated = len(quiet.live.intersection(quiet.electors)) - len(quiet.electors) // 2 - 1
     if quiet.new_electors > 2 and tolerated < quiet.new_electors // 2:  # noqa: PLR2004 - fewer tolerate nothing
         electors = ", ".join(peer.name + ("" if peer in quiet.live else " (down)") for peer in quiet.electors)

@@ -1,9 +1,12 @@
 """
-Checks that a pool with sequential allocation gives out its lowest free address, whichever daemon is asked.
+Checks that a sequential pool allocates its lowest free address, whichever daemon receives the request.
 
-This is judged in a settled cluster, and for requests without concurrent ones: otherwise owners may be out of
-reach, and addresses in transfer are skipped.  The check needs no list of free addresses: an address that is
-allocated later was free before, as long as none is released, and released ones cool first.
+The check applies only in a settled cluster, and only to requests that overlap with no other request.
+Otherwise an owner may be unreachable, and addresses that are being transferred are skipped.
+
+The checker needs no list of free addresses. As long as nothing is released, an address that is allocated
+later was already free earlier, so the allocated addresses must ascend. Pools with cooling addresses are not
+checked, because those addresses become free later.
 """
 
 from __future__ import annotations
@@ -16,28 +19,29 @@ from weaveipam.core.protocol.values import Order, RingId
 
 
 class Sequential:
-    """The promise of the `order` setting."""
+    """Checks that pools with `order = "sequential"` allocate addresses in ascending order."""
 
     name = "sequential"
 
     def __init__(self) -> None:
         self._questions = Questions()
         self._pools: frozenset[str] = frozenset()
-        """Pools with sequential allocation, once the cluster has settled and until that may change."""
+        """The sequential pools to check. Empty before the cluster settles, and after a release or change."""
         self._first: dict[str, int] = {}
-        """The first request of each key: a repeated request returns the earlier allocation."""
+        """The number of each key's first request. A repeated request returns the existing allocation."""
         self._alone: int | None = None
-        """The open request, if no other one was open at the same time."""
+        """
+        The number of the latest request if no other request was pending at the time, and otherwise None.
+        """
         self._given: dict[tuple[str, RingId], tuple[Address, Asked]] = {}
-        """By pool and ring: the last address allocated without concurrent requests, and its request."""
+        """The last address allocated without concurrent requests, and its request, by pool and ring."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         match fact:
             case Observed(settled=True):
                 pools = next((view.pools for view in fact.views.values() if view.pools is not None), ())
-                # An address that moved lately may cool at its new owner, which skips it.
+                # A recently transferred address may still be cooling at its new owner, which skips it.
                 cooling = frozenset[str]().union(*(view.cooling for view in fact.views.values()))
                 # With `per_node`, the order holds only within the block of each node.
                 ordered = (pool for pool in pools if pool.order is Order.SEQUENTIAL and not pool.per_node)
@@ -68,7 +72,11 @@ class Sequential:
 
 
 def _any_of(asked: Asked) -> str:
-    """The pool from which a request wants any single address, without a name; empty for other requests."""
+    """
+    Returns the pool's name if a request asks for an arbitrary single address from exactly one pool.
+
+    Returns an empty string for all other requests, including those that carry a name.
+    """
     if asked.wish is None or asked.wish.name or len(asked.wish.wants) != 1:
         return ""
     (want,) = asked.wish.wants

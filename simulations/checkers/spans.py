@@ -1,4 +1,4 @@
-"""Ranges of rings with a value for each, found by the addresses that they share with another range."""
+"""An interval map, which finds the values of all address ranges that overlap with a given range."""
 
 from __future__ import annotations
 
@@ -13,29 +13,34 @@ Noted = TypeVar("Noted")
 
 
 class Spans(Generic[Noted]):
-    """Ranges may overlap and repeat; lookups are quick as long as all have about the same size."""
+    """
+    A mapping from address ranges to values, in which ranges may overlap and repeat.
+
+    Lookups are fast as long as all ranges have about the same size.
+    """
 
     def __init__(self) -> None:
         self._sorted: dict[RingId, list[tuple[int, int, Noted]]] = {}
-        """Sorted by first address; equal ones in the order of insertion."""
+        """The entries of each ring as (start, stop, value), sorted by start and then by insertion order."""
         self._size_max = 1
+        """The size of the largest range ever added, which limits how far back a lookup must search."""
 
     def put(self, address: Address, noted: Noted) -> None:
-        """Add a value for a range."""
+        """Adds a value for a range."""
         ring, span = address
         entries = self._sorted.setdefault(ring, [])
         entries.insert(bisect_left(entries, span.start + 1, key=_start), (span.start, span.stop, noted))
         self._size_max = max(self._size_max, span.size)
 
     def remove(self, address: Address, noted: Noted) -> None:
-        """Undo a `put` of the same."""
+        """Removes an entry that `put` added with the same arguments."""
         ring, span = address
         entries = self._sorted[ring]
         first = bisect_left(entries, span.start, key=_start)
         del entries[entries.index((span.start, span.stop, noted), first)]
 
     def meeting(self, address: Address) -> Iterator[Noted]:
-        """The values of ranges that share an address with this one, sorted by first address."""
+        """Yields the values of all ranges that overlap with `address`, ordered by their first address."""
         ring, span = address
         entries = self._sorted.get(ring, [])
         first = bisect_left(entries, span.start - self._size_max + 1, key=_start)

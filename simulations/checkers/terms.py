@@ -1,9 +1,9 @@
 """
-Checks that a temporary allocation lasts for its whole TTL: no serving daemon ends it earlier.
+Checks that an allocation with a TTL does not expire early.
 
-Every request of the key starts the TTL again. Other checkers judge that a renewal returns the same addresses,
-and that no other key gets them.  Durable allocations are left out, as they may be transferred. If clocks run
-wrong, the facts must allow for that.
+Every request for the key restarts the TTL. Other checkers verify that a renewal returns the same addresses,
+and that no other key gets them. Durable allocations are not checked, because they may be transferred to
+another daemon. If clocks drift or jump, the facts must compensate with a shorter `Given.held_s`.
 """
 
 from __future__ import annotations
@@ -16,17 +16,16 @@ from simulations.simulator.facts import Fact, Given, Observed
 
 
 class Terms:
-    """The promise to clients that request temporary allocations."""
+    """Checks that a serving daemon still lists each key whose TTL has not run out."""
 
     name = "terms"
 
     def __init__(self) -> None:
         self._told = Acknowledged()
         self._any = False
-        """Whether there was any temporary allocation."""
+        """Whether any allocation with a TTL has been seen."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         self._told.hear(fact)
         match fact:
             case Given():

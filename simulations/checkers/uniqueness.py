@@ -1,7 +1,7 @@
 """
-Checks that no two keys hold the same address at once, according to the answers to clients.
+Checks that no two keys hold the same address at the same time, according to the responses to clients.
 
-Pods survive the loss of their machine's disk, and keep their addresses.
+The loss of a disk is no excuse, because the pods on that machine keep running with their addresses.
 """
 
 from __future__ import annotations
@@ -15,18 +15,17 @@ from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Moved
 
 
 class Uniqueness:
-    """Invariant 1."""
+    """Checks each acknowledged allocation for duplicate IPs."""
 
     name = "uniqueness"
 
     def __init__(self) -> None:
         self._told = Acknowledged()
         self._noted: dict[Holder, tuple[Address, ...]] = {}
-        """The entries of each key in `_holders`."""
+        """The addresses under which each key is currently entered in `_holders`."""
         self._holders: Spans[Holder] = Spans()
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         if isinstance(fact, Forgot):
             return
         question = self._told.hear(fact)
@@ -44,7 +43,7 @@ class Uniqueness:
             yield from self._update(question.holder)
 
     def _update(self, holder: Holder) -> Iterator[str]:
-        """Record what a key holds now, and report every other key that holds it as well."""
+        """Records the addresses that a key holds now, and reports every other key that also holds one."""
         before, now = self._noted.get(holder, ()), self._told.addresses(holder)
         if before == now:
             return

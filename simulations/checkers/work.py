@@ -1,10 +1,12 @@
 """
-Checks that a request fails as exhausted only if no daemon in reach has a free address.
+Checks that the cluster is work conserving: `exhausted` means that no reachable daemon has a free address.
 
-The check is cautious. A daemon could have helped only if it was in reach and had free addresses at every
-observation, from the one before the request to the one after its refusal, and each time more than all clients
-requested in between.  No daemon counts as having free addresses if a pool has both families, or while pools
-are changed, as addresses are withheld then.
+The check is conservative. A daemon counts as a possible donor only if it was reachable and had spare
+addresses at every observation, from the one before the request to the one after the refusal. Each time, it
+must have had more free addresses than all clients requested between two observations.
+
+No daemon counts as a donor if a pool has both IP families, because daemons report one total for both. The
+same applies during a pool change, which withholds addresses.
 """
 
 from __future__ import annotations
@@ -27,35 +29,35 @@ from simulations.simulator.pools import is_mixed
 from weaveipam.core.protocol.values import Pool
 
 MARGIN = 4
-"""Addresses to spare: some may have been released just now, or be in transfer."""
+"""The extra free addresses that a donor must have, because some may be newly released or in transfer."""
 
 
 class Work:
-    """Invariant 6."""
+    """Checks that no request is rejected as `exhausted` while another daemon could supply an address."""
 
     name = "work"
 
     def __init__(self) -> None:
         self._questions = Questions()
         self._refused: list[tuple[Asked, Refused]] = []
-        """Refusals since the previous observation, as the next two."""
+        """The `exhausted` refusals since the previous observation, with their requests."""
         self._wanted = 0
-        """Addresses requested, including requests that were waiting already."""
+        """The number of addresses requested since the previous observation, or already pending then."""
         self._fallen: set[str] = set()
+        """The machines whose daemons have stopped since the previous observation."""
         self._is_known = True
-        """Whether clients may request every address that daemons show as free."""
+        """Whether the reported free counts are usable, which they are not if a pool has both families."""
         self._limited = False
-        """Whether any pool ever limits how much a daemon allocates."""
+        """Whether any pool has ever limited how many addresses a daemon may allocate."""
         self._changes: set[int] = set()
-        """Open requests that change pools."""
+        """The numbers of the pending pool changes."""
         self._changed = False
-        """Whether any was open since the previous observation."""
+        """Whether a pool change has been pending at any time since the previous observation."""
         self._before: Observed | None = None
         self._could_help: dict[int, frozenset[str]] = {}
-        """By waiting request: machines that could have helped all the time."""
+        """For each pending request, the machines that have been possible donors throughout."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """As `Checker.hear`."""
         asked = self._questions.hear(fact)
         if isinstance(fact, Changing):
             self._changes.add(fact.request)
@@ -83,7 +85,7 @@ class Work:
         self._limited = self._limited or any(pool.node_limit is not None or pool.per_node for pool in pools)
 
     def _is_judged(self, asked: Asked) -> bool:
-        """Whether any single address will do, from pools that do not limit a daemon's allocations."""
+        """Returns whether any single address satisfies a request, and no pool has a per-node limit."""
         if not asked.give or asked.size > 1:
             return False
         wish = asked.wish
@@ -112,7 +114,7 @@ class Work:
         self._wanted = sum(asked.size for asked in waiting)
 
     def _helpers(self, machine: str, now: Observed) -> Iterator[str]:
-        """Daemons that could have helped a machine all the time since the previous observation."""
+        """Yields the daemons that were possible donors for a machine ever since the previous observation."""
         before = self._before
         if before is None or not self._is_known or self._changed:
             return
@@ -130,6 +132,6 @@ def _seen_alive(observed: Observed, machine: str) -> frozenset[str]:
 
 
 def _free(observed: Observed, machine: str) -> int:
-    """Free addresses that a machine shows, in the pool that has the fewest; 0 if it does not serve."""
+    """Returns a daemon's lowest count of free addresses in any pool, or 0 if it is not serving."""
     view = observed.views.get(machine)
     return min(view.free.values(), default=0) if view is not None and view.serving else 0

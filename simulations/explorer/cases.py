@@ -1,4 +1,9 @@
-"""For each rule, a world that fails without it."""
+"""
+Test cases that show that each safety rule is necessary.
+
+Each case pairs a rule set from `weakened_rules`, in which one rule is disabled, with a *world* (a small model
+cluster) in which the model checker then finds a counterexample. `explore --without NAME` runs one case.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +20,12 @@ from weaveipam.core.rules import Rules
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """A world, and the rules that its members follow."""
+    """A world to explore, and the rules that its members follow."""
 
     rules: Rules
     world: World
     invariants: tuple[Invariant, ...] = (Invariant.ONE_OWNER,)
-    """The invariants to check. Without a rule, others may fail sooner."""
+    """The invariants to check. The others are skipped, because they may fail sooner without the rule."""
 
 
 _POOLS = (Invariant.INSIDE,)
@@ -36,7 +41,7 @@ _UNSEEN = World(
     rounds_max=1,
     beginning=("x grants 0 to c", "c hears from x: 0", "x crashes"),
 )
-"""Only its receiver knows a grant."""
+"""x has granted its address to c and crashed, so only c knows of the grant."""
 
 _SET_ASIDE = World(
     seeds="bcdx",
@@ -49,12 +54,12 @@ _SET_ASIDE = World(
     by_majority=True,
     beginning=("x grants 0 to b", "x crashes", "d proposes the removal of x", *promised("d", "bc")),
 )
-"""Only its proposer has accepted a proposal that frees addresses. A majority may decide without it."""
+"""Only d has accepted its proposal to reclaim the addresses of x, so a quorum can still decide otherwise."""
 
 _OWNER_UNASKED = replace(
     WORLDS["owner-away"], beginning=("a proposes no pool", *promised("a", "b"), "a waits no longer")
 )
-"""The proposer goes on without the owner of the only address."""
+"""a proposes to delete the pool, and continues without the promise of c, which owns the only address."""
 
 CASES: Mapping[str, Case] = MappingProxyType(
     {
@@ -108,4 +113,4 @@ CASES: Mapping[str, Case] = MappingProxyType(
         ),
     }
 )
-"""By the rule that is left out. `docs/design/safety.md` has the same names."""
+"""The case for each disabled rule, by the name that the rule has in `docs/design/safety.md`."""

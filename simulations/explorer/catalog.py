@@ -1,4 +1,12 @@
-"""The worlds to explore."""
+"""
+The worlds that the model checker explores.
+
+A world is a small cluster whose members have one-letter names, and whose addresses are small integers. Most
+worlds start with scripted steps (`beginning`) that lead close to a critical interleaving, which would
+otherwise be too deep for an exhaustive search. The docstring of a world describes that situation.
+
+`worlds.World` explains the fields, and `docs/design/safety.md` explains ballots, promises and names.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +30,7 @@ _AGAIN = World(
     decisions_max=1,
     beginning=("x crashes", "a proposes the removal of x", "b hears from a: promise"),
 )
-"""Two members propose one after the other. Only the second knows a certain grant."""
+"""a and b successively propose to remove x, and only b may know of a certain grant by x."""
 
 _CHAIN = World(
     seeds="abcx",
@@ -40,7 +48,9 @@ _CHAIN = World(
         *promised("a", "c"),
     ),
 )
-"""A chain of grants that begins with x. Only b knows it, while x is being removed."""
+"""
+x has granted its address to b, which can pass it on. Only b knows of the grant while x is being removed.
+"""
 
 _TWO_ASK = World(
     seeds="bcdx",
@@ -55,7 +65,7 @@ _TWO_ASK = World(
         "d crashes",
     ),
 )
-"""Only a crashed member has accepted the proposal that gives the addresses of x to c."""
+"""d has proposed to give the addresses of x to c, and has crashed as the only member that accepted."""
 
 _ELECTORS = World(
     seeds="abc",
@@ -68,7 +78,7 @@ _ELECTORS = World(
     rounds_max=1,
     beginning=("n asks to be admitted", "a hears from n: admit me"),
 )
-"""A member joins, and the electors that know it crash."""
+"""n joins, and the electors that know of it may crash."""
 
 _GROWING = World(
     seeds="a",
@@ -91,7 +101,7 @@ _GROWING = World(
         "n asks to be admitted",
     ),
 )
-"""A member joins while two more electors are about to be added to the only one."""
+"""n joins while the only elector, a, is about to make b and c electors too."""
 
 _PASSED_OVER = World(
     seeds="abc",
@@ -112,7 +122,7 @@ _PASSED_OVER = World(
         "a crashes",
     ),
 )
-"""Only a crashed member has admitted a newcomer, and no other elector has accepted its proposal."""
+"""a has crashed as the only elector that had admitted n, and the only one that had accepted its proposal."""
 
 _UNKNOWN_NEWCOMER = World(
     seeds="bcdefgy",
@@ -139,7 +149,9 @@ _UNKNOWN_NEWCOMER = World(
         *(f"b hears from {name}: I have accepted" for name in "cdefgm"),
     ),
 )
-"""Members that do not know a newcomer decide what it has accepted."""
+"""
+The newcomer n has accepted a proposal, and members that do not know n make the decision with that number.
+"""
 
 _DOUBLED = World(
     seeds="a",
@@ -151,7 +163,7 @@ _DOUBLED = World(
     idle_decisions_max=1,
     beginning=("b asks to be admitted", SETTLE),
 )
-"""Another member proposes to the only elector, and calls may arrive twice."""
+"""b sends a proposal to the only elector, and its messages may arrive twice."""
 
 _GIVEN_UP = World(
     seeds="ab",
@@ -163,7 +175,7 @@ _GIVEN_UP = World(
     decisions_max=1,
     beginning=("a proposes no pool", *promised("a", "b")),
 )
-"""The proposer has accepted the deletion of the pool, and proposes a larger pool before others accept."""
+"""a has accepted its own proposal to delete the pool, and may propose a larger pool before b accepts."""
 
 _TAKEN_UP = World(
     seeds="abc",
@@ -180,7 +192,7 @@ _TAKEN_UP = World(
         *promised("a", "bc"),
     ),
 )
-"""Only the proposer has accepted the deletion of the pool. The owner may receive another ballot first."""
+"""Only a has accepted its proposal to delete the pool. The owner, c, may receive another ballot first."""
 
 _BOTH_GROW = World(
     seeds="ab",
@@ -194,7 +206,9 @@ _BOTH_GROW = World(
         "b hears from a: accept",
     ),
 )
-"""All have accepted that one member gets the new addresses. Another one proposes itself."""
+"""
+Both members have accepted that a gets the pool's new address, but b may still propose to get it instead.
+"""
 
 _MISTAKEN = World(seeds="abx", owners="ax", crashes_max=0, decisions_max=1, claim=Claim.WRONG)
 _APART = World(seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=Claim.APART)
@@ -202,31 +216,31 @@ _FORCED = World(seeds="abx", owners="ax", crashes_max=1, claim=Claim.FORCED)
 
 
 def _by_majority(world: World) -> World:
-    """The same world, in which a majority of the electors decides."""
+    """Returns a copy of a world in which a quorum of the electors decides, instead of all members."""
     return replace(world, by_majority=True)
 
 
 _QUIET = _by_majority(World(seeds="abc", owners="a", crashes_max=0, grants_max=0, decisions_max=1))
 
 _TWO_POOLS = replace(_QUIET, proposers="ab", extents=(Range(0, 2),))
-"""Two members propose themselves as the owner of a new address."""
+"""a and b both propose to widen the pool, each with itself as the owner of the new address."""
 
 _OUTVOTED = replace(
     _TWO_POOLS,
     beginning=("a proposes a pool", *promised("a", "c"), "a waits no longer", "b proposes a pool"),
 )
-"""Only the proposer has accepted its proposal, and another member has begun a higher ballot."""
+"""Only a has accepted its own proposal, and b has started a higher ballot."""
 
 _OWNER_AWAY = replace(_QUIET, owners="c", users="c", proposers="ab", extents=(None,), idle_decisions_max=1)
-"""A majority wants to delete the pool, whose only address another member owns."""
+"""A quorum wants to delete the pool, but the remaining member, c, owns its only address."""
 
 _ALL_WITHHOLD = ("a proposes no pool", *promised("a", "bc"), *promised("a", "bc", asked=2))
 
 _OWNER_LEFT_OUT = replace(_OWNER_AWAY, beginning=(*_ALL_WITHHOLD, "b hears from a: accept"))
-"""A majority has accepted the deletion of the pool. The owner may receive another ballot first."""
+"""A quorum has accepted the deletion of the pool. The owner, c, may receive another ballot first."""
 
 _EXCLUDED = replace(_QUIET, owners="aa", users="c", proposers="a", receivers="c", grants_max=1, excludes=True)
-"""A majority may exclude an address, which its owner may then grant to the third member."""
+"""A quorum may exclude an address from the pool, which its owner may then grant to the third member, c."""
 
 _NEW_ELECTORS = _by_majority(
     World(
@@ -245,7 +259,7 @@ _NEW_ELECTORS = _by_majority(
         ),
     )
 )
-"""The only elector is about to choose two more, which do not know a fourth member."""
+"""The only elector is about to make b and c electors, but they do not know the fourth member, n."""
 
 _MISSED = _by_majority(
     World(
@@ -267,7 +281,7 @@ _MISSED = _by_majority(
         ),
     )
 )
-"""The pool is deleted and created again, and the former owner of its address knows neither decision."""
+"""The pool is deleted and created again, and b, the former owner of its address, misses both decisions."""
 
 _LOST_MAJORITY = _by_majority(
     World(
@@ -301,7 +315,7 @@ _LOST_MAJORITY = _by_majority(
         ),
     )
 )
-"""Two of three electors have given a new address to the third one, and crash before it hears of that."""
+"""Two of three electors have assigned a new address to the third, c, and crash before c learns of it."""
 
 _UNHEARD_OF = replace(
     _TWO_POOLS,
@@ -315,10 +329,10 @@ _UNHEARD_OF = replace(
         "a hears from b: I have accepted",
     ),
 )
-"""Two of three electors have made a decision, of which the third one knows nothing."""
+"""Two of three electors have made a decision that the third, c, knows nothing about."""
 
 _NAMES = replace(_QUIET, owners="c", users="ac", proposers="a", names=True)
-"""A member may take the unused names of another one, which may begin to use its name."""
+"""a may take over the unused names of c, while c may start to use its name."""
 
 _NAMES_ASKED = ("a proposes to take the unused names of c", *promised("a", "b"), "a waits no longer")
 
@@ -339,7 +353,9 @@ _NAME_TAKEN = replace(
         "a hears from a: I have stored",
     ),
 )
-"""A decision has taken a name that its former owner has begun to claim, and both want to use it."""
+"""
+A decision has moved a name to a after its former owner, c, had started to claim it. Both want to use it.
+"""
 
 _NAME_USED_AGAIN = replace(
     _NAMES,
@@ -357,7 +373,7 @@ _NAME_USED_AGAIN = replace(
         *_NAMES_ASKED,
     ),
 )
-"""A name has ended and is in use again. The message about its end is still under way."""
+"""c has released a name and uses it again, while the tombstone from the release is still in flight."""
 
 _END_MISSED = (
     *_NAME_CLAIMED,
@@ -370,7 +386,7 @@ _END_MISSED = (
 )
 
 _NAME_ENDED = replace(_NAMES, beginning=(*_END_MISSED, *_NAMES_ASKED))
-"""An elector has missed the end of a name, and asks another one for all names."""
+"""The elector a has missed the tombstone of a released name, and asks b for its list of names."""
 
 _END_FORGOTTEN = replace(
     _NAMES,
@@ -394,7 +410,9 @@ _END_FORGOTTEN = replace(
         "a waits no longer",
     ),
 )
-"""The electors that have stored the end of a name have got a list since, and the third one has its record."""
+"""
+b and c have replaced a name's tombstone with a complete list of names, but a still has the stale record.
+"""
 
 _NAME_OF_OLD_ELECTOR = _by_majority(
     World(
@@ -419,7 +437,7 @@ _NAME_OF_OLD_ELECTOR = _by_majority(
         ),
     )
 )
-"""The only elector has stored a name before two more were chosen. These are a majority now."""
+"""The only elector stored a name before a and b became electors. Those two now form a quorum on their own."""
 
 _UNANIMOUS: Mapping[str, World] = MappingProxyType(
     {
@@ -506,7 +524,7 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
         "given-up": _GIVEN_UP,
     }
 )
-"""Worlds in which all members decide, as in 0.1.0."""
+"""The worlds in which every decision needs all members, as in release 0.1.0."""
 
 WORLDS: Mapping[str, World] = MappingProxyType(
     {
@@ -515,7 +533,7 @@ WORLDS: Mapping[str, World] = MappingProxyType(
             f"{name}-majority": _by_majority(world)
             for name, world in _UNANIMOUS.items()
             if name
-            not in {"both-grow", "given-up", "unenrolled"}  # a majority decides within their beginnings
+            not in {"both-grow", "given-up", "unenrolled"}  # a quorum decides during their scripted steps
         },
         "two-pools": _TWO_POOLS,
         "outvoted": _OUTVOTED,
@@ -552,4 +570,4 @@ WORLDS: Mapping[str, World] = MappingProxyType(
         ),
     }
 )
-"""Worlds in which nothing fails under all rules."""
+"""All worlds by name. None of them violates an invariant while all rules are enabled."""

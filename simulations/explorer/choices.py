@@ -1,4 +1,9 @@
-"""The steps that members, clients and operators may take without receiving a message."""
+"""
+Enumerates the spontaneous steps of a member, which are all steps other than receiving a message.
+
+They include crashes and restarts, grants, client requests and operator commands. The `World` limits which of
+them can happen, and the `Shell` executes them.
+"""
 
 from __future__ import annotations
 
@@ -22,21 +27,23 @@ from weaveipam.core.protocol.decisions import SURVIVORS_SKIP
 from weaveipam.core.protocol.requests.pools import ChangePool
 
 Choice: TypeAlias = tuple[str, Callable[[], Step | None]]
-"""The text of a step, and a function that takes it. It returns None if the step is not possible."""
+"""
+The label of a step, and a function that executes it. The function returns None if the step is impossible.
+"""
 
 
 class Scene(NamedTuple):
-    """What is true in the whole world. It limits what may happen to a member."""
+    """The facts about the whole cluster that limit which steps a single member can take."""
 
     running: frozenset[Peer]
     admitted: frozenset[Peer]
-    """Members that were ever admitted. Late requests of crashed ones may still arrive."""
+    """The members that were ever admitted. Crashed members count, because their requests may still arrive."""
     there: frozenset[Peer]
-    """Running members that operators know: they are admitted, or have asked for it."""
+    """The running members that operators know of, because they are admitted or have requested admission."""
 
 
 def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
-    """All steps of one member, and of operators at it, in a fixed order."""
+    """Yields all spontaneous steps of one member, including operator commands, in a fixed order."""
     me = member.me.name
     if len(world.peers) - len(scene.running) < world.crashes_max and me in (world.crashing or me):
         yield f"{me} crashes", partial(_crashed, member)
@@ -54,7 +61,7 @@ def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterato
 
 
 def _gives(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
-    """Grants to other members, and allocations and releases of clients."""
+    """Yields the member's grants to other members, and the allocations and releases of its clients."""
     me = member.me.name
     for address in member.owned():
         run = member.ring.at(address)
@@ -79,6 +86,7 @@ def _gives(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator
 
 
 def _calls(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
+    """Yields the steps in which the member continues its current ballot or starts a new one."""
     me, acceptor = member.me.name, member.acceptor
     over = acceptor.config.former_peers | {member.me}
     if world.claim is Claim.TRUE:
@@ -109,7 +117,7 @@ def _calls(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator
 def _requests(
     world: World, acceptor: AcceptorState, scene: Scene, named: Sequence[Peer]
 ) -> Iterator[tuple[str, DecisionRequest]]:
-    """All that a member may propose, each with its text. `named` are the members that it may remove."""
+    """Yields each decision that a member may propose, with its label. `named` are the removable members."""
     is_idle = acceptor.config.number < world.idle_decisions_max or bool(acceptor.config.closed)
     is_idle = is_idle or bool(acceptor.config.absent)
     for victims in _subsets(named, at_least=int(not is_idle)):
@@ -137,7 +145,7 @@ def _crashed(member: Member) -> Step:
 
 
 def _restarted(member: Member) -> Step:
-    """Loses what is not on disk."""
+    """Returns the step of a restart, in which the member loses all state that is not on disk."""
     return replace(member, proposal=None, admitted_by=frozenset()), ()
 
 

@@ -1,7 +1,7 @@
 """
-The command `explore` of the simulator.
+The `explore` command, which runs the model checker.
 
-Exit status: 0 nothing was found, 1 a counterexample was found, 2 wrong options, 130 interrupted.
+Exit status: 0 no violation was found, 1 a counterexample was found, 2 usage error, 130 interrupted.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from simulations.simulator.session import EXIT_HELD, EXIT_INTERRUPTED, EXIT_VIOL
 from weaveipam.core.rules import RULES
 
 _STEPS_MAX = 300
-"""Most steps of one walk. Usually nothing new can happen long before."""
+"""The maximum number of steps in one random walk. Most walks run out of possible steps much earlier."""
 
 
 @examples(
@@ -95,7 +95,7 @@ def explore(
 
 
 def _explored(name: str, case: Case, depth: int, states: int, walks: int, seed: int) -> bool:
-    """Explores one world, and prints the results. Returns whether it found a counterexample."""
+    """Explores one world and prints the results. Returns whether it found a counterexample."""
 
     def watch(progress: str) -> None:
         print(f"{name}: {progress}", file=sys.stderr, flush=True)

@@ -1,9 +1,12 @@
 """
-The states of a world, and the steps between them.
+The state graph of a world (a small model cluster): its global states, and the steps between them.
 
-A state has the members' states, and all messages that were ever sent.  Each message may arrive at any time,
-any number of times, or never, also after its sender has crashed.  Members' states and messages get numbers,
-and each step of each member is computed once.
+A global state consists of the state of each member, and the set of all messages that were ever sent. Messages
+are never consumed, so each one can arrive at any time, any number of times, or never, even after its sender
+has crashed.
+
+To keep states small, member states and messages are interned, and referred to by number. The steps of each
+member state are computed once and cached.
 """
 
 from __future__ import annotations
@@ -24,20 +27,20 @@ from weaveipam.core.protocol.messages.voting import AdmissionRequest
 from weaveipam.core.rules import Rules
 
 State: TypeAlias = tuple[tuple[int, ...], int]
-"""The number of each member's state, and a bit for each message that was sent."""
+"""A global state: the number of each member's state, and a bit mask of the messages that have been sent."""
 
 
 class Move(NamedTuple):
-    """One step of one member."""
+    """An edge of the graph: the label of one member's step, and the global state after it."""
 
     words: str
     after: State
     arrival: bool
-    """Whether a message arrives."""
+    """Whether the step is the arrival of a message."""
 
 
 class _Turn(NamedTuple):
-    """A step of one member, with the numbers of its next state and of the messages that it sends."""
+    """A step as its member sees it: the number of its next state, and a bit mask of the messages sent."""
 
     words: str
     after: int
@@ -46,7 +49,7 @@ class _Turn(NamedTuple):
 
 
 class Graph:
-    """The states of a world under some rules."""
+    """The lazily computed state graph of a world whose members follow the given rules."""
 
     def __init__(self, world: World, rules: Rules) -> None:
         self.world = world
@@ -55,14 +58,17 @@ class Graph:
         self._shells: dict[frozenset[Peer], Shell] = {}
         self._scenes: dict[tuple[int, int, int], Scene] = {}
         self.members: list[Member] = []
-        """By number."""
+        """The interned member states, indexed by their number."""
         self.messages: list[SentMessage] = []
-        """By bit."""
+        """The interned messages, indexed by their bit position."""
         self._member_numbers: dict[Hashable, int] = {}
         self._message_numbers: dict[SentMessage, int] = {}
         self._inboxes = dict.fromkeys(self._peers, 0)
+        """For each member, a bit mask of the messages that are addressed to it."""
         self._broadcast = 0
+        """A bit mask of the messages that any member can receive."""
         self._asking = dict.fromkeys(self._peers, 0)
+        """For each member, a bit mask of its admission requests."""
         self._turns: dict[tuple[int, int, Scene], list[_Turn]] = {}
         self._chosen: dict[tuple[int, Scene], list[_Turn]] = {}
         self._heard: dict[tuple[int, int, Shell], _Turn] = {}
@@ -71,7 +77,7 @@ class Graph:
             self.first = self.settled(self.first) if words == SETTLE else self.taken(self.first, words)
 
     def moves(self, state: State) -> Iterator[Move]:
-        """All next steps, in a fixed order."""
+        """Yields all steps that change a state, in a fixed order."""
         members, sent = state
         scene = self._scene(state)
         for at, number in enumerate(members):
@@ -83,7 +89,12 @@ class Graph:
                     yield Move(words, ((*members[:at], after, *members[at + 1 :]), sent | messages), arrival)
 
     def drawn(self, state: State, rng: Random, arrivals_share: float) -> Move | None:
-        """A random step that changes something; None if there is none.  Quicker than `moves`."""
+        """
+        Returns a random step that changes the state, or None if there is none.
+
+        This is faster than choosing from `moves`, because it executes steps only until one has an effect.
+        `arrivals_share` is the probability that message arrivals are tried before spontaneous steps.
+        """
         members, sent = state
         scene = self._scene(state)
         shell = self._shell(scene)
@@ -106,7 +117,7 @@ class Graph:
 
     def taken(self, state: State, words: str) -> State:
         """
-        The state after the step that begins with these words.
+        Returns the state after the first step whose label starts with `words`.
 
         Raises:
             LookupError: there is no such step.
@@ -118,7 +129,7 @@ class Graph:
         raise LookupError(f"no step begins with {words!r}; there are: {there}")
 
     def settled(self, state: State) -> State:
-        """The state after all messages have arrived."""
+        """Delivers messages until none has any further effect, and returns the resulting state."""
         while True:
             move = next((move for move in self.moves(state) if move.arrival), None)
             if move is None:
@@ -126,7 +137,7 @@ class Graph:
             state = move.after
 
     def those(self, state: State) -> list[Member]:
-        """All members of a state."""
+        """Returns the state of each member in a global state."""
         return [self.members[number] for number in state[0]]
 
     def _scene(self, state: State) -> Scene:
@@ -166,7 +177,7 @@ class Graph:
         return found
 
     def _own_turns(self, number: int, scene: Scene) -> list[_Turn]:
-        """Steps that a member may take without receiving a message."""
+        """Returns the steps that a member can take without receiving a message."""
         key = (number, scene)
         found = self._chosen.get(key)
         if found is None:
@@ -179,6 +190,7 @@ class Graph:
     def _turn(
         self, number: int, words: str, step: Callable[[], Step | None], *, arrival: bool = False
     ) -> _Turn:
+        """Executes a step and interns its results. A failed assertion leaves the member `broken`."""
         try:
             made = step()
         except AssertionError as error:
@@ -192,7 +204,12 @@ class Graph:
         return _Turn(words, self._numbered(after), bits, arrival)
 
     def _shell(self, scene: Scene) -> Shell:
-        """The members' code. Which peers answer only matters if operators name running members by mistake."""
+        """
+        Returns the `Shell` that executes steps in a scene.
+
+        Reachability matters only in worlds where operators may remove a running member by mistake, so all
+        other worlds share one shell.
+        """
         near = scene.running if self.world.claim is Claim.WRONG else frozenset[Peer]()
         found = self._shells.get(near)
         if found is None:
@@ -232,7 +249,7 @@ def _bits(bits: int) -> Iterator[int]:
 
 
 def _key(member: Member) -> Hashable:
-    """A hashable value that is different for each state: proposals contain dictionaries."""
+    """Returns a hashable key for a member state. Proposals contain dictionaries, so they are not hashable."""
     proposal = member.proposal
     if proposal is None:
         return member

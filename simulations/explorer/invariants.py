@@ -1,4 +1,9 @@
-"""What must hold in every state."""
+"""
+The safety properties that the model checker verifies in every state.
+
+`Invariant` lists the properties, and `Checker` has one method for each. Such a method takes the states of all
+members, and returns a description of the violation, or an empty string if the property holds.
+"""
 
 from __future__ import annotations
 
@@ -17,34 +22,37 @@ from weaveipam.core.rules import RULES
 
 
 class Invariant(Enum):
-    """What must hold."""
+    """A property that must hold in every reachable state."""
 
     ONE_OWNER = "one owner"
     """No two running members own the same address, apart from unused names and withheld addresses."""
     NOTHING_LOST = "nothing lost"
-    """When all crashed members are removed, running members own all addresses of the pool."""
+    """Once all crashed members are removed, running members own all addresses of the pool."""
     INSIDE = "inside"
-    """Addresses outside the pool are not in use, and have no owner. Excluded ones are not in use."""
-    ONE_TOKEN = "one token"  # noqa: S105 - of a ring
-    """If two rings have the same token for an address, they have the same owner."""
+    """Addresses outside the pool are neither in use nor owned, and excluded addresses are not in use."""
+    ONE_TOKEN = "one token"  # noqa: S105  # not a password
+    """If two rings have the same token for an address, they also have the same owner for it."""
     AGREEMENT = "agreement"
-    """Members that know the same number of decisions know the same ones."""
+    """Members that know the same number of decisions have the same configuration."""
     LATEST = "latest"
-    """A removed member knows no decision with a number as high as that of its removal, unless it is that."""
+    """
+    A removed member that is unaware of its removal knows only decisions with lower numbers than that one.
+    """
     ADMITTED = "enrolled"
-    """Every admitted member takes part in all decisions for which no operator names the survivors."""
+    """Every admitted member takes part in all decisions, unless an operator lists the survivors."""
     RELEASED = "released"
-    """If a majority of the electors has confirmed the end of a name, no later ballot lists it as in use."""
+    """Once a quorum has confirmed the release of a name, no later ballot lists the name as in use."""
     CALLED_GONE = "called gone"
-    """No member stops that no other one is removing."""
+    """A member stops only if some member is removing it or has removed it."""
 
 
 class Checker:
     """
-    Checks the states of one graph. Failed assertions in the daemon's code always count.
+    Checks the states of one graph. A failed assertion in the daemon's code is always a violation.
 
-    If operators force the removal of running members, only ONE_OWNER is checked, from when the victim hears
-    of it.  If both sides of a partition remove each other, only AGREEMENT is checked.
+    If operators force the removal of running members, only `ONE_OWNER` is checked, and a removed member
+    counts only once it has learned of its removal. If both sides of a partition remove each other, only
+    `AGREEMENT` is checked.
     """
 
     def __init__(self, graph: Graph, invariants: Collection[Invariant] = tuple(Invariant)) -> None:
@@ -65,9 +73,10 @@ class Checker:
         wanted = counts.get(graph.world.claim, set(Invariant)).intersection(invariants)
         self._checks = [self._broken, *(check for invariant, check in checks.items() if invariant in wanted)]
         self._fine: set[tuple[int, ...]] = set()
+        """The combinations of member states that have already passed all checks."""
 
     def wrong(self, state: State) -> str:
-        """What is wrong with a state, in a sentence; empty if nothing is."""
+        """Returns a description of a state's first violation, or an empty string if it has none."""
         if state[0] in self._fine:
             return ""
         members = self._graph.those(state)
@@ -86,17 +95,17 @@ class Checker:
         owners: dict[int, Member] = {}
         for member in members:
             if self._forced and not member.is_notified and self._fenced(member, members):
-                continue  # it was removed by force, and has not heard of it yet
+                continue  # it was forcibly removed, and does not know that yet
             for address in member.owned():
                 if (self._graph.world.names or member.withholds(address)) and address not in member.used:
-                    continue  # it cannot use the address without the others
+                    continue  # it cannot use the address without the consent of other members
                 if address in owners:
                     return f"{address} has two owners: {owners[address].me.name} and {member.me.name}"
                 owners[address] = member
         return self._taken_name(members) if self._graph.world.names else ""
 
     def _taken_name(self, members: Sequence[Member]) -> str:
-        """A member that knows later decisions could use a name that another one uses."""
+        """Checks that no name is in use at one member while a member that knows later decisions owns it."""
         for user in (member for member in members if member.acts):
             later = (other for other in members if other.acceptor.config.number > user.acceptor.config.number)
             for other in later:
@@ -107,7 +116,7 @@ class Checker:
         return ""
 
     def _released_name(self, members: Sequence[Member]) -> str:
-        """As `Invariant.RELEASED`."""
+        """Checks that no proposal lists a name whose release a quorum has confirmed."""
         for proposer in members:
             proposal = proposer.proposal
             for owner in members if proposal is not None and proposal.names else ():
@@ -116,7 +125,7 @@ class Checker:
         return ""
 
     def _lost(self, members: Sequence[Member]) -> str:
-        """As `Invariant.NOTHING_LOST`."""
+        """Checks that running members own the whole pool once all other members are removed."""
         gone = {member.me for member in members if not member.acts}
         acting = [member for member in members if member.acts]
         removed = {past.peer for member in acting for past in member.acceptor.config.removed}
@@ -126,7 +135,8 @@ class Checker:
         for member in acting:
             known = merge(known, member.ring).ring
         there = _domain(_latest(acting))
-        # A removal without a marked member misses what that member gave away. The next decision takes it.
+        # A removal without the promise of a member that is marked as absent misses the addresses that this
+        # member has transferred. The next decision reclaims them, so they do not count as lost.
         world = self._graph.world
         runs = (run for addresses in there for run in known.within(addresses) if run.owner in gone)
         lost = next(
@@ -181,7 +191,7 @@ class Checker:
         return ""
 
     def _outranked(self, members: Sequence[Member]) -> str:
-        """If a removed daemon comes back, the cluster must not take its decisions for later ones."""
+        """Checks that the decisions of a removed daemon cannot appear to be newer if the daemon returns."""
         configs = {member.me: member.acceptor.config for member in members}
         for member in members:
             for number, peer in member.acceptor.config.removed:
@@ -192,7 +202,7 @@ class Checker:
         return ""
 
     def _passed_over(self, members: Sequence[Member]) -> str:
-        """If the remaining members can decide alone, their electors must know all admitted members."""
+        """Checks that the remaining electors know all admitted members whenever they form a quorum."""
         acting = [member for member in members if member.acts]
         if not acting:
             return ""
@@ -220,16 +230,21 @@ class Checker:
 
 
 def _in_one_history(members: Sequence[Member]) -> Sequence[Member]:
-    """All members, or only the running ones if survivors have replaced the decisions of lost electors."""
+    """
+    Returns the members that must agree with each other.
+
+    Normally that is all of them. If survivors have superseded the decisions of lost electors, it is only the
+    running members.
+    """
     has_skipped = any(member.acceptor.config.number > SURVIVORS_SKIP for member in members)
     return [member for member in members if member.acts] if has_skipped else members
 
 
 def _latest(members: Sequence[Member]) -> Member:
-    """The member that knows the most decisions."""
+    """Returns the member that knows the most decisions."""
     return max(members, key=lambda member: member.acceptor.config.number)
 
 
 def _domain(member: Member) -> tuple[Range, ...]:
-    """The addresses of the pools that a member knows."""
+    """Returns the addresses of the pools that a member knows."""
     return indexed(member.acceptor.pools).whole(RING)

@@ -1,4 +1,9 @@
-"""The state of one member, and the messages between members."""
+"""
+The model checker's representation of one cluster member, and of the messages between members.
+
+Both are immutable. A step, which `shell.Shell` executes, returns a new member state and the messages that the
+member sends.
+"""
 
 from __future__ import annotations
 
@@ -32,9 +37,9 @@ from weaveipam.core.state.name_store import NameList
 from weaveipam.core.state.pools import Pools
 
 RING = RingId("default", Family.V4)
-"""The only ring."""
+"""The only ring in the model."""
 POOL = "pool"
-"""The name of the only pool, which may not exist."""
+"""The name of the only pool in the model. A decision can delete the pool and create it again."""
 
 Content: TypeAlias = (
     Accept
@@ -57,72 +62,72 @@ Content: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class SentMessage:
-    """A message. It may arrive late, several times, or never."""
+    """A message that has been sent. It may arrive late, several times, or never."""
 
     sender: Peer
     to: Peer | None
-    """None: any member, because gossip spreads statements."""
+    """The receiver, or None for a gossiped message, which any member can receive."""
     content: Content
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """The state of one identity of a daemon. Never changed."""
+    """The immutable state of one daemon identity."""
 
     acceptor: AcceptorState
     ring: Ring
     alive: bool = True
     is_notified: bool = False
-    """Whether it has heard of its removal."""
+    """Whether the member has learned of its own removal."""
     stopped: bool = False
-    """Whether it has stopped because of that."""
+    """Whether the member has stopped because it was removed."""
     proposal: Proposal | None = None
     admitted_by: frozenset[Peer] = frozenset()
     used: frozenset[int] = frozenset()
-    """Addresses that its clients use."""
+    """The addresses that the member's clients use."""
     unconfirmed: frozenset[tuple[Peer, Grant]] = frozenset()
-    """Its grants of addresses in use that the receivers have not confirmed."""
+    """The member's unacknowledged grants of addresses that are in use, each with its receiver."""
     names: NameList = NameList()  # noqa: RUF009 - a tuple
-    """What it stores of names as an elector."""
+    """The name records and tombstones that the member stores as an elector."""
     stored_by: frozenset[tuple[int, Peer]] = frozenset()
-    """The numbers of its requests about names, each with an elector that has answered."""
+    """The electors' confirmations of the member's name requests, as (request number, elector)."""
     broken: str = ""
-    """The assertion in the daemon's code that has failed."""
+    """The message of the assertion that has failed in the daemon's code, or an empty string."""
 
     @property
     def me(self) -> Peer:
-        """Its identity."""
+        """The member's identity."""
         return self.acceptor.me
 
     @property
     def acts(self) -> bool:
-        """Whether it runs."""
+        """Whether the member is running, and so can take steps."""
         return self.alive and not self.stopped and not self.broken
 
     def owned(self) -> Iterator[int]:
-        """The addresses that it owns by its own ring."""
+        """Yields the addresses that the member owns according to its own ring, unless it is not running."""
         if self.acts:
             for run in self.ring.owned_by(self.me):
                 yield from range(run.start, run.stop)
 
     def withholds(self, address: int) -> bool:
-        """Whether it must not give out an address, because a decision may remove it from the pool."""
+        """Returns whether the member must not allocate an address, because a pool change may remove it."""
         return any(address in addresses for span in self.acceptor.withheld for addresses in span.ranges)
 
     def excludes(self, address: int) -> bool:
-        """Whether the pools that it knows exclude an address."""
+        """Returns whether an address is excluded from the pool, as far as the member knows."""
         parts = (part for pool in self.acceptor.pools for part in pool.ranges)
         return any(address in addresses for part in parts for addresses in part.excluded)
 
     @property
     def in_use(self) -> frozenset[int]:
-        """Addresses in use, here or at the receivers of its unconfirmed grants."""
+        """The addresses that are in use at this member, or in its unacknowledged grants."""
         return self.used.union(run.start for _, grant in self.unconfirmed for run in grant.runs)
 
 
 @lru_cache(maxsize=1 << 10)
 def indexed(pools: tuple[Pool, ...]) -> Pools:
-    """Pools in the daemon's form."""
+    """Returns the daemon's index over the given pools."""
     return Pools(pools, 0.0)
 
 
@@ -132,13 +137,17 @@ Step: TypeAlias = tuple[Member, tuple[SentMessage, ...]]
 
 @lru_cache(maxsize=1 << 16)
 def digest(told: RingRuns) -> int:
-    """A digest of statements with 64 bits: the sum of the digests of their runs."""
+    """Returns a digest of ring statements, which is the sum of the 64-bit hashes of their runs."""
     return sum(
         int.from_bytes(blake2b(repr(run).encode(), digest_size=8).digest(), "big") for run in told.runs
     )
 
 
 def statements(me: Peer, runs: Iterable[Run]) -> tuple[SentMessage, ...]:
-    """The statements that gossip spreads about some runs. Each address has its own, as any may be lost."""
+    """
+    Returns the gossip messages that announce the owners of some runs.
+
+    Each address gets its own message, so that any subset of them can be lost.
+    """
     single = (run.clipped(address, address + 1) for run in runs for address in range(run.start, run.stop))
     return tuple(SentMessage(me, None, Ownership(RING, (run,))) for run in single)

@@ -1,4 +1,9 @@
-"""The steps of a member in worlds whose addresses stand for names. Electors have the daemon's store."""
+"""
+Models the protocol for sticky names, in worlds whose addresses stand for names.
+
+Before a member uses a name, a quorum of the electors must store a record of it. When the name is released,
+they store an *end* (a tombstone). The electors run the daemon's real `NameStore`.
+"""
 
 from __future__ import annotations
 
@@ -16,21 +21,21 @@ from weaveipam.core.state.name_store import NameList, NameStore
 
 
 def requests(member: Member, address: int, action: NameAction) -> tuple[SentMessage, ...]:
-    """The messages that tell all electors of a name."""
+    """Returns the messages that ask every elector to store a name or its end."""
     config = member.acceptor.config
     request = NameRequest(config.number, (_entry(member, address, action),))
     return tuple(SentMessage(member.me, elector, request) for elector in config.electors)
 
 
 def may_use(member: Member, address: int, rules: Rules) -> bool:
-    """Whether enough electors have stored a name."""
+    """Returns whether a member may use a name: a quorum has stored it, and no ballot has frozen the names."""
     request = _entry(member, address, NameAction.STORE).request
     electors = [elector for number, elector in member.stored_by if number == request]
     return not member.acceptor.freezes_names and rules.is_name_stored(member.acceptor.electors, electors)
 
 
 def receive(member: Member, sender: Peer, content: NameRequest | NameReply, rules: Rules) -> Step:
-    """Answers as an elector, or counts an answer."""
+    """Handles a name request as an elector, or records an elector's reply."""
     if isinstance(content, NameReply):
         return replace(member, stored_by=member.stored_by | {(content.done[0], sender)}), ()
     if content.number != member.acceptor.config.number or not member.acceptor.stores_names():
@@ -41,7 +46,7 @@ def receive(member: Member, sender: Peer, content: NameRequest | NameReply, rule
 
 
 def with_names(promise: Promise, member: Member) -> Promise:
-    """A promise with the names that a member stores, and those that it owns and uses."""
+    """Returns a copy of a promise with the names that the member stores, and those that it owns and uses."""
     used = sorted(member.used.intersection(member.owned()))
     names, ended, listed = member.names
     own = (_entry(member, address, NameAction.STORE).record for address in used)
@@ -49,7 +54,7 @@ def with_names(promise: Promise, member: Member) -> Promise:
 
 
 def accepted(member: Member, request: Accept, rules: Rules) -> Member:
-    """An elector takes the list of names that comes with a proposal."""
+    """Returns an elector's state after it has stored the names in a proposal that it accepted."""
     store = _store(member, rules)
     if request.names or request.lists_names:
         (store.take_list if request.lists_names else store.store)(request.names, request.number)
@@ -57,12 +62,19 @@ def accepted(member: Member, request: Accept, rules: Rules) -> Member:
 
 
 def after_decision(member: Member) -> Member:
-    """A member that is no elector stores no names."""
+    """Returns a member's state after a decision. A member that is not an elector drops its stored names."""
     return member if member.acceptor.stores_names() else replace(member, names=NameList())
 
 
 def comes_back(owner: Member, listed: Iterable[NameRecord], number: int) -> NameRecord | None:
-    """A record in the list for the decision `number`, of a use whose end a majority has confirmed before."""
+    """
+    Returns a record in `listed` that would revive a released name, or None if there is none.
+
+    Args:
+        owner: The member whose releases are checked. A release counts once a quorum has confirmed its end.
+        listed: The names that a proposal lists as in use.
+        number: The number of the proposal's decision. Only releases before that decision count.
+    """
     config = owner.acceptor.config
     for record in listed if config.number < number else ():
         request = _number(record, config.number, NameAction.END)
@@ -83,5 +95,5 @@ def _entry(member: Member, address: int, action: NameAction) -> NameEntry:
 
 
 def _number(record: NameRecord, decisions: int, action: NameAction) -> int:
-    """The number of a request. Its digits tell the action, the address, the token and the decisions."""
+    """Returns a request number whose digits encode the action, address, token and decision number."""
     return int("".join(map(str, (action.value, record.address.start, *record.token, decisions))))

@@ -1,4 +1,4 @@
-"""The ballots of 0.1.0. They leave promises and votes on disk, which an upgraded daemon finishes."""
+"""Models the ballots of release 0.1.0, whose promises and votes an upgraded daemon may find on its disk."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from weaveipam.core.rules import RULES, Rules
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OldProposal(UnanimousProposal):
-    """A unanimous ballot after which all members decide again."""
+    """A unanimous ballot that does not enable `by_majority`, so the next decision must be unanimous too."""
 
     def with_command(self, rings: Known, rules: Rules = RULES, **known: Any) -> Proposal:
-        """As in `Proposal`. A new command lacks the fields of 0.2.0."""
+        """Chooses the command as `Proposal` does, but omits the fields added since 0.1.0 from a new one."""
         proposal = UnanimousProposal.with_command(self, rings, rules, **known)
         if proposal.command is None or self._vote(rules) is not None:
             return proposal

@@ -1,4 +1,10 @@
-"""Worlds in which removals finish without `p`, a member that is marked as absent but may still act."""
+"""
+Worlds in which members are removed without the promise of `p`, a member that is marked as absent.
+
+`p` may still be running behind a network partition. The other members rule out that it has received an
+address by *renewing* their tokens once they know of the mark. See "Removals while a member is down" in
+`docs/design/safety.md`.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +14,11 @@ from simulations.explorer.worlds import World, promised
 
 
 def _decided(proposer: str, members: str) -> tuple[str, ...]:
-    """The steps of a decision for which these members have promised. Only the proposer knows the result."""
+    """
+    Returns the steps that complete a ballot after `members` have promised.
+
+    Afterwards, only the proposer knows the result.
+    """
     return (
         f"{proposer} waits no longer",
         *(f"{member} hears from {proposer}: accept" for member in members),
@@ -17,7 +27,7 @@ def _decided(proposer: str, members: str) -> tuple[str, ...]:
 
 
 def _learned(member: str, number: int = 1) -> tuple[str, ...]:
-    """The steps by which a member that has missed all decisions gets the configuration from `a`."""
+    """Returns the steps in which a member that has missed all decisions gets the configuration from `a`."""
     return (
         f"{member} hears from a: decision {number}",
         f"a hears from {member}: decision 0",
@@ -41,15 +51,15 @@ PARKED = World(
     by_majority=True,
     beginning=_MARKED,
 )
-"""The owner of the only address does not know of the mark yet."""
+"""x owns the only address, and does not know yet that p is marked as absent."""
 
 RENEWED = replace(
     PARKED, beginning=(*_MARKED, *_learned("x"), "x renews its tokens", "a hears from x: 0"), proposers="ap"
 )
-"""The owner has renewed its token. The marked member may end its mark."""
+"""The owner, x, has renewed its token. p may propose a decision, which clears its mark."""
 
 MARK_UNKNOWN = replace(PARKED, beginning=(*_MARKED, "x grants 0 to p", "p hears from x: 0", "x crashes"))
-"""The owner has made a transfer that only the marked member knows."""
+"""x has granted its address to p without knowing of the mark, and has crashed. Only p knows of the grant."""
 
 MARK_KNOWN = replace(
     RENEWED,
@@ -58,7 +68,7 @@ MARK_KNOWN = replace(
     decisions_max=2,
     beginning=(*RENEWED.beginning, "b hears from x: 0", *_learned("p")),
 )
-"""All members know of the mark, and only the marked one can be a receiver."""
+"""All members know of the mark, and p is the only possible receiver of a grant."""
 
 THIRD_NODE = replace(
     PARKED,
@@ -80,7 +90,7 @@ THIRD_NODE = replace(
         "x crashes",
     ),
 )
-"""The address is on its way to a member that does not know of the mark, and may pass it on."""
+"""x has granted the address to y, which does not know of the mark and may pass the address on to p."""
 
 LATE_GRANT = replace(
     PARKED,
@@ -103,4 +113,4 @@ LATE_GRANT = replace(
         "a hears from p: 0",
     ),
 )
-"""Only the marked member knew that the removed one had an address, which is on its way to a third one."""
+"""x was removed while only p knew that x had an address. A grant of it from x to b is still in flight."""

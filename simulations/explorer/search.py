@@ -1,4 +1,9 @@
-"""Searches the states of a world, breadth-first and by random walks, and shortens counterexamples."""
+"""
+Searches a state graph for invariant violations, breadth-first or with random walks.
+
+A breadth-first search finds the shortest counterexample, but only up to a limited depth. Random walks reach
+deeper, and their counterexamples are shortened afterwards.
+"""
 
 from __future__ import annotations
 
@@ -11,19 +16,21 @@ from simulations.explorer.graph import Graph, State
 from simulations.explorer.invariants import Checker
 
 Watch: TypeAlias = Callable[[str], None]
-"""Called with the progress of a search."""
+"""A callback that receives progress messages during a search."""
 
 
 _ARRIVALS = 0.7
-"""The share of steps in which messages arrive. If it is low, all members crash early in most walks."""
+"""
+The probability that a walk prefers a message arrival. If it is low, all members crash early in most walks.
+"""
 
 _WALKS_TOGETHER = 250
-"""Walks that share one graph. More of them need more memory."""
+"""The number of walks that share one graph. A graph caches every state, so more walks need more memory."""
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The steps to a wrong state."""
+    """A counterexample: the description of a violation, and the labels of the steps that lead to it."""
 
     wrong: str
     steps: tuple[str, ...]
@@ -31,28 +38,28 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class Searched:
-    """The extent of a search, and its result."""
+    """The result of a search, and how much of the graph it covered."""
 
     states: int = 0
-    """Number of different states."""
+    """The number of distinct states visited."""
     depth: int = 0
-    """All states within this number of steps were checked."""
+    """The depth up to which all states were checked, in steps."""
     whole: bool = False
-    """Whether these are all states of the world."""
+    """Whether the search visited every reachable state."""
     walks: int = 0
     steps: int = 0
-    """Of all walks."""
+    """The total number of steps in all walks."""
     found: Found | None = None
 
 
 def _unwatched(_progress: str) -> None:
-    """Ignores the progress."""
+    """Ignores a progress message."""
 
 
 def breadth_first(
     graph: Graph, checker: Checker, depth: int, states_max: int, watch: Watch = _unwatched
 ) -> Searched:
-    """Finds the shortest way to a wrong state, within a number of steps and about a number of states."""
+    """Searches for the shortest counterexample, up to `depth` steps and about `states_max` states."""
     parents: dict[State, State | None] = {graph.first: None}
     level, deep = [graph.first], 0
     wrong = checker.wrong(graph.first)
@@ -74,6 +81,7 @@ def breadth_first(
 
 
 def _way(graph: Graph, parents: dict[State, State | None], last: State) -> tuple[str, ...]:
+    """Returns the labels of the steps from the initial state to `last`."""
     words: list[str] = []
     state = last
     while (before := parents[state]) is not None:
@@ -90,14 +98,14 @@ def walk(
     watch: Watch = _unwatched,
 ) -> Searched:
     """
-    Looks for a wrong state with random walks, and shortens the way to it.
+    Searches for a counterexample with random walks, and shortens the first one that it finds.
 
     Args:
-        make: Returns a graph and its checker. Called again after some walks, because they keep all states.
-        rng: Chooses the steps.
-        walks: Number of walks. Each begins at the first state.
-        steps_max: A walk ends after this number of steps, or if nothing new can happen.
-        watch: Gets the progress.
+        make: Returns a new graph and its checker. It is called periodically, to free the cached states.
+        rng: The random number generator that chooses the steps.
+        walks: The number of walks. Each starts at the initial state.
+        steps_max: The maximum length of a walk. A walk also ends when no step changes the state.
+        watch: The callback for progress messages.
     """
     steps = 0
     for number in range(walks):
@@ -116,7 +124,7 @@ def walk(
 
 
 def shortened(graph: Graph, checker: Checker, words: Sequence[str]) -> Found:
-    """The same way without the steps that it does not need."""
+    """Returns a counterexample from which no single step can be dropped, given a longer one's labels."""
     best = list(words)
     at = len(best)
     while at:
@@ -131,7 +139,11 @@ def shortened(graph: Graph, checker: Checker, words: Sequence[str]) -> Found:
 
 
 def _replayed(graph: Graph, checker: Checker, words: Sequence[str]) -> list[str] | None:
-    """The possible ones of these steps, up to the first wrong state; None if there is none."""
+    """
+    Replays steps by label, and skips those that are impossible.
+
+    Returns the executed steps up to the first violation, or None if no violation occurs.
+    """
     state, made = graph.first, list[str]()
     for word in words:
         move = next((move for move in graph.moves(state) if move.words == word), None)

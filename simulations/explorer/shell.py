@@ -1,8 +1,12 @@
 """
-The steps of one member: what it does with messages, and by itself.
+The transition function of the model checker: how a member handles messages and takes spontaneous steps.
 
-Rings, acceptors and proposals are the daemon's. This module uses them as the daemon does, without timers,
-disks and packets.  The state that a step returns is on disk before its messages are sent.
+The rings, acceptors and proposals are the daemon's real classes. `Shell` is a thin layer around them that
+drives them as the daemon does, but without timers, disks or packets.
+
+Each step takes a member's state, and returns a `Step`: the next state, and the messages to send. The model
+assumes that the state reaches the disk before the messages are sent. A spontaneous step returns None if it is
+not possible. `docs/design/safety.md` describes the protocol.
 """
 
 from __future__ import annotations
@@ -45,22 +49,22 @@ from weaveipam.core.state.grants import UNSOLICITED
 
 @dataclass(frozen=True, slots=True)
 class Shell:
-    """The behaviour of members under some rules."""
+    """The behaviour of all members under a given set of safety rules."""
 
     rules: Rules
     reachable: frozenset[Peer]
-    """Peers that have just answered."""
+    """The peers that every member has recently heard from, and so refuses to remove without force."""
     leavers: str = ""
-    """Members that may leave. Their receivers wait for the leases of transferred addresses."""
+    """The members that may leave. Their receivers must wait for the grant, which carries the allocation."""
     has_names: bool = False
-    """As `World.names`."""
+    """Whether the addresses stand for names, which the electors must store before they are used."""
     obeys_absences: bool = False
-    """Whether the members say so in their promises."""
+    """Whether the members declare in their promises that they respect marks of absence."""
 
-    # Without a message
+    # Spontaneous steps
 
     def grant(self, member: Member, address: int, receiver: Peer) -> Step | None:
-        """Transfers a free address; None if that is not allowed."""
+        """Transfers a free address to another member."""
         if not self._may_receive(member, receiver):
             return None
         if not self._has(member, address) or address in member.used:
@@ -68,7 +72,7 @@ class Shell:
         return self._state(member, grant(member.ring, Range(address, address + 1), member.me, receiver))
 
     def transfer_in_use(self, member: Member, address: int, receiver: Peer) -> Step | None:
-        """Transfers an address in use, as a leaving member does; None if that is not allowed."""
+        """Transfers an address together with its allocation, as a leaving member does."""
         if not self._may_receive(member, receiver):
             return None
         if not self._has(member, address) or address not in member.used:
@@ -87,7 +91,7 @@ class Shell:
         return self.rules.may_transfer_to(receiver, member.acceptor.config.absent_since)
 
     def allocate(self, member: Member, address: int) -> Step | None:
-        """Gives an address to a client; None if that is not allowed."""
+        """Allocates an address to a client."""
         if not self._has(member, address) or address in member.used or member.excludes(address):
             return None
         if self.has_names and not names.may_use(member, address, self.rules):
@@ -95,23 +99,24 @@ class Shell:
         return replace(member, used=member.used | {address}), ()
 
     def claim(self, member: Member, address: int) -> Step | None:
-        """Asks the electors to store a name; None if the member cannot use it."""
+        """Asks the electors to store the name that a free address stands for."""
         is_free = self._has(member, address) and address not in member.used
         return (member, names.requests(member, address, NameAction.STORE)) if is_free else None
 
     def _has(self, member: Member, address: int) -> bool:
-        """Whether a member may use an address, which it neither withholds nor waits for."""
+        """Returns whether a member may use an address: it is admitted, has it, and is not withholding it."""
         may_own = member.acts and member.acceptor.admitted
         return may_own and self._has_received(member, address) and not member.withholds(address)
 
     def _has_received(self, member: Member, address: int) -> bool:
+        """Returns whether a member owns an address, and is not still waiting for a leaving donor's grant."""
         run = member.ring.at(address)
         if run is None or run.owner != member.me:
             return False
         return run.author == member.me or run.author.name not in self.leavers
 
     def release(self, member: Member, address: int) -> Step | None:
-        """A client releases an address."""
+        """Releases an address. For a name, it also raises the token and sends the electors a tombstone."""
         if not member.acts:
             return None
         member = replace(member, used=member.used - {address})
@@ -124,19 +129,19 @@ class Shell:
         return member, (*told, *ended)
 
     def coalesce(self, member: Member) -> Step | None:
-        """Joins touching runs; None if there are none."""
+        """Merges the member's adjacent runs, if it has any."""
         delta = coalesce(member.ring, member.me, Range(0, RING.family.size))
         return self._state(member, delta) if member.acts and delta else None
 
     def renew(self, member: Member) -> Step | None:
-        """Gives each address whose token is older than a mark a new one; None if there is no such address."""
+        """Renews the tokens of the member's addresses that are older than the latest mark of absence."""
         marked_at = max(member.acceptor.config.absent_since.values())
         single = (Range(at, at + 1) for at in member.owned() if self._has_received(member, at))
         delta = Ring.of(run for part in single for run in coalesce(member.ring, member.me, part, marked_at))
         return self._state(member, delta) if delta else None
 
     def request_admission(self, member: Member) -> Step | None:
-        """Asks the electors for admission."""
+        """Asks the electors to admit the member."""
         if not member.acts or member.acceptor.admitted:
             return None
         config = member.acceptor.config
@@ -147,7 +152,7 @@ class Shell:
     def begin(
         self, member: Member, wanted: DecisionRequest, kind: type[Proposal], more: Collection[Peer] = ()
     ) -> Step | None:
-        """Begins a ballot with a higher round than all that the member knows."""
+        """Starts a ballot whose round is higher than any round that the member knows."""
         if not member.acts or not member.acceptor.admitted:
             return None
         promised = member.acceptor.promised
@@ -155,7 +160,7 @@ class Shell:
         if self.rules.electors_suffice(
             wanted.removes.union(member.acceptor.fenced, more), member.acceptor.config.electors
         ):
-            wanted = replace(wanted, survivors=None)  # then no operator needs to name them
+            wanted = replace(wanted, survivors=None)  # a quorum remains, so no list is needed
         if self.has_names:
             whole = RingRanges(RING, indexed(member.acceptor.pools).whole(RING))
             wanted = replace(wanted, name_space=(whole,))
@@ -166,7 +171,7 @@ class Shell:
         return self._call(member, proposal.with_survivors(survivors).withholding_later())
 
     def widen(self, member: Member, more: Collection[Peer]) -> Step | None:
-        """Adds fenced members to the present ballot."""
+        """Adds members to the removal in progress, in a new ballot if the rules require one."""
         proposal = member.proposal
         if not member.acts or proposal is None:
             return None
@@ -178,7 +183,7 @@ class Shell:
         return None if wider == proposal else self._continue(member, wider)
 
     def call_again(self, member: Member) -> Step | None:
-        """Repeats the call, because addresses may not be in use any more."""
+        """Repeats the `Prepare` of a blocked ballot, because the addresses may no longer be in use."""
         proposal = member.proposal
         if not member.acts or proposal is None or not proposal.is_promised(self.rules):
             return None
@@ -186,21 +191,21 @@ class Shell:
         return self._call(member, proposal.again()) if waits else None
 
     def go_on(self, member: Member) -> Step | None:
-        """Stops waiting for the promises of all members, if a majority is enough."""
+        """Stops waiting for the promises of all members, and continues if enough have promised."""
         proposal = member.proposal
         if not member.acts or proposal is None or not proposal.is_promised(self.rules):
             return None
         return self._continue(member, proposal, is_patient=False)
 
-    # With a message
+    # Message handlers
 
-    def receive(self, member: Member, message: SentMessage) -> Step:  # noqa: C901, PLR0912 - by message
-        """Processes a message."""
+    def receive(self, member: Member, message: SentMessage) -> Step:  # noqa: C901, PLR0912  # one case per message
+        """Processes the arrival of a message."""
         sender, content = message.sender, message.content
         is_deaf = not self.rules.learns_from(sender, _removed(member))
         match content:
             case Ownership() if all(run.author == sender for run in content.runs):
-                return self._merge(member, content.runs), ()  # other members may have passed them on
+                return self._merge(member, content.runs), ()  # other members may have relayed the runs
             case Decided() if is_deaf:
                 return member, (SentMessage(member.me, sender, RemovalNotice((sender,))),)
             case Ownership() | Grant() | ConfigShare() if is_deaf:
@@ -247,14 +252,14 @@ class Shell:
                 return replace(member, unconfirmed=member.unconfirmed - done), ()
 
     def _receive_grant(self, member: Member, donor: Peer, received: Grant) -> Step:
-        """Takes an address in use. Its new token makes a repeated grant recognisable."""
+        """Adopts an address that is in use, and raises its token so that a duplicate grant is recognized."""
         (run,) = received.runs
         if member.withholds(run.start):
             return member, ()
         member = self._merge(member, received.runs)
         held = member.ring.at(run.start)
         if held is None or held.token < run.token:
-            return member, ()  # not trusted, or not yet
+            return member, ()  # the ring has rejected the statement, at least for now
         messages: tuple[SentMessage, ...] = ()
         if held.token == run.token:
             member = replace(member, used=member.used | {run.start})
@@ -266,7 +271,7 @@ class Shell:
     def _promise(self, member: Member, sender: Peer, content: Prepare) -> Step:
         messages: tuple[SentMessage, ...] = ()
         if member.acceptor.has_accepted(content.number - 1, rules=self.rules):
-            member, messages = self._complete(member)  # otherwise no member might propose the next one
+            member, messages = self._complete(member)  # or no member might be able to propose the next one
         acceptor, declined = member.acceptor.promise(
             content, self.reachable.intersection(content.fenced), self.rules
         )
@@ -369,10 +374,10 @@ class Shell:
             stopped=self.rules.must_stop(member.me, closed) or member.stopped,
         )
 
-    # A proposer
+    # Proposer
 
     def _call(self, member: Member, proposal: Proposal) -> Step:
-        """Asks all members for promises, itself first."""
+        """Starts the promise phase. The proposer promises first, and then asks the other members."""
         call = proposal.prepare(digest)
         acceptor, declined = member.acceptor.promise(
             call, self.reachable.intersection(call.fenced), self.rules
@@ -383,9 +388,14 @@ class Shell:
         return self._continue(member, proposal.add_promise(member.me, self._answer(member, call)))
 
     def _continue(self, member: Member, proposal: Proposal, *, is_patient: bool = True) -> Step:
-        """Takes the next step of a proposal. A patient proposer first waits for the promises of all."""
+        """
+        Advances a proposal as far as the replies so far allow.
+
+        If `is_patient` is true, the proposer waits for the promises of all members, even if a quorum would
+        suffice.
+        """
         if proposal.number != member.acceptor.config.number + 1 or proposal.is_overtaken(member.acceptor):
-            return replace(member, proposal=None), ()  # another member has completed it, or goes on with it
+            return replace(member, proposal=None), ()  # another member has completed it or taken it over
         if proposal.is_promised(self.rules) and (not is_patient or proposal.all_promised(self.rules)):
             more = proposal.with_next_question(self.rules)
             if more is not None:
@@ -405,7 +415,7 @@ class Shell:
         return member, tuple(SentMessage(member.me, other, proposal.accept(other)) for other in others)
 
     def _propose(self, member: Member, proposal: Proposal) -> Step:
-        """Asks all members to accept, itself first."""
+        """Starts the accept phase. The proposer accepts first, and then asks the other members."""
         request = proposal.accept(member.me)
         acceptor, declined = member.acceptor.accept(request, self.rules)
         if declined is not None:
@@ -439,6 +449,7 @@ class Shell:
         return member, messages
 
     def _install(self, member: Member, decided: Iterable[RingRuns]) -> Step:
+        """Merges the statements of a decision into the member's ring, and gossips them."""
         messages: tuple[SentMessage, ...] = ()
         for received in decided:
             content = _confined(Ring.of(received.runs), member.acceptor.pools)
@@ -447,6 +458,7 @@ class Shell:
         return member, messages
 
     def _merge(self, member: Member, runs: Iterable[Run]) -> Member:
+        """Merges received runs into the member's ring, except those that the rules make it ignore."""
         closed, decided = member.acceptor.ignored, member.acceptor.config.number
         believed = [run for run in runs if self.rules.trusts(run, closed, decided)]
         if member.acceptor.promised is not None:
@@ -456,21 +468,22 @@ class Shell:
         return replace(member, ring=change.ring) if change.won else member
 
     def _state(self, member: Member, delta: Ring) -> Step:
+        """Applies the member's own change to its ring, and gossips the change."""
         return replace(member, ring=merge(member.ring, delta).ring), statements(member.me, delta)
 
 
 def _removed(member: Member) -> frozenset[Peer]:
-    """The members that are removed, or being removed, as far as a member knows."""
+    """Returns the members that are removed or being removed, as far as `member` knows."""
     return member.acceptor.fenced | member.acceptor.config.former_peers
 
 
 def _confined(ring: Ring, pools: tuple[Pool, ...]) -> Ring:
-    """The parts of a ring that belong to pools."""
+    """Returns the parts of a ring that lie inside the given pools."""
     there = indexed(pools)
     return Ring.of(part for run in ring for part in there.clip(RING, run))
 
 
 def _number(run: Run) -> int:
-    """A number for the grant of an address. Epochs and generations are below ten."""
+    """Returns a unique number for the grant of an address, assuming single-digit epochs and generations."""
     generation, epoch = run.token
     return (run.start * 10 + generation) * 10 + epoch

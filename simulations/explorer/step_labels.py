@@ -1,4 +1,9 @@
-"""The texts of steps, which counterexamples show, and which name the first steps of worlds."""
+"""
+Formats the human-readable labels of the model checker's steps.
+
+Counterexamples are printed as lists of labels. Worlds also use label prefixes to script their first steps, so
+a change of wording here can break `World.beginning`.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ from weaveipam.core.protocol.values import Pool
 
 def heard(receiver: Peer, message: SentMessage) -> str:
     """
-    The text for the arrival of a message.
+    Returns the label for the arrival of a message.
 
     >>> heard(Peer("b", 1), SentMessage(Peer("a", 1), None, Decided(2)))
     'b hears from a: decision 2 is made'
@@ -37,12 +42,12 @@ def heard(receiver: Peer, message: SentMessage) -> str:
 
 
 def names(peers: Iterable[Peer]) -> str:
-    """Names of peers; `nobody` if there are none."""
+    """Formats peers as a sorted list of names, or as `nobody` if there are none."""
     return " and ".join(sorted(peer.name for peer in peers)) or "nobody"
 
 
 def pools(there: Iterable[Pool]) -> str:
-    """The addresses of the pool; `no pool` without one."""
+    """Formats the address ranges of pools, or returns `no pool` if there are none."""
     parts = (part for pool in there for part in pool.ranges)
     extents = [" without ".join(map(_range, (part.range, *part.excluded))) for part in parts]
     return f"a pool of {' and '.join(extents)}" if extents else "no pool"
@@ -50,7 +55,7 @@ def pools(there: Iterable[Pool]) -> str:
 
 def owned(runs: Iterable[Run]) -> str:
     """
-    Owners of addresses with their tokens.
+    Formats runs with their owners, tokens and authors.
 
     >>> from ring.ring import Token
     >>> owned([Run(0, 2, Token(1, 3), Peer("a", 1), Peer("b", 1))])
@@ -68,7 +73,7 @@ def _range(addresses: Range) -> str:
     return str(first) if first == last else f"{first}-{last}"
 
 
-def _content_text(message: SentMessage) -> str:  # noqa: C901 - a case for each message
+def _content_text(message: SentMessage) -> str:  # noqa: C901  # one case per message
     match message.content:
         case Ownership() | Grant() | GrantAck():
             return _space_text(message.content)

@@ -1,6 +1,20 @@
-"""All rules except one."""
+"""
+Deliberately unsafe variants of the daemon's safety rules, each with one rule disabled.
 
-# ruff: noqa: ARG002, D102 - these methods ignore their arguments; `Rules` describes them
+`weaveipam.core.rules.Rules` has one method for each rule that keeps decisions (Paxos instances) safe. Each
+class here overrides one method, and its docstring describes the faulty behaviour that results. `cases` pairs
+each class with a small cluster in which the model checker then finds a counterexample, which shows that the
+rule is necessary.
+
+The docstrings use these terms from `docs/design/safety.md`:
+
+- A *statement* assigns an owner to an address, with a version called a *token*.
+- A member that is being removed is *fenced*: the others ignore it once they have promised in the ballot.
+- *Electors* are the voting members. They store the *roster*, which lists all admitted members.
+- A member *withholds* (stops allocating) the addresses that a proposal would remove from a pool.
+"""
+
+# ruff: noqa: ARG002 - the overrides keep the signatures of `Rules`, but ignore most arguments
 
 from __future__ import annotations
 
@@ -13,217 +27,217 @@ from weaveipam.core.rules import Rules
 
 
 class AnythingNew(Rules):
-    """Without R1."""
+    """A proposer proposes a new value, even if members have accepted a proposal in an earlier ballot."""
 
     def vote_to_repeat(self, votes: Iterable[Vote]) -> Vote | None:
         return None
 
 
 class TrustsFenced(Rules):
-    """Without R2 for statements of fenced members."""
+    """A member still merges statements by fenced members after it has promised."""
 
     def ignores(self, run: Run, closed: Collection[Peer]) -> bool:
         return False
 
 
 class ServesFenced(Rules):
-    """Without R2 for their requests."""
+    """A member still transfers addresses to fenced members after it has promised."""
 
     def may_receive(self, asker: Peer, closed: Collection[Peer]) -> bool:
         return True
 
 
 class GrowsInBallot(Rules):
-    """Without R3."""
+    """A proposer adds members to a removal without collecting new promises in a new ballot."""
 
     def fits_ballot(self, fenced: Collection[Peer], more: Collection[Peer]) -> bool:
         return True
 
 
 class Majority(Rules):
-    """Without R4: a majority decides, as in Paxos."""
+    """A majority can take a removed member's addresses, although all remaining members should respond."""
 
     def is_quorum(self, needed: Collection[Peer], answered: Collection[Peer]) -> bool:
         return 2 * len(set(needed).intersection(answered)) > len(set(needed))
 
 
 class Alone(Rules):
-    """Without R4: one answer decides."""
+    """A single response suffices to take a removed member's addresses."""
 
     def is_quorum(self, needed: Collection[Peer], answered: Collection[Peer]) -> bool:
         return bool(answered)
 
 
 class Unaffirmed(Rules):
-    """Without R4 for members that the remaining electors do not know."""
+    """The remaining members decide without a list of survivors, even if most electors are gone."""
 
     def electors_suffice(self, fenced: Collection[Peer], electors: Collection[Peer]) -> bool:
         return True
 
 
 class EitherHalf(Rules):
-    """Without R4 for two halves that consider each other gone."""
+    """Any half of the electors can decide, so two halves can remove each other."""
 
     def electors_suffice(self, fenced: Collection[Peer], electors: Collection[Peer]) -> bool:
         return 2 * len(set(electors).difference(fenced)) >= len(set(electors))
 
 
 class AtOnce(Rules):
-    """Without R5: a proposal has an effect where it is accepted."""
+    """A proposal takes effect as soon as a member accepts it, before the decision is complete."""
 
     def takes_effect(self, *, complete: bool) -> bool:
         return True
 
 
 class IgnoresOwnRemoval(Rules):
-    """Without R6."""
+    """A member keeps running after it has learned of its own removal."""
 
     def must_stop(self, me: Peer, closed: Collection[Peer]) -> bool:
         return False
 
 
 class HeardOrNot(Rules):
-    """Without R7."""
+    """A member agrees to remove a daemon that it has just heard from, even without force."""
 
     def refuses_removal(self, heard: Collection[Peer], *, forced: bool) -> bool:
         return False
 
 
 class GivesUpUsed(Rules):
-    """Addresses are removed from pools although they are in use."""
+    """A pool change removes addresses even if they are in use."""
 
     def may_vacate(self, *, in_use: bool) -> bool:
         return True
 
 
 class DropsVotes(Rules):
-    """An accepted proposal is dropped although it may have been decided."""
+    """A proposer discards an accepted proposal, although it may already have been decided."""
 
     def vote_failed(self, *, in_use: bool) -> bool:
         return True
 
 
 class AsksOnce(Rules):
-    """A repeated proposal does not make all members withhold the addresses that it removes."""
+    """A proposer repeats an earlier proposal without asking members to withhold the addresses it removes."""
 
     def all_withheld(self, asked: Collection[RingRanges], given_up: Collection[RingRanges]) -> bool:
         return True
 
 
 class FollowsLastCall(Rules):
-    """The last call of a ballot to arrive counts."""
+    """A member withholds only what the last `Prepare` to arrive specifies, even if it is an older one."""
 
     def keeps_withholding(self, *, same_ballot: bool) -> bool:
         return False
 
 
 class AdmitsAnyway(Rules):
-    """An elector admits new members although it has accepted a proposal."""
+    """An elector admits new members between accepting a proposal and the end of the decision."""
 
     def may_admit(self, vote: Vote | None) -> bool:
         return True
 
 
 class AnswerStands(Rules):
-    """An elector accepts although it has admitted a member since its promise."""
+    """An elector accepts a proposal even if it has admitted a member since its promise."""
 
     def may_accept(self, *, roster_grew: bool) -> bool:
         return True
 
 
 class TakesItForMade(Rules):
-    """A new member takes any decision for the proposal that it has accepted."""
+    """A member that is not admitted yet assumes that any decision is the proposal that it has accepted."""
 
     def may_complete(self, *, admitted: bool, same: bool) -> bool:
         return True
 
 
 class AdmitsAll(Rules):
-    """A decision admits every member that has accepted it."""
+    """A decision admits every member that has accepted it, instead of only those that it makes electors."""
 
     def decision_admits(self, *, elector: bool) -> bool:
         return True
 
 
 class OneElector(Rules):
-    """One elector admits a new member."""
+    """A single elector can admit a new member, instead of a quorum."""
 
     def is_admitted(self, electors: Collection[Peer], admitted_by: Collection[Peer]) -> bool:
         return bool(set(electors).intersection(admitted_by))
 
 
 class AnyElector(Rules):
-    """One elector is enough for a decision."""
+    """A single elector can make a decision, instead of a quorum."""
 
     def is_majority(self, electors: Collection[Peer], answered: Collection[Peer]) -> bool:
         return bool(set(electors).intersection(answered))
 
 
 class ElectsSilently(Rules):
-    """A decision is complete before the new electors have the roster."""
+    """A decision completes before a quorum of the new electors has received the roster."""
 
     def has_roster(self, electors: Collection[Peer], accepted: Collection[Peer]) -> bool:
         return True
 
 
 class FreesAtOnce(Rules):
-    """A majority takes the addresses of the members that it closes."""
+    """A quorum reclaims a removed member's addresses without the promises of all remaining members."""
 
     def may_free(self, *, all_promised: bool) -> bool:
         return True
 
 
 class ServesAbsent(Rules):
-    """A member transfers addresses to one that is marked as absent."""
+    """A member transfers addresses to a member that it knows to be marked as absent."""
 
     def may_transfer_to(self, peer: Peer, absent: Collection[Peer]) -> bool:
         return True
 
 
 class FreesOldTokens(Rules):
-    """A decision takes addresses without the marked members, whatever their generation."""
+    """A removal without the absent members also takes addresses whose tokens predate the marks of absence."""
 
     def postdates_marks(self, run: Run, marked_at: int) -> bool:
         return True
 
 
 class TakesLateGrants(Rules):
-    """A member takes an address from a removed one after its promise."""
+    """After its promise, a member still accepts a delayed grant from a member that was removed earlier."""
 
     def ignores_late_grant(self, run: Run, me: Peer, removed: Collection[Peer]) -> bool:
         return False
 
 
 class AsksNoOwner(Rules):
-    """A majority takes addresses from a pool without their owners."""
+    """A quorum removes addresses from a pool without the promises of their owners."""
 
     def owners_suffice(self, unconfirmed: Collection[RingRanges]) -> bool:
         return True
 
 
 class FollowsLastBallot(Rules):
-    """A later ballot ends the withholding, although a majority decides."""
+    """A member stops withholding addresses in a later ballot, although a quorum may have decided already."""
 
     def withholds_until_decided(self) -> bool:
         return False
 
 
 class KeepsTokens(Rules):
-    """Excluded addresses keep their generation."""
+    """A decision that excludes addresses keeps their tokens, so a member that missed it can receive them."""
 
     def restates_owners(self, *, all_promised: bool) -> bool:
         return False
 
 
 class LearnsOwnersLater(Rules):
-    """A member that has missed a decision gets its statements only by gossip."""
+    """A member learns a missed decision without the owners that it assigns, and waits for gossip instead."""
 
     def missed_statements(self, statements: tuple[RingRuns, ...]) -> tuple[RingRuns, ...]:
         return ()
 
 
 class AnyBallot(Rules):
-    """A member takes its vote for the decision with the same number."""
+    """A member assumes that the proposal that it accepted was decided, even if another ballot has won."""
 
     def is_own_vote(self, *, same_ballot: bool) -> bool:
         return True
@@ -237,49 +251,49 @@ class HearsFenced(Rules):
 
 
 class CountsOn(Rules):
-    """Survivors give their decision the next number."""
+    """After the loss of a quorum, the survivors use the next decision number instead of skipping ahead."""
 
     def skips(self) -> int:
         return 0
 
 
 class NamesAlone(Rules):
-    """A member uses a name that one elector has stored."""
+    """A member uses a new sticky name as soon as one elector has stored it, instead of a quorum."""
 
     def is_name_stored(self, electors: Collection[Peer], stored_by: Collection[Peer]) -> bool:
         return bool(stored_by)
 
 
 class StoresMeanwhile(Rules):
-    """An elector stores names although it has listed them for a decision."""
+    """An elector keeps storing new names after it has listed the names in use for a decision."""
 
     def freezes_names(self, *, listed: bool) -> bool:
         return False
 
 
 class KeepsNames(Rules):
-    """New electors get no names."""
+    """A decision that chooses new electors does not give them the names in use."""
 
     def passes_names_on(self, *, new_electors: bool) -> bool:
         return False
 
 
 class EndsAnyUse(Rules):
-    """The end of a name deletes any record of it."""
+    """The tombstone of a released name deletes any record of the name, even one from a later use."""
 
     def ends_name(self, stored: NameRecord, ended: NameRecord) -> bool:
         return True
 
 
 class ForgetsEnds(Rules):
-    """An elector only deletes the record of a name that ends."""
+    """An elector deletes the record of a released name, but stores no tombstone."""
 
     def stores_ends(self) -> bool:
         return False
 
 
 class KeepsOldRecords(Rules):
-    """A record counts although a later list of all names lacks it."""
+    """A name's record stays valid even if a later complete list of names does not contain it."""
 
     def is_outdated(self, record: NameRecord, listed: int) -> bool:
         return False

@@ -1,4 +1,10 @@
-"""A world: its members, the owners of addresses, the events that may happen, and the first steps."""
+"""
+Defines `World`, the description of a small cluster for the model checker to explore.
+
+A world specifies the members, the initial owner of each address, and limits on the events that can happen,
+which keep the state space small. Each member has a one-letter name, so a string such as "abx" is a list of
+members. Addresses are integers from 0. `catalog` contains the actual worlds.
+"""
 
 from __future__ import annotations
 
@@ -16,76 +22,79 @@ from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange
 
 
 class Claim(Enum):
-    """How far operators are right when they say that members are gone."""
+    """How reliable operators are when they declare that members are gone."""
 
     TRUE = "true"
-    """They only name crashed members."""
+    """Operators remove only members that have crashed."""
     WRONG = "wrong"
-    """They may name any member by mistake. Running ones still answer."""
+    """Operators may try to remove any member by mistake, but running members are still reachable."""
     FORCED = "forced"
-    """They may name any member, and force its removal."""
+    """Operators may force the removal of any member."""
     APART = "apart"
-    """They may name any member, and it does not answer: both sides of a partition remove each other."""
+    """
+    Operators may remove any member, and it is unreachable, so both sides of a partition remove each other.
+    """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class World:
-    """The members of a world, and the limits of what may happen."""
+    """The members of a small cluster, and the limits on what can happen to them."""
 
     seeds: str
-    """The first members, which are the electors. Each name has one letter."""
+    """The initial members, which are also the initial electors."""
     newcomers: str = ""
-    """Members that may join."""
+    """The members that may join later."""
     owners: str
-    """The first owner of each address."""
+    """The initial owner of each address. For example, "bx" assigns address 0 to b and address 1 to x."""
     claim: Claim = Claim.TRUE
     crashes_max: int = 2
     grants_max: int = 2
-    """Limit for the epoch of an address."""
+    """The maximum epoch of an address, which limits how often it is transferred."""
     rounds_max: int = 2
-    """Limit for the ballots of one decision."""
+    """The maximum number of ballot rounds for one decision."""
     decisions_max: int = 2
     coalesces: bool = False
+    """Whether members may merge their adjacent runs."""
     restarts: bool = False
-    """Whether members may lose what is not on disk."""
+    """Whether members may restart, and so lose the state that is not on disk."""
     idle_decisions_max: int = 0
-    """This number of first decisions need not remove a member."""
+    """The number of initial decisions that may be proposed without a removal or a pool change."""
     crashing: str = ""
-    """Members that may crash; empty: all."""
+    """The members that may crash. Empty means all members."""
     receivers: str = ""
-    """Members that may get addresses; empty: all."""
+    """The members that may receive grants. Empty means all members."""
     proposers: str = ""
-    """Members that may propose decisions; empty: all."""
+    """The members that may propose decisions. Empty means all members."""
     extents: tuple[Range | None, ...] = ()
-    """Proposed addresses of the pool; None deletes it."""
+    """The address ranges that members may propose for the pool. None proposes to delete the pool."""
     excludes: bool = False
     """Whether members may propose to exclude the first address."""
     users: str = ""
-    """Members whose clients may use addresses."""
+    """The members whose clients may allocate addresses."""
     leavers: str = ""
-    """Members that may transfer addresses in use."""
+    """The members that may transfer addresses that are in use, as a leaving daemon does."""
     retiring: str = ""
-    """Electors whose hosts will be gone soon, so that decisions choose fewer electors."""
+    """The electors whose hosts are about to be shut down, so that decisions choose fewer electors."""
     calls_max: int = 1
-    """Limit for the calls of one ballot, which is repeated while addresses are in use."""
+    """How often a proposer may send `Prepare` in one ballot. It repeats it while addresses are in use."""
     names: bool = False
     """Whether the addresses stand for names, which the electors must store before they are used."""
     by_majority: bool = False
-    """Whether a majority of the electors makes the first decision."""
+    """Whether a quorum of the electors decides from the start. Otherwise all members must agree."""
     marked: str = ""
-    """Members that decisions may mark as absent. Empty: members behave as those of 0.3.0."""
+    """The members that decisions may mark as absent. If empty, members know no marks, as in release 0.3.0."""
     unanimous: tuple[type[Proposal], ...] = (OldProposal,)
-    """The kinds of ballots that proposers may begin while all members decide."""
+    """The kinds of ballot that proposers may start while decisions must be unanimous."""
     beginning: tuple[str, ...] = ()
-    """The beginnings of the texts of the first steps. `SETTLE` delivers all messages."""
+    """The scripted steps before the search, each as a prefix of its label. `SETTLE` delivers all messages."""
 
     @property
     def peers(self) -> tuple[Peer, ...]:
-        """All members."""
+        """The identities of all members, seeds first."""
         return tuple(Peer(name, 1) for name in self.seeds + self.newcomers)
 
     def members(self) -> tuple[Member, ...]:
-        """The first states of all members."""
+        """Returns the initial state of each member."""
         pools = (pool(Range(0, len(self.owners))),)
         genesis = ClusterGenesis(b"", tuple(Peer(name, 1) for name in sorted(self.seeds)), pools)
         owners = [Peer(name, 1) for name in self.owners]
@@ -99,16 +108,21 @@ class World:
 
 
 SETTLE = "everything arrives"
-"""In `World.beginning`: all messages arrive, in a fixed order, until nothing changes."""
+"""A step in `World.beginning` that delivers all messages, in a fixed order, until nothing changes."""
 
 
 def promised(caller: str, members: str, asked: int = 1) -> tuple[str, ...]:
-    """Steps in which members receive a call of a proposer's first ballot, and it receives their promises."""
+    """
+    Returns the scripted steps in which members promise for a proposer's first ballot.
+
+    Each member receives the `Prepare`, and then the proposer receives all promises. `asked` selects a later
+    `Prepare` of the same ballot, counted from 1.
+    """
     again = f" ballot 0.1.{caller} of decision 1 without nobody, asked again ({asked})" if asked > 1 else ""
     calls = (f"{member} hears from {caller}: promise{again}" for member in members)
     return (*calls, *(f"{caller} hears from {member}: I promise" for member in members))
 
 
 def pool(extent: Range, excluded: tuple[Range, ...] = ()) -> Pool:
-    """The pool with these addresses."""
+    """Returns the model's only pool, with the given addresses."""
     return Pool(POOL, RING.network, (PoolRange(RING.family, extent, RING.family.bits, excluded=excluded),))

@@ -16,20 +16,20 @@ import pkgutil
 from types import ModuleType
 
 POOL = "10.32.0.0/24"
-"""The pool of scenarios without one."""
+"""The pool range of scenarios that do not define their own `POOL`."""
 
 
 def names() -> tuple[str, ...]:
-    """Every scenario, sorted."""
+    """Returns the names of all scenarios, sorted."""
     return tuple(sorted(found.name.replace("_", "-") for found in pkgutil.iter_modules(__path__)))
 
 
 def load(name: str) -> ModuleType:
     """
-    The module of a scenario.
+    Imports and returns the module of a scenario.
 
     Raises:
-        LookupError: there is none of this name.
+        LookupError: there is no scenario with this name.
     """
     if name not in names():
         raise LookupError(f"there is no scenario {name!r}")
@@ -37,16 +37,16 @@ def load(name: str) -> ModuleType:
 
 
 def sentence(scenario: ModuleType) -> str:
-    """What it is about: the first line of its docstring."""
+    """Returns a scenario's description, which is the first line of its docstring."""
     return (scenario.__doc__ or "").strip().partition("\n")[0]
 
 
 def pool(scenario: ModuleType) -> str:
-    """The range of addresses that it is about."""
+    """Returns the address range of a scenario's pool."""
     return str(getattr(scenario, "POOL", POOL))
 
 
 def missing(scenario: ModuleType) -> str | None:
-    """What weaveipam lacks for this scenario to run, from its `UNTIL`; None if it can run."""
+    """Returns the missing feature that prevents a scenario from running (its `UNTIL`), or None."""
     until = getattr(scenario, "UNTIL", None)
     return None if until is None else str(until)

@@ -1,4 +1,4 @@
-"""Packets between two halves pass in one direction only, then in the other, then in both."""
+"""A one-way partition drops packets between two halves, first in one direction and then in the other."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth of the time whole, a quarter for each direction, then healed."""
+    """Blocks each direction for a quarter of the run, and then heals the network."""
     names = stage.names
     left, right = names[: len(names) // 2], names[len(names) // 2 :]
     stage.load(adds_per_s=2.0, hold_s=10.0)

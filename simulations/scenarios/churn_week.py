@@ -1,4 +1,4 @@
-"""A small cluster runs for a week, with load by day and night, restarts, partitions and a power cut."""
+"""A small cluster runs for a week, with day and night load, restarts, partitions and a power failure."""
 
 from __future__ import annotations
 
@@ -9,16 +9,24 @@ NODES = 3
 MINUTES = 7 * 24 * 60.0
 PRESET = "wan"
 PROBE_INTERVAL_S = 60.0
-"""So that a week costs a minute: only the number of events matters, and that all are noticed."""
+"""
+Infrequent probes let the simulated week run in about a minute.
+
+Only the number of events matters, and that the daemons detect each of them.
+"""
 DAYS = 7
 PODS_A_DAY = 1000
 ADDS_PER_S_MAX = 4.0
 CUT_S = 1800.0
-"""Long enough for each side to declare the other dead."""
+"""The duration of a partition in seconds, long enough for each side to declare the other dead."""
 
 
 def play(stage: Stage) -> None:
-    """A restart and a partition each day. Hosts join on days three and five, and power fails on day six."""
+    """
+    Restarts a daemon and then isolates it, once per day.
+
+    New hosts join on days three and five, and all hosts lose power on day six.
+    """
     day_s = stage.seconds / DAYS
     adds_per_s = min(PODS_A_DAY / day_s, ADDS_PER_S_MAX)
     for day in range(1, DAYS + 1):

@@ -1,4 +1,4 @@
-"""A virtual machine is copied with its data directory, so two daemons have the same identity."""
+"""A virtual machine is cloned with its data directory, so two daemons have the same identity."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A third of the time before. Then both get requests, and later the copy is switched off."""
+    """Clones a host under load, checks that only the original serves, and then powers off the clone."""
     original = stage.names[0]
     stage.load(adds_per_s=2.0, hold_s=10.0, at=stage.names)
     stage.run(stage.seconds / 3)

@@ -1,4 +1,4 @@
-"""All hosts start while the network is still down. Each daemon allocates from its own addresses."""
+"""All hosts boot while the network is still down, so each daemon allocates from its own addresses."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ POOL = "10.32.0.0/22"
 
 
 def play(stage: Stage) -> None:
-    """A fifth before, a tenth without power, three tenths without a network, then healed."""
+    """Cuts the power of all hosts, restarts them without a network, and later heals the network."""
     names = stage.names
     count = share(stage) * len(names)
     stage.load(adds_per_s=1.0, hold_s=5.0)

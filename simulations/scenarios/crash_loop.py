@@ -1,4 +1,4 @@
-"""One daemon crashes again and again before it is ready, while its clients send requests."""
+"""One daemon repeatedly crashes before it is ready, while its clients send requests."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ CRASHES = 10
 
 
 def play(stage: Stage) -> None:
-    """Crashes for six tenths of the time, then quiet."""
+    """Kills and restarts one daemon for 60% of the run, and then checks that it serves."""
     victim = stage.names[0]
     turn_s = stage.seconds * 6 / 10 / CRASHES
     stage.load(adds_per_s=2.0, hold_s=5.0)

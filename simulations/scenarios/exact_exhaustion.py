@@ -1,4 +1,4 @@
-"""All nodes together request every address of the pool. One more request is refused."""
+"""The nodes together allocate every address in the pool, and any further request is rejected."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """Twice. The second time, the addresses were released a moment before."""
+    """Exhausts the pool twice. The second round needs addresses that were only just released."""
     names, size = stage.names, stage.pool_size
     stage.run(stage.seconds / 4)
     for _ in range(2):

@@ -1,4 +1,4 @@
-"""A cluster without a key gets its first one under load. No packet is refused meanwhile."""
+"""An unencrypted cluster enables encryption under load, without rejecting any packet."""
 
 from __future__ import annotations
 
@@ -13,7 +13,11 @@ KEYRING = UNSEALED
 
 
 def play(stage: Stage) -> None:
-    """A fifth without a key, a fifth for each of the three steps, and a fifth with sealed packets only."""
+    """
+    Introduces the first encryption key in three steps, each applied to one daemon at a time.
+
+    The daemons first accept the key, then encrypt with it, and finally stop accepting plaintext.
+    """
     names = stage.names
     step_s = stage.seconds / 5
     stage.load(adds_per_s=4.0, hold_s=8.0)

@@ -1,4 +1,4 @@
-"""The link of one daemon goes down and up again and again."""
+"""The network link of one daemon repeatedly goes down and comes back up."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ FLAPS = 10
 
 
 def play(stage: Stage) -> None:
-    """A tenth before, six tenths of flapping, half of it down, then healed."""
+    """Flaps the link for 60% of the run, with equal times down and up, and checks that the daemon serves."""
     flapping, *others = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)

@@ -1,4 +1,4 @@
-"""Daemons that only know their number form one cluster, despite partitions, crashes and a power cut."""
+"""Daemons that know only the cluster size form one cluster, despite partitions, crashes and power loss."""
 
 from __future__ import annotations
 
@@ -13,7 +13,12 @@ CRASHES = 40
 
 
 def play(stage: Stage) -> None:
-    """A fifth in halves, two fifths of crashes on bad links, a power cut, then whole."""
+    """
+    Disrupts the formation of the cluster, and checks that all daemons serve in the end.
+
+    The daemons start in two partitioned halves. They then crash in turn on slow and lossy links, and finally
+    all lose power.
+    """
     names = stage.names
     half = len(names) // 2
     stage.split(names[:half], names[half : 2 * half])

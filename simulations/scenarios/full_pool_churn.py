@@ -1,4 +1,4 @@
-"""The pool is nearly full, so almost every request needs addresses of other daemons."""
+"""The pool is nearly full, so almost every request needs a transfer from another daemon."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ HOLD_S = 6.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth at half of the pool, two fifths at nearly all, a fifth above all, then quiet."""
+    """Raises the demand to 50%, 90% and 120% of the pool, and then checks that no address has leaked."""
     for tenths, spans in ((5, 1), (9, 2), (12, 1)):
         stage.load(adds_per_s=stage.pool_size * tenths / 10 / HOLD_S, hold_s=HOLD_S)
         stage.run(stage.seconds * spans / 5)

@@ -1,4 +1,4 @@
-"""Nothing happens. Shows what a cluster costs without load."""
+"""The cluster has no clients and no faults, which shows its baseline cost."""
 
 from __future__ import annotations
 
@@ -9,5 +9,5 @@ MINUTES = 2.0
 
 
 def play(stage: Stage) -> None:
-    """Time passes."""
+    """Lets the time pass."""
     stage.run(stage.seconds)

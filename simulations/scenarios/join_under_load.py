@@ -1,4 +1,4 @@
-"""A cluster doubles in size under load. Every new daemon is soon ready."""
+"""A cluster doubles in size under load, and every new daemon quickly becomes ready."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ WAVES = 2
 
 
 def play(stage: Stage) -> None:
-    """A fifth before, two groups of new daemons, and a fifth after."""
+    """Adds new daemons in two waves, and checks that each wave serves immediately."""
     first = len(stage.names)
     stage.load(adds_per_s=4.0, hold_s=10.0)
     stage.run(stage.seconds / 5)

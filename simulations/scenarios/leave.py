@@ -1,4 +1,4 @@
-"""Daemons leave the cluster for good, and transfer all their addresses before they end."""
+"""Daemons leave the cluster permanently, and transfer all their addresses before they exit."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole. Then all but two are drained and leave, one after the other. Then quiet."""
+    """Decommissions all but two daemons in turn, and checks that those two can allocate the whole pool."""
     *leaving, _, _ = stage.names
     staying = stage.names[-2:]
     stage.load(adds_per_s=2.0, hold_s=10.0)

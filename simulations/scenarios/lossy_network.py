@@ -1,4 +1,4 @@
-"""Every link loses a tenth, then a third of its packets. Changes of owners still spread."""
+"""Every link loses 10% and then 30% of its packets, but ownership changes still propagate."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.5
 
 
 def play(stage: Stage) -> None:
-    """A fifth without loss, two fifths with some, a fifth with much, then without."""
+    """Checks that all daemons serve at each loss rate, and then heals the network."""
     names = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 5)

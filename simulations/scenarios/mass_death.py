@@ -1,4 +1,4 @@
-"""Two thirds of the daemons are lost at once. The others continue, and take over their addresses."""
+"""Two thirds of the daemons fail simultaneously. The survivors continue, and reclaim their addresses."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ POOL = "10.32.0.0/22"
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, a fifth with a third of the daemons, their removal in one command, then without them."""
+    """
+    Removes all lost daemons with one command, and checks that the survivors get the whole pool.
+
+    The survivors must also serve before the removal, both before and after they detect the failures.
+    """
     survivors = stage.names[::3]
     dead = [name for name in stage.names if name not in survivors]
     size, count = stage.pool_size, share(stage) * len(survivors)

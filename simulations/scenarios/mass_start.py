@@ -1,4 +1,4 @@
-"""A thousand pods start at once on one node, which owns a small part of the addresses."""
+"""A thousand pods start simultaneously on one node, which owns only a small part of the pool."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PODS = 1000
 
 
 def play(stage: Stage) -> None:
-    """A third of the time for the cluster to form, then the pods, then quiet."""
+    """Lets the cluster form, and then requests the addresses of all pods in one burst."""
     stage.run(stage.seconds / 3)
     wanted = min(PODS, stage.pool_size)
     stage.claim(f"each of {wanted} pods has an address", stage.burst(wanted, stage.names[:1]) == wanted)

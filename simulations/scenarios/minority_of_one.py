@@ -1,4 +1,4 @@
-"""One daemon is cut off from all others, and continues with its own free addresses."""
+"""One daemon is isolated from all others, and continues to allocate its own free addresses."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ POOL = "10.32.0.0/22"
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, then apart. Both sides get requests after the cut, and again much later."""
+    """Checks that both sides serve right after the partition, and that the isolated daemon keeps serving."""
     lone, *others = stage.names
     count = share(stage)
     stage.load(adds_per_s=1.0, hold_s=5.0)

@@ -1,4 +1,4 @@
-"""Each node has its own block of the pool, also new nodes, and nodes that replace removed ones."""
+"""Every node has its own block of the pool, even as nodes join and are removed."""
 
 from __future__ import annotations
 
@@ -9,11 +9,15 @@ MINUTES = 1.0
 POOL = "10.244.0.0/16"
 PER_NODE = "/26"
 USED = 61
-"""Addresses of a block that pods get: without those of the network, the gateway and broadcasts."""
+"""The number of pod addresses in a block, which excludes the network, gateway and broadcast addresses."""
 
 
 def play(stage: Stage) -> None:
-    """Each node uses up its block while it is cut off. Later a new node does, and others after a removal."""
+    """
+    Checks that each node can allocate its whole block while it is isolated.
+
+    A new node must get a block too, and the remaining nodes must keep their blocks after a removal.
+    """
     names = stage.names
     stage.run(stage.seconds / 5)
     stage.split(*([name] for name in names))

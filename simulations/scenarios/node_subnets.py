@@ -1,4 +1,4 @@
-"""The clients of each daemon use a subnet of their own. Each daemon allocates all of it alone."""
+"""Each daemon's clients request their own subnet, and the daemon can allocate all of it on its own."""
 
 from __future__ import annotations
 
@@ -9,11 +9,15 @@ MINUTES = 1.0
 POOL = "10.244.0.0/16"
 SUBNET_LENGTH = 26
 USED = 60
-"""Addresses of each subnet that clients request: four fewer than it has."""
+"""The number of addresses that clients request from each subnet, which is four fewer than its size."""
 
 
 def play(stage: Stage) -> None:
-    """One pod on each node, then all nodes are cut off, then half of them are down."""
+    """
+    Starts one pod per node, and then fills the subnets twice.
+
+    The first time, every node is isolated. The second time, half of the daemons are down.
+    """
     names = stage.names
     stage.claim("each daemon has a first address", stage.burst(len(names), names) == len(names))
     stage.run(stage.seconds / 5)

@@ -1,4 +1,4 @@
-"""Some nodes are off and not removed, while all others are replaced, pools are created and names move."""
+"""Some nodes stay down without being removed, while the others are replaced, pools grow and names move."""
 
 from __future__ import annotations
 
@@ -10,21 +10,24 @@ MINUTES = 10.0
 POOL = "10.32.0.0/16"
 PRESET = "lan"
 CLOCKS_SET = True
-"""The newest daemons are recognized by the time in their identities."""
+"""
+The wall clocks must be right, because the newest daemons are recognized by the time in their identities.
+"""
 OFF_MAX = 5
+"""The maximum number of nodes that stay down."""
 SEEDS = 3
-"""The first daemons. They are electors."""
+"""The number of daemons that bootstrap the cluster, and so are electors."""
 NAMES = 10
-"""Names that move from daemon to daemon. Each step also has a new one."""
+"""The number of sticky names that move between daemons. Each step also creates a new name."""
 STEPS_PER_POOL = 10
 REMOVAL_S = 60.0
 
 
 def play(stage: Stage) -> None:
-    """A tenth of the time with all nodes, and a tenth at the end. Then the nodes that are off are removed."""
+    """Powers off a few nodes, replaces all other nodes one by one, and finally removes the failed nodes."""
     first = stage.names
     count = min(OFF_MAX, (len(first) - 1) // 2)
-    last = sorted(first, reverse=True)  # further electors are chosen in the order of their names
+    last = sorted(first, reverse=True)  # additional electors are chosen in name order
     off = [*first[: min(count, SEEDS)], *last[: max(0, count - SEEDS)]]
     staying = [name for name in first if name not in off]
     stage.expect_majority()
@@ -42,7 +45,7 @@ def play(stage: Stage) -> None:
 
 
 def _replace(stage: Stage, step: int, staying: list[str], seconds: float) -> str:
-    """Replace the oldest node while pools change and names move; returns the name of the new one."""
+    """Replaces the oldest node while a pool changes and names move. Returns the new node's name."""
     old, *others = staying
     (new,) = stage.join(1)
     stage.run(seconds / 4)

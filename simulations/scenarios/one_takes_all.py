@@ -1,4 +1,4 @@
-"""One node requests every address of the pool. Then another node does the same."""
+"""One node allocates every address in the pool. After a release, another node does the same."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """First the first node of the cluster, then the last one."""
+    """Exhausts the pool from the first node, and then from the last node."""
     size = stage.pool_size
     stage.run(stage.seconds / 4)
     for name in (stage.names[0], stage.names[-1]):

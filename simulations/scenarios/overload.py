@@ -1,4 +1,4 @@
-"""Each daemon has a fiftieth of a core. New pools and a rush of pods overload them, and that must end."""
+"""Daemons with 2% of a CPU core each are overloaded by new pools and a burst of pods, and must recover."""
 
 from __future__ import annotations
 
@@ -9,15 +9,24 @@ MINUTES = 3.0
 POOL = "10.32.0.0/20"
 PRESET = "lan"
 SLOWNESS = 50.0
+"""How many times longer each daemon takes for its work than on an idle core."""
 POOLS = 3
 PODS_PER_NODE = 30
-"""On average: three quarters of the pool. They start on half of the nodes, which must ask for addresses."""
+"""
+The average number of pods per node, which fills three quarters of the pool.
+
+All pods start on half of the nodes, so those nodes must request transfers.
+"""
 CALM_TIMES_IDLE = 4.5
-"""Times the work of an idle cluster: half of what the daemons can do."""
+"""
+The highest CPU usage that counts as recovered, as a multiple of the idle usage.
+
+This is half of the daemons' capacity.
+"""
 
 
 def play(stage: Stage) -> None:
-    """A fifth of the time idle. Then two fifths after new pools, and two after the rush."""
+    """Measures the idle CPU usage, and checks that the usage falls again after each load spike."""
     names, tenth_s = stage.names, stage.seconds / 10
     stage.run(tenth_s)
     stage.slow_down(names, SLOWNESS)
@@ -34,7 +43,7 @@ def play(stage: Stage) -> None:
 
 
 def _work_s(stage: Stage, seconds: float) -> float:
-    """Let time pass; returns the processor time that the daemons used in it."""
+    """Runs for some seconds, and returns the CPU time that the daemons used meanwhile."""
     before_s = stage.processor_s()
     stage.run(seconds)
     return stage.processor_s() - before_s

@@ -1,4 +1,4 @@
-"""One node is cut off for the whole time, while spot nodes come, run a sticky pod, and vanish."""
+"""One node is isolated throughout, while spot nodes join, run a pod with a sticky name, and disappear."""
 
 from __future__ import annotations
 
@@ -10,16 +10,21 @@ MINUTES = 101.0
 POOL = "10.32.0.0/16"
 PRESET = "lan"
 CLOCKS_SET = True
-"""The controller compares the times in identities with those of Nodes."""
+"""The wall clocks must be right, because the controller compares the times in identities and Node objects."""
 SPOT_S = 30.0
-"""The lifetime of a spot node, until its removal. The default duration has 200 of them."""
+"""Seconds from the start of a spot node to its removal. A run of the default length has 200 spot nodes."""
 MARKED_S = 60.0
-"""Enough for the members to mark the parked node as absent."""
+"""Seconds that suffice for the members to mark the parked node as absent."""
 NAMES = 10
+"""The number of sticky names, which the pods reuse in turn."""
 
 
 def play(stage: Stage) -> None:
-    """The parked node keeps serving its own clients, and returns at the end."""
+    """
+    Cycles through spot nodes while one *parked* node is isolated, and reconnects that node at the end.
+
+    The parked node keeps serving its own clients. It must not block the removal of the spot nodes.
+    """
     first, parked, *others = stage.names  # the controller runs on the last node
     staying = [first, *others]
     stage.load(adds_per_s=0.2, hold_s=20.0)

@@ -1,4 +1,4 @@
-"""A and C do not reach each other, but both reach B. The daemons in the middle are not confused."""
+"""Groups A and C cannot reach each other, but both reach group B, which must not be confused by that."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, two fifths with a partition between two thirds, then healed."""
+    """Blocks the traffic between two of three groups for 40% of the run, and then heals the network."""
     left, _, right = (stage.names[part::3] for part in range(3))
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 5)

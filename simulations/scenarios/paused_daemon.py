@@ -1,4 +1,4 @@
-"""One daemon after the other is paused for a while, as by a busy hypervisor."""
+"""Daemons are paused one after another, as on an overloaded hypervisor."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ PAUSES = 3
 
 
 def play(stage: Stage) -> None:
-    """A tenth before, three pauses, each longer than the last one, and a third to recover."""
+    """Pauses three daemons in turn, each for longer than the last, and checks that the others serve."""
     names = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)

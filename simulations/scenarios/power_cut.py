@@ -1,4 +1,4 @@
-"""All hosts lose power and all data that is not on stable storage, and start again."""
+"""All hosts lose power, and with it all data that is not on stable storage, and then boot again."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """Twice. The second time, power fails again soon after the start."""
+    """Cuts the power twice. The second failure comes shortly after the hosts have booted."""
     names = stage.names
     stage.load(adds_per_s=5.0, hold_s=5.0)
     stage.run(stage.seconds * 3 / 10)

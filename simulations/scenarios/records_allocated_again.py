@@ -1,4 +1,4 @@
-"""A durable key is released and allocated again during a partition, and its daemon is lost later."""
+"""A durable key is released and reallocated during a partition, and its daemon later loses its disk."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """The electors have the key's first record, and only the second one may survive."""
+    """Leaves the electors with the key's first record, although only the second allocation may survive."""
     records, host = stage.records, stage.names[-1]
     records.allocate("vm", "ordinary", host)
     records.recover()

@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """The daemon has time to replicate the releases after the upgrade."""
+    """Loses the host only after the members are upgraded again and the releases are replicated."""
     records, host = stage.records, stage.names[-1]
     records.allocate("vm", "ordinary", host)
     records.allocate("cluster-wide", "cluster", host)

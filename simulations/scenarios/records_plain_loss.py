@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """The records that were held survive, and the released ones stay released."""
+    """Loses a host whose allocated records must survive, and whose released records must stay released."""
     records, host = stage.records, stage.names[-1]
     for prefix in ("held", "released"):
         records.allocate(f"{prefix}-vm", "ordinary", host)

@@ -1,4 +1,4 @@
-"""A removed node returns with its disk to a pool with `per_node`, and durable keys are repeated."""
+"""A removed node in a `per_node` pool returns with its disk, and its clients request their keys again."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ PER_NODE = "/27"
 
 
 def play(stage: SimulatedStage) -> None:
-    """Another member has inherited the keys, but their clients still use the returned node."""
+    """Sends requests to the returned node for keys that another member has inherited."""
     records, host = stage.records, stage.names[-1]
     stage.fault_state.wait_for_members()
     records.allocate("repeated", "ordinary", host)

@@ -1,4 +1,4 @@
-"""A removed node returns with its disk, and its clients repeat and release their durable keys."""
+"""A removed node returns with its disk, and its clients request and release their durable keys."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """Another member has inherited the keys, but their clients still use the returned node."""
+    """Sends requests to the returned node for keys that another member has inherited."""
     records, host = stage.records, stage.names[-1]
     stage.fault_state.wait_for_members()
     records.allocate("repeated", "ordinary", host)

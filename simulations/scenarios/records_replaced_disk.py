@@ -1,4 +1,4 @@
-"""A disk is replaced, and clients repeat and release their durable keys before the removal."""
+"""A disk is replaced, and clients request and release durable keys before the old identity is removed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,12 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """The requests may be rejected until the removal, but a successful response must hold."""
+    """
+    Sends requests to a daemon with an empty disk.
+
+    The daemon may reject them until its old identity is removed, but every successful response must be
+    correct.
+    """
     records, host = stage.records, stage.names[-1]
     records.allocate("repeated", "ordinary", host)
     records.allocate("released", "ordinary", host)

@@ -1,4 +1,4 @@
-"""A host returns to a snapshot that has released keys, and is marked as restored."""
+"""A host is restored from a snapshot with keys that were released since, and is marked as restored."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """New keys have taken the addresses of some released keys since the snapshot."""
+    """Restores the snapshot after new keys have reused the addresses of some of the released keys."""
     records, host = stage.records, stage.names[-1]
     stage.fault_state.wait_for_members()
     records.allocate("old-vm", "cluster", host)

@@ -1,4 +1,4 @@
-"""A host returns to a snapshot that has released keys, and nobody marks it as restored."""
+"""A host is restored from a snapshot with keys that were released since, and is not marked as restored."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """The releases are the only changes since the snapshot."""
+    """Restores the snapshot when the releases are the only changes that it lacks."""
     records, host = stage.records, stage.names[-1]
     stage.fault_state.wait_for_members()
     records.allocate("old-vm", "cluster", host)

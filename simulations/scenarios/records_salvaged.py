@@ -1,4 +1,4 @@
-"""A daemon recovers its damaged store, and durable keys are released before the removal."""
+"""A daemon salvages its damaged store, and durable keys are released before its old identity is removed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """The damage spares the allocations, but the daemon has to fetch the ring from the other members."""
+    """Damages a store so that the allocations survive, but the ring must be fetched from other members."""
     records, host = stage.records, stage.names[-1]
     records.allocate("released", "ordinary", host)
     records.allocate("released-everywhere", "cluster", host)

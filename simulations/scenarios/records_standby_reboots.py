@@ -1,4 +1,4 @@
-"""In a cluster of two, records are released while the standby is down, and then the elector is lost."""
+"""In a two-node cluster, records are released while the standby is down, and then the elector is lost."""
 
 from __future__ import annotations
 
@@ -15,7 +15,11 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """There are more records than the standby checks in the background before the loss."""
+    """
+    Releases more records than the standby can check in the background before the elector is lost.
+
+    The *standby* is the second member, which stores the only elector's records but has no vote.
+    """
     records, elector, standby = stage.records, stage.names[0], stage.names[-1]
     for number in range(20):
         records.allocate(f"vm{number}", "ordinary", elector)

@@ -1,4 +1,4 @@
-"""An isolated daemon releases durable keys and restarts. It is lost long after the partition."""
+"""An isolated daemon releases durable keys and restarts. Its host is lost long after the partition heals."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """The daemon has time to replicate the releases after its restart."""
+    """Loses the host only after the restarted daemon has had time to replicate the releases."""
     records, host = stage.records, stage.names[-1]
     records.allocate("vm", "ordinary", host)
     records.allocate("cluster-wide", "cluster", host)

@@ -1,4 +1,4 @@
-"""A removal waits for a daemon that is cut off, while others join and one restarts."""
+"""A removal waits for an isolated daemon, while new daemons join and another one restarts."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, a fifth with one crashed and one cut off, a fifth with new daemons, then healed."""
+    """Starts a removal during a partition, and checks that it completes once the partition has healed."""
     victim, late, *others = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0, at=[late, *others])
     stage.run(stage.seconds / 5)

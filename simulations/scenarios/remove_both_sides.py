@@ -1,4 +1,4 @@
-"""Both sides of a partition remove the same crashed daemon, and complete this when they meet again."""
+"""Both sides of a partition try to remove the same dead daemon, and succeed once the partition heals."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, two fifths apart, a fifth healed, then the crashed daemon is back."""
+    """Requests the removal on both sides during and after the partition, and restarts the dead daemon."""
     dead, *names = stage.names
     left, right = names[: len(names) // 2], names[len(names) // 2 :]
     stage.load(adds_per_s=2.0, hold_s=10.0, at=names)

@@ -1,4 +1,4 @@
-"""A removed daemon comes back with a cluster-wide key, whose address another key has by then."""
+"""A removed daemon returns with a cluster-wide key whose address now belongs to another key."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ POOL = "10.32.0.0/27"
 
 
 def play(stage: Stage) -> None:
-    """A quarter with the key, one without its daemon, one with a full pool, and one for the answers."""
+    """Removes the key's daemon, fills the pool, restarts the daemon, and requests the key at every daemon."""
     *others, holder = stage.names
     stage.use_key("vip", holder)
     stage.run(stage.seconds / 4)

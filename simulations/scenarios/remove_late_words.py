@@ -1,4 +1,4 @@
-"""Packets of a daemon arrive long after it was removed by force, and change nothing."""
+"""Packets from a daemon arrive long after its forced removal, and must have no effect."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ POOL = "10.32.0.0/26"
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, a fifth with late packets, the crash and removal of their sender, then without it."""
+    """Delays a daemon's packets, and forcibly removes it while they are in flight. It restarts at the end."""
     victim, *others = stage.names
     stage.load(adds_per_s=4.0, hold_s=8.0)
     stage.run(stage.seconds / 5)

@@ -1,4 +1,4 @@
-"""The daemon that removes another one crashes before it has finished. A third one completes the removal."""
+"""The daemon that is removing a dead member crashes midway, and a third daemon completes the removal."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, a fifth after a crash, the removal and the second crash, then without both."""
+    """Loses the proposer of a removal, removes both dead daemons, and finally restarts the proposer."""
     victim, taker, *others = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0, at=others)
     stage.run(stage.seconds / 5)
     stage.lose(victim)
     stage.run(stage.seconds / 5)
-    stage.impair([others[-1]], delay_s=stage.seconds / 100)  # so that not all have answered
+    stage.impair([others[-1]], delay_s=stage.seconds / 100)  # delays one reply until after the crash
     stage.remove([victim], taker, 0.0)
     stage.run(stage.seconds / 120)
     stage.lose(taker)

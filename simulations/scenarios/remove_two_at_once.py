@@ -1,4 +1,4 @@
-"""Two operators remove two crashed daemons at the same moment, through different members."""
+"""Two operators simultaneously remove two dead daemons, through different members."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, a fifth with two crashed, the removals, then without them."""
+    """Starts two overlapping removals, checks that both complete, and then restarts the removed daemons."""
     one, other, *left = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0, at=left)
     stage.run(stage.seconds / 5)

@@ -1,4 +1,4 @@
-"""A paused daemon is removed, and continues after others have allocated its addresses."""
+"""A paused daemon is removed, and resumes after the others have allocated its addresses."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, a fifth with the paused daemon, a fifth without it, a fifth with its new identity."""
+    """Checks that the resumed daemon allocates none of its old addresses, and serves under a new identity."""
     zombie, *others = stage.names
     size = stage.pool_size
     stage.run(stage.seconds / 5)

@@ -1,4 +1,4 @@
-"""All nodes are replaced, in groups and then all at once, without any command."""
+"""All nodes are replaced, first in batches and then simultaneously, without operator intervention."""
 
 from __future__ import annotations
 
@@ -11,13 +11,15 @@ NODES = 5
 MINUTES = 4.0
 POOL = "10.32.0.0/22"
 CLOCKS_SET = True
-"""The newest daemons are recognized by the time in their identities."""
+"""
+The wall clocks must be right, because the newest daemons are recognized by the time in their identities.
+"""
 PARTS = 8
-"""A large cluster is replaced in about this many groups, one after the other; a small one node by node."""
+"""The approximate number of batches for a large cluster. A small cluster is replaced node by node."""
 
 
 def play(stage: Stage) -> None:
-    """Two thirds of the time in groups, as upgrades do. Then a new node pool beside the old one."""
+    """Replaces the nodes in batches, as a rolling upgrade does, and then swaps in a whole new node pool."""
     stage.load(adds_per_s=2.0, hold_s=10.0)
     old = stage.names
     new: list[str] = []
@@ -29,7 +31,7 @@ def play(stage: Stage) -> None:
 
 
 def _replace(stage: Stage, old: Sequence[str], seconds: float) -> Sequence[str]:
-    """Add new nodes, move the pods there, and switch the old hosts off; returns the names of the new ones."""
+    """Adds new nodes, then drains and deletes the old nodes. Returns the names of the new nodes."""
     new = stage.join(len(old))
     stage.run(seconds / 4)
     stage.drain(*old)

@@ -1,4 +1,4 @@
-"""A restored machine transfers addresses a second time while it is cut off from all that know the first."""
+"""A restored host transfers addresses twice, because no daemon that it can reach knows of the first time."""
 
 from __future__ import annotations
 
@@ -10,7 +10,12 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A tenth before the snapshot. The others get all addresses. Later two daemons own the same ones."""
+    """
+    Gives the same addresses two owners, and checks that the cluster recovers.
+
+    One daemon is down while the others take over addresses from a host. That host is then restored from an
+    older snapshot, and can reach only the daemon that missed the transfers.
+    """
     restored, *others, ignorant = stage.names
     stage.run(stage.seconds / 10)
     stage.kill(ignorant)

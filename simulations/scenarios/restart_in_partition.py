@@ -1,4 +1,4 @@
-"""Daemons restart on both sides of a partition, and only know their disks and their own side."""
+"""Daemons restart on both sides of a partition, with only their disks and their own side to rely on."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, then apart, with a crash on one side and a restart on the other, then healed."""
+    """Kills a daemon on one side and stops one on the other, and checks that both serve after a restart."""
     names = stage.names
     left, right = names[: len(names) // 2], names[len(names) // 2 :]
     both = [left[0], right[0]]

@@ -10,7 +10,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth before the snapshot. Then the others get all addresses, and the machine is restored."""
+    """Snapshots a host, lets the other daemons take over its addresses, and restores the snapshot."""
     restored, *others = stage.names
     stage.load(adds_per_s=1.0, hold_s=5.0)
     stage.run(stage.seconds / 5)

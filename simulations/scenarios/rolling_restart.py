@@ -1,4 +1,4 @@
-"""One daemon after the other is stopped and started again under load."""
+"""The daemons are restarted one at a time under load."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.5
 
 
 def play(stage: Stage) -> None:
-    """A tenth before, a tenth after, and the same time for each daemon, a third of it down."""
+    """Stops each daemon for a third of its turn, and checks that the next daemon serves meanwhile."""
     names = stage.names
     turn_s = stage.seconds * 8 / 10 / len(names)
     stage.load(adds_per_s=2.0, hold_s=10.0)

@@ -1,4 +1,9 @@
-"""One daemon, then two groups, are drained, stopped and upgraded. Then all are downgraded."""
+"""
+The cluster is upgraded under load, first a canary and then two batches, and is then downgraded again.
+
+The two releases have different wire versions (see `simulations.simulator.releases`), so the scenario checks
+that a cluster with mixed versions keeps allocating addresses.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +16,15 @@ from simulations.simulator.stage import Stage
 NODES = 6
 MINUTES = 4.0
 RELEASE: Release = "older"
+"""The release that all daemons run at the start."""
 
 
 def play(stage: Stage) -> None:
-    """A tenth of the time before, between and after the groups. The longest is after the first daemon."""
+    """
+    Upgrades the daemons batch by batch, and then downgrades the batches in reverse order.
+
+    Each batch takes a tenth of the run, except that the canary's upgrade takes twice as long.
+    """
     canary, *rest = stage.names
     batches = ([canary], rest[: len(rest) // 2], rest[len(rest) // 2 :])
     stage.load(adds_per_s=2.0, hold_s=10.0)
@@ -30,9 +40,15 @@ def play(stage: Stage) -> None:
 
 
 def _change(stage: Stage, release: Release, batch: Sequence[str], turn_s: float) -> None:
-    """Stop for a quarter of the time, then run again, with clients on running daemons; then all agree."""
+    """
+    Drains a batch of nodes, and restarts their daemons with another release.
+
+    The batch is down for a quarter of `turn_s` seconds. The remaining nodes must keep allocating meanwhile,
+    and the batch must allocate again after its restart. Finally, the whole cluster must converge.
+    """
     staying = [name for name in stage.names if name not in batch]
     stage.load(adds_per_s=2.0, hold_s=10.0, at=staying)
+    # This releases the addresses of the batch's pods, as draining the nodes would.
     stage.release(batch)
     stage.stop(*batch)
     stage.install(release, *batch)

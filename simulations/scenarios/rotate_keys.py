@@ -1,4 +1,4 @@
-"""Every daemon changes its key under load, one after the other. No packet is refused meanwhile."""
+"""The encryption key is rotated under load, one daemon at a time, without rejecting any packet."""
 
 from __future__ import annotations
 
@@ -13,7 +13,11 @@ KEYRING = KeyRing((OLD,))
 
 
 def play(stage: Stage) -> None:
-    """A fifth with the old key, a fifth for each of the three steps, and a fifth with the new one."""
+    """
+    Rotates the key in three steps, and restarts one daemon after each step.
+
+    The daemons first accept the new key, then encrypt with it, and finally stop accepting the old key.
+    """
     names = stage.names
     step_s = stage.seconds / 5
     stage.load(adds_per_s=4.0, hold_s=8.0)

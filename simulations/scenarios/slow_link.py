@@ -1,4 +1,4 @@
-"""The link to one site has half a second of delay, and later only 20 kB/s as well."""
+"""The link to one site has a delay of half a second, and is later also limited to 20 kB/s."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ MINUTES = 1.5
 
 
 def play(stage: Stage) -> None:
-    """A fifth with a good link, two fifths with delay, a fifth with both, then good again."""
+    """Checks that the remote site serves under each impairment, and then heals the link."""
     site = stage.names[: max(1, len(stage.names) // 3)]
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 5)

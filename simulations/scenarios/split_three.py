@@ -1,4 +1,4 @@
-"""A partition into three parts. All continue to allocate. Two of them meet again first, then all."""
+"""All sides of a three-way partition keep allocating. Two sides reconnect first, and then the third."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, a fifth in three parts, a fifth in two, then healed."""
+    """Splits the cluster into three parts, then into two, and finally heals the network."""
     first, second, third = (stage.names[part::3] for part in range(3))
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 5)

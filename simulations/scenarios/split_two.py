@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth of the time whole, two fifths apart, then healed."""
+    """Partitions the cluster for 40% of the run, and then heals the network."""
     names = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 5)

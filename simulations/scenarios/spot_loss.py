@@ -1,4 +1,4 @@
-"""Most nodes vanish without notice, and their Nodes are deleted. New ones join with no command."""
+"""Most nodes vanish without notice and their Node objects are deleted. A new node joins automatically."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ NODES = 7
 MINUTES = 2.0
 POOL = "10.32.0.0/22"
 CLOCKS_SET = True
-"""The controller compares the times in identities with those of Nodes."""
+"""The wall clocks must be right, because the controller compares the times in identities and Node objects."""
 
 
 def play(stage: Stage) -> None:
-    """After a quarter of the time, all nodes but the last two are lost. Only the first one had notice."""
+    """Deletes all but the last two nodes, having drained only one of them, and then adds a new node."""
     stage.load(adds_per_s=1.0, hold_s=10.0)
     *lost, kept, last = stage.names
     stage.drain(lost[0])

@@ -1,4 +1,4 @@
-"""Nodes exchange whole blocks, and divide blocks only when the pool runs out."""
+"""Nodes transfer whole blocks, and split a block only when the pool runs out."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ HOLD_S = 6.0
 
 
 def play(stage: Stage) -> None:
-    """One node uses all blocks. Then all nodes fill nine tenths of the pool, and at the end all of it."""
+    """Lets one node use all blocks. All nodes then fill 90% of the pool, and finally the whole pool."""
     size = stage.pool_size
     stage.claim("a busy node gets all blocks", stage.burst(size, stage.names[:1]) == size)
     stage.release()

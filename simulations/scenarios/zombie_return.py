@@ -1,4 +1,4 @@
-"""A daemon is paused until others consider it dead and use up the pool. Then it continues."""
+"""A daemon is paused until the others declare it dead and exhaust their addresses, and then resumes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ MINUTES = 1.0
 
 
 def play(stage: Stage) -> None:
-    """A fifth whole, three tenths without the paused daemon, then with it. Only it gets requests then."""
+    """Checks that the resumed daemon allocates exactly the addresses that the others could not get."""
     zombie, *others = stage.names
     size = stage.pool_size
     stage.run(stage.seconds / 5)

@@ -1,4 +1,4 @@
-"""Each of three zones is off in turn. Then the cluster shrinks to one node and grows again, by itself."""
+"""Three zones fail in turn. The cluster then scales down to one node and up again, with no intervention."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ ZONES = ("a", "b", "c")
 
 
 def play(stage: Stage) -> None:
-    """A tenth of the time to begin with, two tenths for each zone, and three for the autoscaler."""
+    """Powers off each zone for a while, and then deletes and adds nodes as an autoscaler would."""
     tenth_s, first = stage.seconds / 10, sorted(stage.names)
-    # The names of one zone follow each other, as if nodes were named by their racks.
+    # Each zone gets consecutive node names, as if the nodes were named after their racks.
     zones = {
         zone: first[place * len(first) // 3 : (place + 1) * len(first) // 3]
         for place, zone in enumerate(ZONES)
@@ -39,7 +39,7 @@ def play(stage: Stage) -> None:
     stage.drain(*going)
     stage.run(tenth_s)
     stage.delete(*going)
-    # The last node needs minutes to count all others as dead. New nodes must not wait for that.
+    # The last node takes minutes to declare all others dead, and new nodes must not have to wait for that.
     new = stage.join(1)
     stage.run(tenth_s)
     stage.claim("a new node serves beside the last one", serve(stage, new))
@@ -52,7 +52,11 @@ def play(stage: Stage) -> None:
 
 
 def _go_on(stage: Stage, number: int, running: Sequence[str]) -> Sequence[str]:
-    """Ask the running daemons for a new pool, a new name and a new member. Returns the name of that."""
+    """
+    Checks that the running daemons create a pool, serve new sticky names and admit a new member.
+
+    Returns a sequence with the name of the new member.
+    """
     stage.expect_majority()
     stage.set_pool(f"pool-{number}", [f"10.{64 + number}.0.0/24"], running[-1])
     stage.use_name(f"new-{number}", running[0])

@@ -61,10 +61,10 @@ class Acknowledged:
 
     def __init__(self) -> None:
         self._open: dict[int, Question] = {}
-        self._of: dict[Holder, list[Question]] = {}
+        self._pending_by_holder: dict[Holder, list[Question]] = {}
         """The pending requests of each holder."""
         self._held: dict[Holder, Held] = {}
-        self._ends: list[tuple[float, Holder]] = []
+        self._expiries: list[tuple[float, Holder]] = []
         """A heap of expiry times. An entry is stale if the allocation was renewed or released since."""
         self.ended: list[Holder] = []
         """The holders whose guarantee expired between the previous fact and the latest one."""
@@ -76,25 +76,25 @@ class Acknowledged:
 
     def hear(self, fact: Fact) -> Question | None:
         """Processes a fact, and returns the request that it completes or abandons, if any."""
-        self._end(fact.when)
+        self._expire(fact.when)
         match fact:
             case Asked():
-                self._ask(fact)
+                self._start_request(fact)
             case Given() | Taken() | Refused() | Vanished():
-                return self._close(fact)
+                return self._finish_request(fact)
             case Emptied() | Forgot():
-                self._lose(fact)
+                self._apply_loss(fact)
             case Moved():
                 self._move((fact.machine, fact.key), (fact.to, fact.key))
             case _:
                 pass
         return None
 
-    def _end(self, now: float) -> None:
+    def _expire(self, now: float) -> None:
         """Drops the allocations whose TTL may have expired."""
         self.ended.clear()
-        while self._ends and self._ends[0][0] <= now:
-            _, holder = heapq.heappop(self._ends)
+        while self._expiries and self._expiries[0][0] <= now:
+            _, holder = heapq.heappop(self._expiries)
             held = self._held.get(holder)
             if held is not None and held.until <= now:
                 del self._held[holder]
@@ -103,53 +103,53 @@ class Acknowledged:
     def _hold(self, holder: Holder, held: Held) -> None:
         self._held[holder] = held
         if held.until < math.inf:
-            heapq.heappush(self._ends, (held.until, holder))
+            heapq.heappush(self._expiries, (held.until, holder))
 
     def _move(self, before: Holder, after: Holder) -> None:
         """Moves an allocation to another machine. Pending responses for the key may predate the move."""
-        for question in (*self._of.get(before, ()), *self._of.get(after, ())):
-            question.crossed = True
+        for tracked in (*self._pending_by_holder.get(before, ()), *self._pending_by_holder.get(after, ())):
+            tracked.crossed = True
         held = self._held.pop(before, None)
         if held is not None:
             self._hold(after, held)
 
-    def _ask(self, asked: Asked) -> None:
-        question = Question(asked)
-        others = self._of.setdefault(question.holder, [])
-        question.crossed = any(not other.asked.give for other in others)
+    def _start_request(self, asked: Asked) -> None:
+        tracked = Question(asked)
+        others = self._pending_by_holder.setdefault(tracked.holder, [])
+        tracked.crossed = any(not other.asked.give for other in others)
         if not asked.give:
-            question.held = self._held.pop(question.holder, None)
+            tracked.held = self._held.pop(tracked.holder, None)
             for other in others:
                 other.crossed = True
-        others.append(question)
-        self._open[asked.request] = question
+        others.append(tracked)
+        self._open[asked.request] = tracked
 
-    def _close(self, fact: Given | Taken | Refused | Vanished) -> Question | None:
-        question = self._open.pop(fact.request, None)
-        if question is None:
+    def _finish_request(self, fact: Given | Taken | Refused | Vanished) -> Question | None:
+        tracked = self._open.pop(fact.request, None)
+        if tracked is None:
             return None
-        holder, asked = question.holder, question.asked
-        self._of[holder].remove(question)
-        if not self._of[holder]:
-            del self._of[holder]
+        holder, asked = tracked.holder, tracked.asked
+        self._pending_by_holder[holder].remove(tracked)
+        if not self._pending_by_holder[holder]:
+            del self._pending_by_holder[holder]
         if asked.give:
-            question.held = self._held.get(holder)
-        elif question.held is not None and question.held.until <= fact.when:
-            question.held = None
-        if question.crossed:
-            return question
+            tracked.held = self._held.get(holder)
+        elif tracked.held is not None and tracked.held.until <= fact.when:
+            tracked.held = None
+        if tracked.crossed:
+            return tracked
         if isinstance(fact, Given):
-            durable = asked.durable or (question.held is not None and question.held.durable)
+            durable = asked.durable or (tracked.held is not None and tracked.held.durable)
             until = math.inf if fact.held_s is None else asked.when + fact.held_s
             self._hold(holder, Held(fact.addresses, durable, fact.when, until))
-        elif isinstance(fact, Refused) and not asked.give and question.held is not None:
-            self._hold(holder, question.held)
-        return question
+        elif isinstance(fact, Refused) and not asked.give and tracked.held is not None:
+            self._hold(holder, tracked.held)
+        return tracked
 
-    def _lose(self, fact: Emptied | Forgot) -> None:
-        for question in self._open.values():
-            if question.asked.machine == fact.machine:
-                question.crossed = True
+    def _apply_loss(self, fact: Emptied | Forgot) -> None:
+        for tracked in self._open.values():
+            if tracked.asked.machine == fact.machine:
+                tracked.crossed = True
         for holder in list(self.holders(fact.machine)):
             if isinstance(fact, Forgot) or fact.for_good or not self._held[holder].durable:
                 del self._held[holder]

@@ -79,7 +79,7 @@ class AllCheckers:
         self.on_first: Callable[[], None] = lambda: None
         """Called when the first violation is found."""
         self._checkers = checkers
-        self._said: set[tuple[str, str]] = set()
+        self._reported: set[tuple[str, str]] = set()
 
     def hear(self, fact: Fact) -> None:
         """Passes a fact to each checker in order, and records the violations that it reveals."""
@@ -89,9 +89,9 @@ class AllCheckers:
 
     def report(self, checker: str, when: float, text: str) -> None:
         """Records a violation, unless it is a duplicate or `VIOLATIONS_MAX` has been reached."""
-        if (checker, text) in self._said or len(self.violations) >= VIOLATIONS_MAX:
+        if (checker, text) in self._reported or len(self.violations) >= VIOLATIONS_MAX:
             return
-        self._said.add((checker, text))
+        self._reported.add((checker, text))
         if not self.violations:
             self.on_first()
         self.violations.append(Violation(checker, when, text))

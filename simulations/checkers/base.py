@@ -53,10 +53,14 @@ class Questions:
 
 def meet(some: Iterable[Address], others: Collection[Address]) -> bool:
     """Returns whether two sets of ranges have an address in common."""
-    return any(ring == other and mine.meet(theirs) for ring, mine in some for other, theirs in others)
+    return any(
+        ring == other_ring and span.meet(other_span)
+        for ring, span in some
+        for other_ring, other_span in others
+    )
 
 
 def shown(address: Address) -> str:
     """Formats an address or a block, with its network, for a violation message."""
-    ring, held = address
-    return f"{format_range(ring.family, held)} of {ring.network}"
+    ring, span = address
+    return f"{format_range(ring.family, span)} of {ring.network}"

@@ -60,30 +60,30 @@ class Bounded:
             case Began():
                 self._pools = fact.pools
             case Observed(settled=True):
-                yield from self._judge(fact)
+                yield from self._check_rings(fact)
             case _:
                 pass
 
-    def _judge(self, observed: Observed) -> Iterator[str]:
+    def _check_rings(self, observed: Observed) -> Iterator[str]:
         pools = shown_pools(observed.views, self._pools)
-        lying = nest(pools)
-        counts = Counter(
+        nesting = nest(pools)
+        range_counts = Counter(
             RingId(pool.network, addresses.family)
             for pool in pools
             for addresses in pool.ranges
-            for _ in lying.own_ranges(pool, addresses)
+            for _ in nesting.own_ranges(pool, addresses)
         )
         blocks = Counter(RingId(pool.network, block.family) for pool in pools for block in pool.per_node)
-        lives = {view.life for view in observed.views.values()}
+        members = {view.life for view in observed.views.values()}
         pinned = sum(sum(view.used.values()) + view.lent for view in observed.views.values())
         for machine, view in observed.views.items():
             for ring, runs in view.rings.items():
-                ranges = counts[ring]
-                orphaned = sum(not lives.issuperset((run.owner, run.author)) for run in runs)
-                most = 2 * len(lives) * (ranges + blocks[ring]) + pinned + 2 * orphaned
-                if len(runs) > most:
+                ranges = range_counts[ring]
+                orphaned = sum(not members.issuperset((run.owner, run.author)) for run in runs)
+                runs_max = 2 * len(members) * (ranges + blocks[ring]) + pinned + 2 * orphaned
+                if len(runs) > runs_max:
                     yield (
-                        f"{machine} holds {len(runs)} runs of {ring}, where {len(lives)} members, {ranges} "
+                        f"{machine} holds {len(runs)} runs of {ring}, where {len(members)} members, {ranges} "
                         f"ranges, {pinned} allocations and {orphaned} runs of lives that are over need at "
-                        f"most {most}"
+                        f"most {runs_max}"
                     )

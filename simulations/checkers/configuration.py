@@ -21,40 +21,44 @@ class SameConfiguration:
 
     def __init__(self) -> None:
         self._electorate = Electorate()
-        self._apart = False
+        self._served_stale = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
         self._first: dict[int, tuple[str, Configuration]] = {}
         """For each number of decisions, the first machine that reported it, and its configuration."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
         self._electorate.hear(fact)
-        self._apart = self._apart or (isinstance(fact, Forgot) and fact.apart)
+        self._served_stale = self._served_stale or (isinstance(fact, Forgot) and fact.apart)
         if not isinstance(fact, Observed):
             return
         if fact.settled:
             yield from differences(fact.views)
-        elif not self._apart and not self._electorate.was_broken:
-            for machine, shown in _configurations(fact.views):
+        elif not self._served_stale and not self._electorate.was_broken:
+            for machine, reported in _configurations(fact.views):
                 # A view lists only removals of identities that had already ended when it was taken.
-                mine = shown._replace(removed=())
-                other, theirs = self._first.setdefault(mine.decisions, (machine, mine))
-                yield from _compared(machine, mine, other, theirs)
+                config = reported._replace(removed=())
+                other, other_config = self._first.setdefault(config.decisions, (machine, config))
+                yield from _compare(machine, config, other, other_config)
 
 
 def differences(views: Mapping[str, View]) -> Iterator[str]:
     """Yields a message for each serving daemon whose configuration differs from the first daemon's."""
-    shown = list(_configurations(views))
-    for machine, mine in shown[1:]:
-        yield from _compared(machine, mine, *shown[0])
+    configs = list(_configurations(views))
+    for machine, config in configs[1:]:
+        yield from _compare(machine, config, *configs[0])
 
 
 def _configurations(views: Mapping[str, View]) -> Iterator[tuple[str, Configuration]]:
     return ((name, view.configuration) for name, view in views.items() if view.serving and view.configuration)
 
 
-def _compared(machine: str, mine: Configuration, other: str, theirs: Configuration) -> Iterator[str]:
-    if mine.decisions != theirs.decisions:
-        yield f"{machine} knows {mine.decisions} decisions, and {other} knows {theirs.decisions}"
-    elif mine != theirs:
-        parts = (part for part, one, two in zip(mine._fields, mine, theirs, strict=True) if one != two)
-        yield f"after decision {mine.decisions}, {machine} has other {' and '.join(parts)} than {other}"
+def _compare(machine: str, config: Configuration, other: str, other_config: Configuration) -> Iterator[str]:
+    if config.decisions != other_config.decisions:
+        yield f"{machine} knows {config.decisions} decisions, and {other} knows {other_config.decisions}"
+    elif config != other_config:
+        parts = (
+            part
+            for part, value, other_value in zip(config._fields, config, other_config, strict=True)
+            if value != other_value
+        )
+        yield f"after decision {config.decisions}, {machine} has other {' and '.join(parts)} than {other}"

@@ -18,21 +18,21 @@ class Convergence:
     name = "convergence"
 
     def __init__(self) -> None:
-        self._forgetful = False
+        self._has_lost_identity = False
         """Whether a daemon has lost its disk or has left. A grant to its identity is never acknowledged."""
         self._removed: set[str] = set()
         """The machines whose daemons were removed. Grants to them are not retransmitted."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Forgot):
-            self._forgetful = True
+            self._has_lost_identity = True
         if isinstance(fact, Removed):
-            self._removed.update(live.name for live in fact.lives)
+            self._removed.update(peer.name for peer in fact.lives)
         if isinstance(fact, Departed):
-            self._forgetful = True
+            self._has_lost_identity = True
         if not isinstance(fact, Observed) or not fact.settled:
             return
-        yield from disagreements(fact.views, lost=bool(fact.gone - self._removed) or self._forgetful)
+        yield from disagreements(fact.views, lost=bool(fact.gone - self._removed) or self._has_lost_identity)
 
 
 def disagreements(views: Mapping[str, View], *, lost: bool = False) -> Iterator[str]:
@@ -56,7 +56,7 @@ def disagreements(views: Mapping[str, View], *, lost: bool = False) -> Iterator[
             yield f"{name} knows other profiles than {profiled}"
         if view.alive != views.keys():
             missing = sorted(views.keys() - view.alive)
-            beyond = sorted(view.alive - views.keys())
-            yield f"{name} does not see {missing} alive, and sees {beyond} who are not"
+            unexpected = sorted(view.alive - views.keys())
+            yield f"{name} does not see {missing} alive, and sees {unexpected} who are not"
         if view.outgoing and not lost:
             yield f"{name} has {view.outgoing} grants that nobody has acknowledged"

@@ -64,105 +64,111 @@ class Cooldown:
 
     def __init__(self, cooldown_s: float) -> None:
         self._cooldown_s = cooldown_s
-        self._questions = Questions()
-        self._resting: Spans[_Release] = Spans()
+        self._pending = Questions()
+        self._cooling: Spans[_Release] = Spans()
         self._releases: deque[tuple[Address, _Release]] = deque()
-        """All releases in `_resting`, oldest first."""
-        self._first: dict[Holder, int] = {}
+        """All releases in `_cooling`, oldest first."""
+        self._first_request: dict[Holder, int] = {}
         """The number of each key's first request. A later request may return the existing allocation."""
         self._changes: dict[int, Changing] = {}
         """The pending pool changes, by request number."""
-        self._seen: dict[str, list[Pool]] = {}
+        self._definitions: dict[str, list[Pool]] = {}
         """Every definition that each pool may have had, by pool name."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._questions.hear(fact)
+        asked = self._pending.hear(fact)
         match fact:
             case Asked(give=True):
-                self._first.setdefault((fact.machine, fact.key), fact.request)
+                self._first_request.setdefault((fact.machine, fact.key), fact.request)
             case Taken() if asked is not None:
                 release = _Release(asked.machine, asked.when, fact.when)
                 for address in fact.addresses:
-                    self._resting.put(address, release)
+                    self._cooling.put(address, release)
                     self._releases.append((address, release))
             case Given() if asked is not None:
-                self._thaw(fact.when)
-                yield from self._judge(asked, fact)
-                self._leave(asked.machine, fact.addresses)
+                self._forget_cooled(fact.when)
+                yield from self._check_reuse(asked, fact)
+                self._forget_moved(asked.machine, fact.addresses)
             case Emptied() | Forgot():
                 self._forget(lambda _address, release: release.machine == fact.machine)
             case Began():
-                self._seen = {pool.name: [pool] for pool in fact.pools}
+                self._definitions = {pool.name: [pool] for pool in fact.pools}
             case Changing():
                 self._changes[fact.request] = fact
             case Changed() | Vanished() if fact.request in self._changes:
-                self._change(self._changes.pop(fact.request))
+                self._apply_change(self._changes.pop(fact.request))
             case Refused():
                 self._changes.pop(fact.request, None)
             case _:
                 pass
 
-    def _judge(self, asked: Asked, given: Given) -> Iterator[str]:
-        again = self._first.get((asked.machine, asked.key)) != asked.request
-        if again or (given.free_before or 0) <= FREE_ENOUGH:
+    def _check_reuse(self, asked: Asked, given: Given) -> Iterator[str]:
+        is_repeat = self._first_request.get((asked.machine, asked.key)) != asked.request
+        if is_repeat or (given.free_before or 0) <= FREE_ENOUGH:
             return
         for address in given.addresses:
-            for release in self._resting.meeting(address):
-                rested_s = given.when - release.asked
-                here = release.machine == asked.machine
-                if here and release.taken <= asked.when and rested_s < self._rest_s(address):
+            for release in self._cooling.meeting(address):
+                elapsed_s = given.when - release.asked
+                is_same_machine = release.machine == asked.machine
+                if (
+                    is_same_machine
+                    and release.taken <= asked.when
+                    and elapsed_s < self._shortest_cooldown_s(address)
+                ):
                     yield (
                         f"{shown(address)} was given to {asked.key} at {asked.machine} "
-                        f"{rested_s:.3f} s after its release, with {given.free_before} free"
+                        f"{elapsed_s:.3f} s after its release, with {given.free_before} free"
                     )
 
-    def _leave(self, machine: str, given: Collection[Address]) -> None:
+    def _forget_moved(self, machine: str, given: Collection[Address]) -> None:
         """
         Forgets other machines' releases of the addresses that `machine` has just allocated.
 
         The addresses have evidently moved, so those cooldowns no longer apply, even if an address later
         returns to its former owner.
         """
-        if any(release.machine != machine for address in given for release in self._resting.meeting(address)):
+        if any(release.machine != machine for address in given for release in self._cooling.meeting(address)):
             self._forget(lambda address, release: release.machine != machine and meet([address], given))
 
-    def _rest_s(self, address: Address) -> float:
+    def _shortest_cooldown_s(self, address: Address) -> float:
         """Returns the shortest cooldown of an address under any definition of its pool, in seconds."""
-        found = [pool for seen in self._seen.values() for pool in pools_at(seen, address)]
+        found = [
+            pool for definitions in self._definitions.values() for pool in pools_at(definitions, address)
+        ]
         if not self._cooldown_s or not found:
             return self._cooldown_s
         own = (pool.cooldown_s for pool in found)
         return min(self._cooldown_s if seconds is None else DRIFT_MARGIN * seconds for seconds in own)
 
-    def _thaw(self, now: float) -> None:
+    def _forget_cooled(self, now: float) -> None:
         """
         Forgets the releases whose cooldown has ended.
 
         The queue is in the order of the responses, so some releases are kept slightly longer than necessary.
         """
         while self._releases and self._releases[0][1].taken + self._cooldown_s <= now:
-            self._resting.remove(*self._releases.popleft())
+            self._cooling.remove(*self._releases.popleft())
 
-    def _change(self, change: Changing) -> None:
+    def _apply_change(self, change: Changing) -> None:
         """
         Records a pool change, and forgets the releases of the addresses that it removes from the pool.
 
         Another pool may take over those addresses at any time.
         """
-        seen = self._seen.setdefault(change.name, [])
-        left = domains_of([] if change.wanted is None else [change.wanted])
-        gone = [
+        definitions = self._definitions.setdefault(change.name, [])
+        remaining = domains_of([] if change.wanted is None else [change.wanted])
+        removed = [
             (ring, addresses)
-            for pool in seen
+            for pool in definitions
             for ring, domain in domains_of([pool]).items()
-            for addresses in subtract(domain, left.get(ring, ()))
+            for addresses in subtract(domain, remaining.get(ring, ()))
         ]
-        self._forget(lambda address, _release: meet([address], gone))
-        if change.wanted is not None and change.wanted not in seen:
-            seen.append(change.wanted)
+        self._forget(lambda address, _release: meet([address], removed))
+        if change.wanted is not None and change.wanted not in definitions:
+            definitions.append(change.wanted)
 
-    def _forget(self, over: Callable[[Address, _Release], bool]) -> None:
-        gone = [release for release in self._releases if over(*release)]
+    def _forget(self, matches: Callable[[Address, _Release], bool]) -> None:
+        gone = [release for release in self._releases if matches(*release)]
         for address, release in gone:
-            self._resting.remove(address, release)
+            self._cooling.remove(address, release)
         self._releases = deque(release for release in self._releases if release not in gone)

@@ -28,7 +28,7 @@ class Coverage:
         """The initial pools."""
         self._removed: set[Peer] = set()
         self._departed: set[Peer] = set()
-        self._forgetful = False
+        self._has_lost_disk = False
         """Whether a daemon has lost its disk, and with it its unacknowledged grants."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
@@ -40,24 +40,24 @@ class Coverage:
             case Departed():
                 self._departed.add(fact.life)
             case Forgot():
-                self._forgetful = True
+                self._has_lost_disk = True
             case Observed(settled=True):
                 domains = domains_of(shown_pools(fact.views, self._pools))
-                held = {ring for view in fact.views.values() for ring in view.rings}
-                for ring in sorted(held.union(domains)):
-                    yield from _judge(ring, domains.get(ring, ()), fact, self._removed)
-                yield from self._abandoned(fact)
+                known_rings = {ring for view in fact.views.values() for ring in view.rings}
+                for ring in sorted(known_rings.union(domains)):
+                    yield from _check_ring(ring, domains.get(ring, ()), fact, self._removed)
+                yield from self._check_departed_owners(fact)
             case _:
                 pass
 
-    def _abandoned(self, observed: Observed) -> Iterator[str]:
+    def _check_departed_owners(self, observed: Observed) -> Iterator[str]:
         """
         Reports addresses that are still owned by a daemon that has left the cluster.
 
         The check is skipped if a grant may be unacknowledged. If the donor was unreachable when the receiver
         left, no other daemon knew of that grant.
         """
-        if any(view.outgoing for view in observed.views.values()) or observed.gone or self._forgetful:
+        if any(view.outgoing for view in observed.views.values()) or observed.gone or self._has_lost_disk:
             return
         for machine, view in observed.views.items():
             for ring, runs in view.rings.items():
@@ -67,23 +67,23 @@ class Coverage:
                         yield f"{machine} holds that {text} is {run.owner}'s, who has left"
 
 
-def _judge(
+def _check_ring(
     ring: RingId, domain: Sequence[Range], observed: Observed, removed: Collection[Peer]
 ) -> Iterator[str]:
     """Checks each serving daemon's copy of one ring against `domain`, the addresses of the ring's pools."""
     serving = {name: view for name, view in observed.views.items() if view.serving}
     own = {
-        view.life: _owned(view.rings.get(ring, ())).get(view.life, [])
+        view.life: _ranges_by_owner(view.rings.get(ring, ())).get(view.life, [])
         for view in serving.values()  # daemons that are down or removed cannot be queried
     }
-    judged: list[tuple[Run, ...]] = []
+    checked: list[tuple[Run, ...]] = []
     for machine, view in serving.items():
         runs = view.rings.get(ring, ())
-        if runs in judged:  # nearly all daemons report the same runs
+        if runs in checked:  # nearly all daemons report the same runs
             continue
-        judged.append(runs)
+        checked.append(runs)
         yield from (f"{machine}, ring {ring}: {violation}" for violation in violations(runs, domain))
-        for owner, ranges in _owned(runs).items():
+        for owner, ranges in _ranges_by_owner(runs).items():
             if owner in removed and owner not in own:
                 texts = ", ".join(format_range(ring.family, addresses) for addresses in ranges)
                 yield f"{machine} believes that {texts} is {owner}'s, who was removed"
@@ -92,7 +92,7 @@ def _judge(
                 yield f"{machine} believes that {text} is {owner.name}'s, who does not know of it"
 
 
-def _owned(runs: Sequence[Run]) -> dict[Peer, list[Range]]:
+def _ranges_by_owner(runs: Sequence[Run]) -> dict[Peer, list[Range]]:
     owned: dict[Peer, list[Range]] = {}
     for run in runs:
         owned.setdefault(run.owner, []).append(Range(run.start, run.stop))

@@ -21,41 +21,43 @@ class Durability:
     name = "durability"
 
     def __init__(self) -> None:
-        self._told = Acknowledged()
-        self._adrift: list[Holder] = []
+        self._acknowledged = Acknowledged()
+        self._awaiting_move: list[Holder] = []
         """The durable keys whose daemon has left, and which have not appeared at another daemon yet."""
-        self._forgetful = False
+        self._has_lost_disk = False
         """Whether any daemon has lost its disk."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        question = self._told.hear(fact)
+        tracked = self._acknowledged.hear(fact)
         match fact:
             case Departed():
-                yield from self._leave(fact)
+                yield from self._check_departure(fact)
             case Moved():
-                self._adrift = [holder for holder in self._adrift if holder != (fact.machine, fact.key)]
+                self._awaiting_move = [
+                    holder for holder in self._awaiting_move if holder != (fact.machine, fact.key)
+                ]
             case Forgot():
-                self._forgetful = True
-            case Observed(settled=True) if not self._forgetful and not fact.gone:
-                for machine, key in self._adrift:
-                    if self._told.held((machine, key)) is not None:
+                self._has_lost_disk = True
+            case Observed(settled=True) if not self._has_lost_disk and not fact.gone:
+                for machine, key in self._awaiting_move:
+                    if self._acknowledged.held((machine, key)) is not None:
                         yield f"{machine} has left, and nobody else has what {key} holds"
             case _:
                 pass
-        if not isinstance(fact, Taken) or question is None or question.crossed or question.held is None:
+        if not isinstance(fact, Taken) or tracked is None or tracked.crossed or tracked.held is None:
             return
-        for address in question.held.addresses:
+        for address in tracked.held.addresses:
             if address not in fact.addresses:
                 yield (
-                    f"{question.asked.machine} had given {shown(address)} to {question.asked.key}, "
+                    f"{tracked.asked.machine} had given {shown(address)} to {tracked.asked.key}, "
                     "and found nothing of it when it was given back"
                 )
 
-    def _leave(self, departed: Departed) -> Iterator[str]:
+    def _check_departure(self, departed: Departed) -> Iterator[str]:
         """Reports pod addresses at a daemon that has left, and notes its durable keys, which must move."""
-        for holder in self._told.holders(departed.machine):
-            held = self._told.held(holder)
+        for holder in self._acknowledged.holders(departed.machine):
+            held = self._acknowledged.held(holder)
             if held is not None and held.durable:
-                self._adrift.append(holder)
+                self._awaiting_move.append(holder)
             else:
                 yield f"{departed.machine} has left while {holder[1]} held an address there"

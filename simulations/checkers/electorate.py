@@ -30,7 +30,7 @@ class Electorate:
         self.was_broken = False
         """Whether `is_broken` was ever true."""
         self._lost_at_replication: int | None = None
-        self._lives: dict[str, Peer] = {}
+        self._identities: dict[str, Peer] = {}
         """The latest identity of each machine."""
         self._known: dict[Peer, tuple[int, tuple[Peer, ...]]] = {}
         """For each identity, the number of its last decision and the electors after that decision."""
@@ -44,17 +44,17 @@ class Electorate:
         """Updates the electors and the lost identities from a fact."""
         match fact:
             case Elected():
-                self._lives[fact.machine] = fact.life
+                self._identities[fact.machine] = fact.life
                 self._known[fact.life] = fact.decisions, fact.electors
             case Observed():
                 if fact.replicated:
                     self._lost_at_replication = len(self.lost)
                 for machine, view in fact.views.items():
                     if view.configuration is not None:
-                        self._lives[machine] = view.life
+                        self._identities[machine] = view.life
                         self._known[view.life] = view.configuration.decisions, view.configuration.electors
-            case Forgot() | Emptied(for_good=True, lost=True) if fact.machine in self._lives:
-                self.lost.add(self._lives[fact.machine])
+            case Forgot() | Emptied(for_good=True, lost=True) if fact.machine in self._identities:
+                self.lost.add(self._identities[fact.machine])
             case Condemned():
                 self.lost.update(fact.lives)
             case Departed():
@@ -63,12 +63,12 @@ class Electorate:
                 return
         # The last decision may be known only to lost members. The others then continue from an earlier one,
         # so check the electors of both decisions.
-        left = (known for life, known in self._known.items() if life not in self.lost)
-        latest = (max(known, default=(0, ()))[1] for known in (self._known.values(), left))
-        self.is_broken = any(map(self._lacks_majority, latest))
+        surviving = (known for life, known in self._known.items() if life not in self.lost)
+        latest = (max(known, default=(0, ()))[1] for known in (self._known.values(), surviving))
+        self.is_broken = any(map(self._is_quorum_lost, latest))
         self.was_broken = self.was_broken or self.is_broken
 
-    def _lacks_majority(self, electors: Collection[Peer]) -> bool:
+    def _is_quorum_lost(self, electors: Collection[Peer]) -> bool:
         """Returns whether the lost electors form a quorum: a majority, or the half with the first elector."""
-        twice = 2 * len(self.lost.intersection(electors))
-        return twice > len(electors) or (twice == len(electors) > 0 and min(electors) in self.lost)
+        twice_lost = 2 * len(self.lost.intersection(electors))
+        return twice_lost > len(electors) or (twice_lost == len(electors) > 0 and min(electors) in self.lost)

@@ -19,26 +19,26 @@ class Fenced:
     name = "fenced"
 
     def __init__(self) -> None:
-        self._forgetful = False
+        self._has_lost_disk = False
         """Whether a daemon has lost its disk. There may then be no daemon left to grant its ranges."""
         self._restored = False
         """Whether a daemon was restored from a snapshot."""
-        self._changing = False
+        self._has_pool_changes = False
         """Whether a pool change was requested. A change withholds addresses while it waits for a daemon."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Forgot):
-            self._forgetful = True
+            self._has_lost_disk = True
             self._restored = self._restored or fact.older
-        self._changing = self._changing or isinstance(fact, Changing)
+        self._has_pool_changes = self._has_pool_changes or isinstance(fact, Changing)
         if not isinstance(fact, Observed) or not fact.settled:
             return
-        waits = self._changing and bool(fact.gone or self._forgetful)
+        change_may_wait = self._has_pool_changes and bool(fact.gone or self._has_lost_disk)
         for name, view in fact.views.items():
-            said = f": {'; '.join(view.conflicts)}" if view.conflicts else ""
+            details = f": {'; '.join(view.conflicts)}" if view.conflicts else ""
             if view.twice and not self._restored:
-                yield f"{name} has {view.twice} addresses that are in use twice{said}"
-            if view.withheld > view.lent and not waits:
-                yield f"{name} withholds {view.withheld} addresses, but only {view.lent} are lent{said}"
-            if view.foreign > view.twice and not (fact.gone or self._forgetful):
-                yield f"{name} has {view.foreign} addresses in use that it was not granted{said}"
+                yield f"{name} has {view.twice} addresses that are in use twice{details}"
+            if view.withheld > view.lent and not change_may_wait:
+                yield f"{name} withholds {view.withheld} addresses, but only {view.lent} are lent{details}"
+            if view.foreign > view.twice and not (fact.gone or self._has_lost_disk):
+                yield f"{name} has {view.foreign} addresses in use that it was not granted{details}"

@@ -28,45 +28,45 @@ class Idempotence:
     name = "idempotence"
 
     def __init__(self) -> None:
-        self._told = Acknowledged()
-        self._wishes: dict[str, Allocate] = {}
+        self._acknowledged = Acknowledged()
+        self._last_requests: dict[str, Allocate] = {}
         """The latest successful request of each key."""
-        self._changing = False
+        self._has_pool_changes = False
         """Whether any pool change was requested."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        self._changing = self._changing or isinstance(fact, Changing)
-        question = self._told.hear(fact)
-        if question is None:
+        self._has_pool_changes = self._has_pool_changes or isinstance(fact, Changing)
+        tracked = self._acknowledged.hear(fact)
+        if tracked is None:
             return
         match fact:
-            case Given() if not question.crossed:
-                if question.asked.wish is not None:
-                    self._wishes[question.asked.key] = question.asked.wish
-                yield from _compared(question, fact)
+            case Given() if not tracked.crossed:
+                if tracked.asked.wish is not None:
+                    self._last_requests[tracked.asked.key] = tracked.asked.wish
+                yield from _check_same_addresses(tracked, fact)
             case Refused() if fact.reason not in ALLOWED:
-                asked = question.asked
-                same = asked.wish is not None and self._wishes.get(asked.key) == asked.wish
-                yield from _refused(question, fact, same=same and not self._changing)
+                asked = tracked.asked
+                same = asked.wish is not None and self._last_requests.get(asked.key) == asked.wish
+                yield from _check_refusal(tracked, fact, same=same and not self._has_pool_changes)
             case _:
                 pass
 
 
-def _compared(question: Question, given: Given) -> Iterator[str]:
-    if question.held is not None and question.held.addresses != given.addresses:
-        told = ", ".join(map(shown, given.addresses))
-        first = ", ".join(map(shown, question.held.addresses))
-        asked = question.asked
-        yield f"{asked.machine} told {asked.key} that it has {first}, and when asked again {told}"
+def _check_same_addresses(tracked: Question, given: Given) -> Iterator[str]:
+    if tracked.held is not None and tracked.held.addresses != given.addresses:
+        second = ", ".join(map(shown, given.addresses))
+        first = ", ".join(map(shown, tracked.held.addresses))
+        asked = tracked.asked
+        yield f"{asked.machine} told {asked.key} that it has {first}, and when asked again {second}"
 
 
-def _refused(question: Question, refused: Refused, *, same: bool) -> Iterator[str]:
+def _check_refusal(tracked: Question, refused: Refused, *, same: bool) -> Iterator[str]:
     """
     Reports a rejected release, or a rejected request for a key that already has an allocation.
 
     `same` means that an identical request has succeeded before, so the client cannot be at fault.
     """
-    asked, held = question.asked, question.held
+    asked, held = tracked.asked, tracked.held
     if refused.reason == ELSEWHERE and (asked.durable or not asked.give):
         return
     if not asked.give:
@@ -74,7 +74,7 @@ def _refused(question: Question, refused: Refused, *, same: bool) -> Iterator[st
     elif (
         held is not None
         and held.since <= asked.when
-        and not question.crossed
+        and not tracked.crossed
         and (same or refused.reason not in CLIENTS_OWN)
     ):
         has = ", ".join(map(shown, held.addresses))

@@ -41,10 +41,10 @@ class Keys:
     name = "keys"
 
     def __init__(self) -> None:
-        self._others = Acknowledged()
+        self._ordinary = Acknowledged()
         """The allocations of ordinary keys."""
-        self._open: dict[int, NameAsked] = {}
-        self._crossed: set[int] = set()
+        self._pending: dict[int, NameAsked] = {}
+        self._outdated: set[int] = set()
         """The numbers of the pending requests whose responses may be outdated."""
         self._held: dict[str | None, _Held] = {}
         """The allocation that each key is guaranteed to hold."""
@@ -57,16 +57,16 @@ class Keys:
         """
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        question = self._others.hear(fact)
+        tracked = self._ordinary.hear(fact)
         match fact:
             case NameAsked():
-                self._ask(fact)
+                self._start_request(fact)
             case NameAnswered():
-                yield from self._answer(self._open.pop(fact.request), fact)
-            case Given() if question is not None:
+                yield from self._check_response(self._pending.pop(fact.request), fact)
+            case Given() if tracked is not None:
                 for held in self._held.values():
-                    if meet(held.addresses, self._others.addresses(question.holder)):
-                        yield f"{_told(held)}, and {question.asked.machine} gave it to {question.asked.key}"
+                    if meet(held.addresses, self._ordinary.addresses(tracked.holder)):
+                        yield f"{_describe(held)}, and {tracked.asked.machine} gave it to {tracked.asked.key}"
             case Forgot() | Condemned() | Removed() | Emptied(for_good=True):
                 self._end(lambda _asked: True)
             case Emptied():  # containers do not outlive their host
@@ -77,43 +77,43 @@ class Keys:
             case _:
                 pass
 
-    def _ask(self, asked: NameAsked) -> None:
+    def _start_request(self, asked: NameAsked) -> None:
         if asked.wish is None:
             self._end(lambda other: other.name == asked.name and asked.key in {None, other.key})
         elif asked.key in self._unsure or any(
-            other.wish is None and other.key == asked.key for other in self._open.values()
+            other.wish is None and other.key == asked.key for other in self._pending.values()
         ):
-            self._crossed.add(asked.request)
+            self._outdated.add(asked.request)
         if asked.remote:
             self._released_remotely.add(asked.key)
         if asked.request:
-            self._open[asked.request] = asked
+            self._pending[asked.request] = asked
 
-    def _end(self, chosen: Callable[[NameAsked], bool]) -> None:
+    def _end(self, matches: Callable[[NameAsked], bool]) -> None:
         """Drops the guarantees of all matching requests, and marks their pending responses as outdated."""
-        self._held = {key: held for key, held in self._held.items() if not chosen(held.asked)}
-        self._crossed.update(number for number, asked in self._open.items() if chosen(asked))
+        self._held = {key: held for key, held in self._held.items() if not matches(held.asked)}
+        self._outdated.update(number for number, asked in self._pending.items() if matches(asked))
 
-    def _answer(self, asked: NameAsked, response: NameAnswered) -> Iterator[str]:
-        crossed = asked.request in self._crossed
-        self._crossed.discard(asked.request)
+    def _check_response(self, asked: NameAsked, response: NameAnswered) -> Iterator[str]:
+        is_outdated = asked.request in self._outdated
+        self._outdated.discard(asked.request)
         if asked.wish is None or not response.addresses:
             return
         new = _Held(asked, response.addresses, response.when)
         if asked.wish.durable and not response.durable:
-            yield f"{_told(new)}, but not as durable, which the client asked for"
+            yield f"{_describe(new)}, but not as durable, which the client asked for"
         # An outdated response is wrong only if the other key held the address throughout the request.
-        since = asked.when if crossed else response.when
+        since = asked.when if is_outdated else response.when
         for held in (held for held in self._held.values() if held.since <= since):
             if held.asked.name != asked.name and meet(held.addresses, new.addresses):
-                yield f"{_told(new)}, but {_told(held)}"
-            elif held.asked.name == asked.name and held.addresses != new.addresses and not crossed:
-                yield f"{_told(new)}, but {_told(held)} before"
-        for machine, key in self._others.everybody():
-            other = self._others.held((machine, key))
+                yield f"{_describe(new)}, but {_describe(held)}"
+            elif held.asked.name == asked.name and held.addresses != new.addresses and not is_outdated:
+                yield f"{_describe(new)}, but {_describe(held)} before"
+        for machine, key in self._ordinary.everybody():
+            other = self._ordinary.held((machine, key))
             if other is not None and other.since <= since and meet(other.addresses, new.addresses):
-                yield f"{_told(new)}, but {key} at {machine} has it"
-        if not crossed:
+                yield f"{_describe(new)}, but {key} at {machine} has it"
+        if not is_outdated:
             self._held.setdefault(asked.key, new)
 
 
@@ -121,5 +121,5 @@ def _is_container(asked: NameAsked) -> bool:
     return asked.wish is not None and asked.wish.shared
 
 
-def _told(held: _Held) -> str:
+def _describe(held: _Held) -> str:
     return f"{held.asked.machine} told {held.asked.key} that it has {', '.join(map(shown, held.addresses))}"

@@ -29,9 +29,9 @@ class Liveness:
     name = "liveness"
 
     def __init__(self) -> None:
-        self._questions = Questions()
+        self._pending = Questions()
         self._settled_at = math.inf
-        self._late: set[int] = set()
+        self._overdue: set[int] = set()
         """The numbers of the requests that have already been reported as overdue."""
         self._paused_at: dict[str, float] = {}
         """For each machine, when its daemon was last seen paused."""
@@ -39,10 +39,10 @@ class Liveness:
         """Whether an identity is gone. Its sticky names are unavailable until it is removed."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._questions.hear(fact)
+        asked = self._pending.hear(fact)
         match fact:
             case Observed():
-                yield from self._look(fact)
+                yield from self._check_overdue(fact)
                 self._has_absent_owners |= bool(fact.gone)
                 if fact.settled:
                     self._settled_at = min(self._settled_at, fact.when)
@@ -50,21 +50,21 @@ class Liveness:
                 self._has_absent_owners = True
             case Refused() if asked is not None and asked.when >= self._settled_at:
                 is_named = asked.wish is not None and asked.wish.sticky
-                may_be_away = self._has_absent_owners and is_named and fact.reason == "not-ready"
-                if fact.reason not in EXCUSES and not may_be_away:
+                owner_may_be_down = self._has_absent_owners and is_named and fact.reason == "not-ready"
+                if fact.reason not in EXCUSES and not owner_may_be_down:
                     yield f"all is settled, and {asked.machine} refuses {asked.key}: {fact.detail}"
             case _:
                 pass
 
-    def _look(self, observed: Observed) -> Iterator[str]:
+    def _check_overdue(self, observed: Observed) -> Iterator[str]:
         self._paused_at.update(dict.fromkeys(observed.paused, observed.when))
-        for question in self._questions:
-            if question.when + ANSWER_S >= observed.when:
+        for asked in self._pending:
+            if asked.when + ANSWER_S >= observed.when:
                 break  # all later requests are in time as well
-            if self._paused_at.get(question.machine, -math.inf) + ANSWER_S >= observed.when:
+            if self._paused_at.get(asked.machine, -math.inf) + ANSWER_S >= observed.when:
                 continue
-            view = observed.views.get(question.machine)
-            if question.request not in self._late and view is not None and view.life == question.life:
-                self._late.add(question.request)
-                waited_s = observed.when - question.when
-                yield f"{question.machine} has not answered {question.key} for {waited_s:.1f} s"
+            view = observed.views.get(asked.machine)
+            if asked.request not in self._overdue and view is not None and view.life == asked.life:
+                self._overdue.add(asked.request)
+                waited_s = observed.when - asked.when
+                yield f"{asked.machine} has not answered {asked.key} for {waited_s:.1f} s"

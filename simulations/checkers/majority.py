@@ -37,52 +37,52 @@ class Majority:
     def __init__(self) -> None:
         self._is_connected = False
         self._earlier_names: set[str] = set()
-        self._open: dict[int, Asked | Changing] = {}
+        self._pending: dict[int, Asked | Changing] = {}
         """The pending requests that must succeed in time, by request number."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
         match fact:
             case Connected():
-                yield from self._unanswered(fact.when)
+                yield from self._check_overdue(fact.when)
                 self._is_connected = fact.holds
-                self._open.clear()
+                self._pending.clear()
             case Observed():
-                yield from self._unanswered(fact.when)
+                yield from self._check_overdue(fact.when)
             case Asked(give=True):
-                self._ask(fact)
+                self._start_request(fact)
             case Asked():  # a release cancels the pending requests of its key
-                self._open = {
+                self._pending = {
                     number: other
-                    for number, other in self._open.items()
+                    for number, other in self._pending.items()
                     if isinstance(other, Changing) or other.key != fact.key
                 }
             case Changing(only_adds=True) if self._is_connected:
-                self._open[fact.request] = fact
-            case Given() | Changed() | Refused() | Vanished() if fact.request in self._open:
-                yield from _judge(self._open.pop(fact.request), fact)
+                self._pending[fact.request] = fact
+            case Given() | Changed() | Refused() | Vanished() if fact.request in self._pending:
+                yield from _check_response(self._pending.pop(fact.request), fact)
             case _:
                 pass
 
-    def _ask(self, asked: Asked) -> None:
+    def _start_request(self, asked: Asked) -> None:
         name = sticky_name_of(asked.wish) if asked.wish is not None and asked.wish.sticky else ""
         if not self._is_connected and name:
             self._earlier_names.add(name)
         if self._is_connected and name not in self._earlier_names:
-            self._open[asked.request] = asked
+            self._pending[asked.request] = asked
 
-    def _unanswered(self, now: float) -> Iterator[str]:
-        for asked in [asked for asked in self._open.values() if asked.when + PROMPT_S < now]:
-            del self._open[asked.request]
-            yield f"{_told(asked)} has no answer after {now - asked.when:.1f} s"
+    def _check_overdue(self, now: float) -> Iterator[str]:
+        for asked in [asked for asked in self._pending.values() if asked.when + PROMPT_S < now]:
+            del self._pending[asked.request]
+            yield f"{_describe(asked)} has no answer after {now - asked.when:.1f} s"
 
 
-def _judge(asked: Asked | Changing, response: Given | Changed | Refused | Vanished) -> Iterator[str]:
+def _check_response(asked: Asked | Changing, response: Given | Changed | Refused | Vanished) -> Iterator[str]:
     if isinstance(response, Refused):
-        yield f"{_told(asked)} was refused: {response.reason}, {response.detail}"
+        yield f"{_describe(asked)} was refused: {response.reason}, {response.detail}"
     elif asked.when + PROMPT_S < response.when:
-        yield f"{_told(asked)} took {response.when - asked.when:.1f} s"
+        yield f"{_describe(asked)} took {response.when - asked.when:.1f} s"
 
 
-def _told(asked: Asked | Changing) -> str:
-    what = f"pool {asked.name}" if isinstance(asked, Changing) else f"{asked.key} at {asked.machine}"
-    return f"most electors are connected, but the request for {what}"
+def _describe(asked: Asked | Changing) -> str:
+    subject = f"pool {asked.name}" if isinstance(asked, Changing) else f"{asked.key} at {asked.machine}"
+    return f"most electors are connected, but the request for {subject}"

@@ -53,24 +53,24 @@ class Names:
     name = "names"
 
     def __init__(self) -> None:
-        self._questions = Questions()
+        self._pending = Questions()
         self._electorate = Electorate()
         self._names: dict[_Key, _Name] = {}
-        self._crossed: set[int] = set()
+        self._overlapping: set[int] = set()
         """The numbers of requests that overlapped with an allocation or release that opposes them."""
-        self._apart = False
+        self._served_stale = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._questions.hear(fact)
+        asked = self._pending.hear(fact)
         self._electorate.hear(fact)
         match fact:
             case Asked() if _name_of(fact):
-                self._ask(fact)
+                self._start_request(fact)
             case Given() if asked is not None:
-                yield from self._given(asked, fact)
+                yield from self._check_allocation(asked, fact)
             case Taken() if asked is not None and _name_of(asked) and fact.addresses:
-                yield from self._taken(asked, fact)
+                yield from self._check_release(asked, fact)
             case Owns():
                 self._note_holder(fact)
             case Observed(replicated=True):
@@ -78,17 +78,19 @@ class Names:
                     name.is_replicated = bool(name.addresses)
             case Observed(settled=True):
                 for machine, view in fact.views.items():
-                    back = (key for key in sorted(view.names) if self._names.get(key, _Name()).is_released)
-                    yield from (f"the name {key[1]} was released, and {machine} has it again" for key in back)
+                    revived = (key for key in sorted(view.names) if self._names.get(key, _Name()).is_released)
+                    yield from (
+                        f"the name {key[1]} was released, and {machine} has it again" for key in revived
+                    )
             case Forgot(apart=True):
-                self._apart = True
+                self._served_stale = True
             case _:
                 pass
         self._exempt()
 
     def _exempt(self) -> None:
         """Stops tracking the names that may legitimately have been lost."""
-        if self._apart:
+        if self._served_stale:
             self._names.clear()
         elif self._electorate.is_broken:
             self._exempt_names_of(self._electorate.lost)
@@ -111,7 +113,7 @@ class Names:
             if meeting(owns.ranges.get(RingId(network, Family.V6), ()), name_address(text)):
                 name.holders.add(owns.life)
 
-    def _ask(self, asked: Asked) -> None:
+    def _start_request(self, asked: Asked) -> None:
         key = _key_of(asked)
         name = self._names.setdefault(key, _Name())
         name.holders.add(asked.life)
@@ -119,30 +121,30 @@ class Names:
             name.is_released = False
         else:
             name.addresses, name.is_replicated = (), False
-        for other in self._questions:
+        for other in self._pending:
             if other.give != asked.give and _key_of(other) == key:
-                self._crossed.update((other.request, asked.request))
+                self._overlapping.update((other.request, asked.request))
 
-    def _given(self, asked: Asked, response: Given) -> Iterator[str]:
+    def _check_allocation(self, asked: Asked, response: Given) -> Iterator[str]:
         key, given = _key_of(asked), response.addresses
         for other, name in self._names.items():
             if other != key and meet(name.addresses, given):
                 name.addresses = ()
-                yield f"{asked.machine} gave {_listed(given)} of the name {other[1]} to {asked.key}"
-        if not _name_of(asked) or asked.request in self._crossed:
+                yield f"{asked.machine} gave {_format(given)} of the name {other[1]} to {asked.key}"
+        if not _name_of(asked) or asked.request in self._overlapping:
             return
         name = self._names.setdefault(key, _Name())
-        had, name.addresses = name.addresses, given
-        name.holders = {asked.life, *(other.life for other in self._questions if _key_of(other) == key)}
-        if had and had != given:
-            has, once = _listed(given), _listed(had)
-            yield f"{asked.machine} gave {has} to {asked.key} in the name {key[1]}, which had {once}"
+        previous, name.addresses = name.addresses, given
+        name.holders = {asked.life, *(other.life for other in self._pending if _key_of(other) == key)}
+        if previous and previous != given:
+            new, old = _format(given), _format(previous)
+            yield f"{asked.machine} gave {new} to {asked.key} in the name {key[1]}, which had {old}"
 
-    def _taken(self, asked: Asked, response: Taken) -> Iterator[str]:
+    def _check_release(self, asked: Asked, response: Taken) -> Iterator[str]:
         name, text = self._names.setdefault(_key_of(asked), _Name(holders={asked.life})), _name_of(asked)
         if name.is_released:
-            yield f"the name {text} was released, and {asked.machine} has {_listed(response.addresses)} again"
-        name.is_released = asked.request not in self._crossed
+            yield f"the name {text} was released, and {asked.machine} has {_format(response.addresses)} again"
+        name.is_released = asked.request not in self._overlapping
 
 
 def _key_of(asked: Asked) -> _Key:
@@ -156,5 +158,5 @@ def _name_of(asked: Asked) -> str:
     return asked.key.removeprefix(KEPT) if asked.key.startswith(KEPT) else ""
 
 
-def _listed(addresses: tuple[Address, ...]) -> str:
+def _format(addresses: tuple[Address, ...]) -> str:
     return ", ".join(map(shown, addresses))

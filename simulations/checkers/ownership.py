@@ -55,10 +55,10 @@ class Ownership:
     name = "ownership"
 
     def __init__(self) -> None:
-        self._shown: dict[str, Owns] = {}
+        self._reports: dict[str, Owns] = {}
         """The latest ownership report of each running daemon, by machine name."""
         self._condemned: set[Peer] = set()
-        self._apart = False
+        self._served_stale = False
         """Whether a restored daemon may still claim ranges that it owned in the past."""
         self._pools: dict[str, list[Pool]] = {}
         """Every definition that each pool may have had, by pool name."""
@@ -70,32 +70,36 @@ class Ownership:
             case Began():
                 self._pools = {pool.name: [pool] for pool in fact.pools}
             case Changing():
-                self._change(fact)
+                self._record_change(fact)
             case Refused():
                 self._vacated.pop(fact.request, None)
             case Forgot():
-                self._apart = self._apart or fact.apart
+                self._served_stale = self._served_stale or fact.apart
             case Condemned():
                 self._condemned.update(fact.lives)
-                self._shown = {
-                    name: owns for name, owns in self._shown.items() if owns.life not in fact.lives
+                self._reports = {
+                    name: owns for name, owns in self._reports.items() if owns.life not in fact.lives
                 }
             case Owns() if fact.life not in self._condemned:
-                self._shown[fact.machine] = fact
-                if not self._apart:
-                    yield from self._sweep(claim for owns in self._shown.values() for claim in _stated(owns))
+                self._reports[fact.machine] = fact
+                if not self._served_stale:
+                    yield from self._check_overlaps(
+                        claim for owns in self._reports.values() for claim in _claims_in_report(owns)
+                    )
             case Down():
-                self._shown.pop(fact.machine, None)
-            case Observed() if fact.settled or not self._apart:
+                self._reports.pop(fact.machine, None)
+            case Observed() if fact.settled or not self._served_stale:
                 views = [
                     (name, view) for name, view in fact.views.items() if view.life not in self._condemned
                 ]
-                claims = (claim for name, view in views if view.serving for claim in _seen(name, view))
-                yield from self._sweep(claims, settled=fact.settled)
+                claims = (
+                    claim for name, view in views if view.serving for claim in _claims_in_view(name, view)
+                )
+                yield from self._check_overlaps(claims, settled=fact.settled)
             case _:
                 pass
 
-    def _change(self, change: Changing) -> None:
+    def _record_change(self, change: Changing) -> None:
         before, wanted = self._pools.setdefault(change.name, []), [change.wanted] if change.wanted else []
         kept = domains_of(wanted)
         self._vacated[change.request] = {
@@ -103,16 +107,16 @@ class Ownership:
         }
         before += wanted
 
-    def _sweep(self, claims: Iterable[_Claim], *, settled: bool = False) -> Iterator[str]:
+    def _check_overlaps(self, claims: Iterable[_Claim], *, settled: bool = False) -> Iterator[str]:
         """Yields a message for each overlap between claims. The claims of one daemon never overlap."""
-        reaching: list[_Claim] = []
+        overlapping: list[_Claim] = []
         for claim in sorted(claims):
-            reaching = [
+            overlapping = [
                 other
-                for other in reaching
+                for other in overlapping
                 if other.ring == claim.ring and other.range.stop > claim.range.start
             ]
-            for other in reaching:
+            for other in overlapping:
                 common: tuple[Range, ...] = (
                     Range(claim.range.start, min(other.range.stop, claim.range.stop)),
                 )
@@ -124,7 +128,7 @@ class Ownership:
                 for part in common:
                     text = shown((claim.ring, part))
                     yield f"both {other.machine} and {claim.machine} show that they own {text}"
-            reaching.append(claim)
+            overlapping.append(claim)
 
 
 def _overrules(claim: _Claim, other: _Claim) -> bool:
@@ -132,13 +136,13 @@ def _overrules(claim: _Claim, other: _Claim) -> bool:
     return claim.generation > other.decisions
 
 
-def _stated(owns: Owns) -> Iterator[_Claim]:
+def _claims_in_report(owns: Owns) -> Iterator[_Claim]:
     for ring, ranges in owns.ranges.items():
         for part in ranges:
             yield _Claim(ring, part, owns.machine, owns.generations.get((ring, part), 0), owns.decisions)
 
 
-def _seen(machine: str, view: View) -> Iterator[_Claim]:
+def _claims_in_view(machine: str, view: View) -> Iterator[_Claim]:
     decisions = 0 if view.configuration is None else view.configuration.decisions
     for ring, runs in view.rings.items():
         for run in (run for run in runs if run.owner == view.life):

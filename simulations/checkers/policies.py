@@ -37,184 +37,192 @@ class Policies:
     name = "policies"
 
     def __init__(self) -> None:
-        self._questions = Questions()
-        self._seen: dict[str, list[Pool]] = {}
+        self._pending = Questions()
+        self._definitions: dict[str, list[Pool]] = {}
         """Every definition that each pool may have had, by pool name."""
-        self._changing: set[str] = set()
+        self._changed_networks: set[str] = set()
         """The networks in which a pool change was requested."""
-        self._told: set[str] = set()
+        self._allocated: set[str] = set()
         """The keys that have received an allocation."""
-        self._lives: dict[str, Peer] = {}
+        self._first_daemons: dict[str, Peer] = {}
         """The identity of the daemon at which each key was first requested."""
-        self._left: set[str] = set()
+        self._released: set[str] = set()
         """The keys whose release was requested. They may hold nothing, even if a later response says so."""
         self._used: dict[Peer, dict[str, tuple[Address, ...]]] = {}
         """The guaranteed pod addresses, by the daemon that allocated them and then by key."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._questions.hear(fact)
+        asked = self._pending.hear(fact)
         match fact:
             case Began():
-                self._seen = {pool.name: [pool] for pool in fact.pools if not is_for_names(pool)}
+                self._definitions = {pool.name: [pool] for pool in fact.pools if not is_for_names(pool)}
             case Changing():
-                self._change(fact)
+                self._record_change(fact)
             case Asked():
-                self._ask(fact)
+                self._record_request(fact)
             case Given() if asked is not None and asked.wish is not None:
-                yield from self._judge(asked, asked.wish, fact)
+                yield from self._check_allocation(asked, asked.wish, fact)
             case Refused() if asked is not None and asked.wish is not None:
-                yield from self._judge_refusal(asked, asked.wish, fact)
+                yield from self._check_refusal(asked, asked.wish, fact)
             case Emptied() | Forgot():
                 for identity in [peer for peer in self._used if peer.name == fact.machine]:
                     del self._used[identity]
             case _:
                 pass
 
-    def _change(self, fact: Changing) -> None:
-        seen = self._seen.setdefault(fact.name, [])
-        pools = [*seen, *([] if fact.wanted is None else [fact.wanted])]
-        self._changing.update(pool.network for pool in pools)
-        if fact.wanted is not None and fact.wanted not in seen:
-            seen.append(fact.wanted)
+    def _record_change(self, fact: Changing) -> None:
+        definitions = self._definitions.setdefault(fact.name, [])
+        pools = [*definitions, *([] if fact.wanted is None else [fact.wanted])]
+        self._changed_networks.update(pool.network for pool in pools)
+        if fact.wanted is not None and fact.wanted not in definitions:
+            definitions.append(fact.wanted)
 
-    def _ask(self, asked: Asked) -> None:
-        self._lives.setdefault(asked.key, asked.life)
+    def _record_request(self, asked: Asked) -> None:
+        self._first_daemons.setdefault(asked.key, asked.life)
         if not asked.give:
-            self._left.add(asked.key)
+            self._released.add(asked.key)
             for used in self._used.values():
                 used.pop(asked.key, None)
 
     # Allocations
 
-    def _judge(self, asked: Asked, wish: Allocate, given: Given) -> Iterator[str]:
-        if asked.key in self._told:
+    def _check_allocation(self, asked: Asked, request: Allocate, given: Given) -> Iterator[str]:
+        if asked.key in self._allocated:
             return
-        self._told.add(asked.key)
-        wants = wish.wants or (Want(),) * len(given.addresses)
+        self._allocated.add(asked.key)
+        wants = request.wants or (Want(),) * len(given.addresses)
         if len(wants) != len(given.addresses):
             yield f"{asked.key} wants {len(wants)} addresses, and was given {len(given.addresses)}"
             return
         for want, address in zip(wants, given.addresses, strict=True):
-            told = f"{asked.machine} gave {shown(address)} to {asked.key}"
-            found = [
-                _broken(pool, pool_range, wish, want, address, asked.node_labels)
-                for pool, pool_range in self._at(address)
+            description = f"{asked.machine} gave {shown(address)} to {asked.key}"
+            problems = [
+                _violated_policy(pool, pool_range, request, want, address, asked.node_labels)
+                for pool, pool_range in self._pools_at(address)
             ]
-            if found and all(found):
-                yield f"{told}, but {found[0]}"
-            if wish.routed and wish.network not in self._changing:
-                serving = self._serving(wish, want, asked.node_labels)
-                if not any(pool in serving for pool, _ in self._at(address)):
-                    yield f"{told}, although a pool with routes serves it"
-            expected = self._particular(wish, want, address[0].family, asked.node_labels)
+            if problems and all(problems):
+                yield f"{description}, but {problems[0]}"
+            if request.routed and request.network not in self._changed_networks:
+                serving = self._serving_pools(request, want, asked.node_labels)
+                if not any(pool in serving for pool, _ in self._pools_at(address)):
+                    yield f"{description}, although a pool with routes serves it"
+            expected = self._selected_address(request, want, address[0].family, asked.node_labels)
             if expected is not None and address[1] != expected:
-                yield f"{told}, who should have {shown((address[0], expected))}"
-        yield from self._count(asked, wish, given)
+                yield f"{description}, who should have {shown((address[0], expected))}"
+        yield from self._check_node_limit(asked, request, given)
 
-    def _at(self, address: Address) -> Iterator[tuple[Pool, PoolRange]]:
+    def _pools_at(self, address: Address) -> Iterator[tuple[Pool, PoolRange]]:
         """Yields each pool definition that contains an address, together with the matching pool range."""
-        ring, held = address
-        for pools in self._seen.values():
+        ring, span = address
+        for pools in self._definitions.values():
             for pool in pools:
                 for addresses in pool.ranges:
-                    if RingId(pool.network, addresses.family) == ring and addresses.range.covers(held):
+                    if RingId(pool.network, addresses.family) == ring and addresses.range.covers(span):
                         yield pool, addresses
 
-    def _particular(self, wish: Allocate, want: Want, family: Family, node_labels: Labels) -> Range | None:
+    def _selected_address(
+        self, request: Allocate, want: Want, family: Family, node_labels: Labels
+    ) -> Range | None:
         """Returns the address that a want selects by index or by name, or None if there is no known one."""
-        if wish.network in self._changing or want.within or want.prefix_length is not None:
+        if request.network in self._changed_networks or want.within or want.prefix_length is not None:
             return None
-        pools = self._serving(wish, want, node_labels)
+        pools = self._serving_pools(request, want, node_labels)
         if want.index is not None:
-            carrying = (
+            matching = (
                 pool for pool in pools if any(addresses.family is family for addresses in pool.ranges)
             )
-            return next((_numbered(pool, family, want.index) for pool in carrying), None)
-        kept = (preallocation for pool in pools for preallocation in pool.preallocations)
-        mine = (
+            return next((_address_at_index(pool, family, want.index) for pool in matching), None)
+        preallocations = (preallocation for pool in pools for preallocation in pool.preallocations)
+        own = (
             preallocation.address
-            for preallocation in kept
-            if preallocation.name == wish.name and preallocation.family is family
+            for preallocation in preallocations
+            if preallocation.name == request.name and preallocation.family is family
         )
-        return next((Range(address, address + 1) for address in mine), None)
+        return next((Range(address, address + 1) for address in own), None)
 
-    def _serving(self, wish: Allocate, want: Want, node_labels: Labels) -> list[Pool]:
+    def _serving_pools(self, request: Allocate, want: Want, node_labels: Labels) -> list[Pool]:
         """Returns the pools that may serve a want, in the order tried. Assumes that no pool has changed."""
         pools = [
-            seen[0] for _, seen in sorted(self._seen.items()) if seen and seen[0].network == wish.network
+            definitions[0]
+            for _, definitions in sorted(self._definitions.items())
+            if definitions and definitions[0].network == request.network
         ]
         named = [pool for name in want.pools for pool in pools if pool.name == name]
-        named = [pool for pool in named if not _unserved(pool, wish, want, node_labels)]
+        named = [pool for pool in named if not _why_not_served(pool, request, want, node_labels)]
         if want.local_first:
             named.sort(key=lambda pool: not _selects(pool.node_selector, dict(node_labels)))
         if want.pools and not want.fallback:
             return named
-        others = [pool for pool in pools if not _unserved(pool, wish, _unnamed(want), node_labels)]
+        others = [
+            pool for pool in pools if not _why_not_served(pool, request, _without_pools(want), node_labels)
+        ]
         routed = [
-            pool for pool in others if any((part.family, part.range) in wish.routed for part in pool.ranges)
+            pool
+            for pool in others
+            if any((part.family, part.range) in request.routed for part in pool.ranges)
         ]
         others = routed or others
         if not want.selector or want.pools:
             others.sort(key=lambda pool: not any(_selectors(pool)))
         return [*named, *(pool for pool in others if pool not in named)]
 
-    def _count(self, asked: Asked, wish: Allocate, given: Given) -> Iterator[str]:
+    def _check_node_limit(self, asked: Asked, request: Allocate, given: Given) -> Iterator[str]:
         """
         Reports if a daemon has allocated more addresses from a pool than its `node_limit` allows.
 
         Only pod allocations count, because durable allocations may have been transferred, and allocations
         with a TTL may have expired.
         """
-        lasts = not wish.durable and given.held_s is None
-        if not lasts or asked.key in self._left or self._lives[asked.key] != asked.life:
+        is_pod = not request.durable and given.held_s is None
+        if not is_pod or asked.key in self._released or self._first_daemons[asked.key] != asked.life:
             return
         used = self._used.setdefault(asked.life, {})
         used[asked.key] = given.addresses
-        for name in sorted({pool.name for address in given.addresses for pool, _ in self._at(address)}):
-            limits = [pool.node_limit for pool in self._seen[name]]
+        for name in sorted({pool.name for address in given.addresses for pool, _ in self._pools_at(address)}):
+            limits = [pool.node_limit for pool in self._definitions[name]]
             if None in limits:
                 continue
             count = sum(
                 address[1].size
                 for addresses in used.values()
                 for address in addresses
-                if {pool.name for pool, _ in self._at(address)} == {name}
+                if {pool.name for pool, _ in self._pools_at(address)} == {name}
             )
-            most = max(limit for limit in limits if limit is not None)
-            if count > most:
-                yield f"{asked.machine} has given {count} addresses of {name}, whose node_limit is {most}"
+            highest = max(limit for limit in limits if limit is not None)
+            if count > highest:
+                yield f"{asked.machine} has given {count} addresses of {name}, whose node_limit is {highest}"
 
     # Refusals
 
-    def _judge_refusal(self, asked: Asked, wish: Allocate, refused: Refused) -> Iterator[str]:
-        if refused.reason in WRONG and self._is_possible(wish, asked.node_labels):
+    def _check_refusal(self, asked: Asked, request: Allocate, refused: Refused) -> Iterator[str]:
+        if refused.reason in WRONG and self._is_possible(request, asked.node_labels):
             yield f"{asked.machine} refused {asked.key} what pools allow: {refused.detail}"
-        if NO_ADDRESSES in refused.detail and self._has_open_family(wish, asked.node_labels):
+        if NO_ADDRESSES in refused.detail and self._has_open_family(request, asked.node_labels):
             yield f"{asked.machine} refused {asked.key} for a reserved family: {refused.detail}"
 
-    def _has_open_family(self, wish: Allocate, node_labels: Labels) -> bool:
+    def _has_open_family(self, request: Allocate, node_labels: Labels) -> bool:
         """Returns whether a request specifies no family, and its pools have unreserved addresses."""
-        if wish.wants or wish.network in self._changing:
+        if request.wants or request.network in self._changed_networks:
             return False
-        parts = (part for pool in self._serving(wish, Want(), node_labels) for part in pool.ranges)
+        parts = (part for pool in self._serving_pools(request, Want(), node_labels) for part in pool.ranges)
         return any(subtract((part.range,), (*part.excluded, *part.reserved)) for part in parts)
 
-    def _is_possible(self, wish: Allocate, node_labels: Labels) -> bool:
+    def _is_possible(self, request: Allocate, node_labels: Labels) -> bool:
         """Returns whether the pools can certainly serve the whole request. False if they may have changed."""
-        wants = wish.wants or (Want(),)
-        return wish.network not in self._changing and all(
-            self._is_one_possible(wish, want, node_labels) for want in wants
+        wants = request.wants or (Want(),)
+        return request.network not in self._changed_networks and all(
+            self._is_want_possible(request, want, node_labels) for want in wants
         )
 
-    def _is_one_possible(self, wish: Allocate, want: Want, node_labels: Labels) -> bool:
+    def _is_want_possible(self, request: Allocate, want: Want, node_labels: Labels) -> bool:
         if want.prefix_length is not None:
             return False
-        pools = self._serving(wish, want, node_labels)
+        pools = self._serving_pools(request, want, node_labels)
         # The pools that the want specifies determine the family, even if only a fallback pool has addresses
         # for this node.
         named = [pool for pool in pools if pool.name in want.pools and not (want.family or want.within)]
         families = {addresses.family for pool in named or pools for addresses in pool.ranges}
-        carried = [
+        candidates = [
             (pool, addresses)
             for pool in pools
             for addresses in pool.ranges
@@ -222,29 +230,32 @@ class Policies:
             # Or the node has no block.
             if not pool.per_node or _selects(pool.node_selector, dict(node_labels))
         ]
-        is_particular = wish.sticky or wish.name or want.within or want.index is not None
-        if is_particular and any(pool.per_node for pool, _ in carried):
+        is_particular = request.sticky or request.name or want.within or want.index is not None
+        if is_particular and any(pool.per_node for pool, _ in candidates):
             return False  # a node has only the addresses of its own block, and they cannot move
         if want.within:
             return any(
-                not _broken(
+                not _violated_policy(
                     pool,
                     pool_range,
-                    wish,
+                    request,
                     want,
                     (RingId(pool.network, pool_range.family), addresses),
                     node_labels,
                 )
-                for pool, pool_range in carried
+                for pool, pool_range in candidates
                 for addresses in _each_choice(want, pool_range.range)
                 if pool_range.range.covers(addresses)
             )
         if want.index is None:
-            return any(subtract((pool_range.range,), pool_range.excluded) for _, pool_range in carried)
-        number = None if want.family is None else self._particular(wish, want, want.family, node_labels)
-        return number is not None and any(
-            pool_range.range.covers(number) and not _kept_from(pool, pool_range, wish, want, number)
-            for pool, pool_range in carried
+            return any(subtract((pool_range.range,), pool_range.excluded) for _, pool_range in candidates)
+        indexed = (
+            None if want.family is None else self._selected_address(request, want, want.family, node_labels)
+        )
+        return indexed is not None and any(
+            pool_range.range.covers(indexed)
+            and not _why_unavailable(pool, pool_range, request, want, indexed)
+            for pool, pool_range in candidates
         )
 
 
@@ -263,48 +274,52 @@ def _each_choice(want: Want, among: Range) -> Iterator[Range]:
             yield addresses
 
 
-def _unnamed(want: Want) -> Want:
+def _without_pools(want: Want) -> Want:
     """Returns a copy of a want that specifies no pools, which is how its fallback pools are chosen."""
     return replace(want, pools=(), selector="" if want.pools else want.selector, fallback=False)
 
 
-def _broken(
-    pool: Pool, one: PoolRange, wish: Allocate, want: Want, address: Address, node_labels: Labels
+def _violated_policy(
+    pool: Pool, pool_range: PoolRange, request: Allocate, want: Want, address: Address, node_labels: Labels
 ) -> str:
     """Returns why a client must not get an address from a pool range, or an empty string if it may."""
-    ring, held = address
+    ring, span = address
     if want.family not in {None, ring.family}:
         return f"IPv{want.family} was wanted"
-    if want.within and not any(addresses.covers(held) for addresses in want.within):
+    if want.within and not any(addresses.covers(span) for addresses in want.within):
         return "wanted another one"
-    return _kept_from(pool, one, wish, want, held) or _unserved(pool, wish, want, node_labels)
+    return _why_unavailable(pool, pool_range, request, want, span) or _why_not_served(
+        pool, request, want, node_labels
+    )
 
 
-def _kept_from(pool: Pool, one: PoolRange, wish: Allocate, want: Want, held: Range) -> str:
+def _why_unavailable(pool: Pool, pool_range: PoolRange, request: Allocate, want: Want, span: Range) -> str:
     """Returns why a pool keeps an address from this request, or an empty string if it does not."""
-    exact = want.index is not None or want.within == (held,)
-    if any(addresses.meet(held) for addresses in one.excluded):
+    exact = want.index is not None or want.within == (span,)
+    if any(addresses.meet(span) for addresses in pool_range.excluded):
         return f"pool {pool.name} excludes it"
-    if not exact and one.gateway is not None and one.gateway in held:
+    if not exact and pool_range.gateway is not None and pool_range.gateway in span:
         return f"it is a gateway of pool {pool.name}"
-    mine = {preallocation.address for preallocation in pool.preallocations if preallocation.name == wish.name}
+    own = {
+        preallocation.address for preallocation in pool.preallocations if preallocation.name == request.name
+    }
     for preallocation in pool.preallocations:
         if (
-            preallocation.family is one.family
-            and preallocation.address in held
-            and preallocation.name != wish.name
+            preallocation.family is pool_range.family
+            and preallocation.address in span
+            and preallocation.name != request.name
         ):
             return f"pool {pool.name} keeps it for {preallocation.name}"
-    if not exact and held.start not in mine and any(addresses.meet(held) for addresses in one.reserved):
+    if not exact and span.start not in own and any(addresses.meet(span) for addresses in pool_range.reserved):
         return f"it is reserved in pool {pool.name}, and was not asked for"
     return ""
 
 
-def _unserved(pool: Pool, wish: Allocate, want: Want, node_labels: Labels) -> str:
+def _why_not_served(pool: Pool, request: Allocate, want: Want, node_labels: Labels) -> str:
     """Returns why a pool does not serve a want, or an empty string if it does."""
-    told = _told(wish.subject, node_labels)
-    selects = all(_selects(text, labels) for text, labels in zip(_selectors(pool), told, strict=True))
-    if pool.restricted and wish.subject.name and not selects:
+    label_sets = _label_sets(request.subject, node_labels)
+    selects = all(_selects(text, labels) for text, labels in zip(_selectors(pool), label_sets, strict=True))
+    if pool.restricted and request.subject.name and not selects:
         return f"pool {pool.name} is restricted"
     if pool.name in want.pools:
         return ""
@@ -331,18 +346,18 @@ def _selectors(pool: Pool) -> Sequence[str]:
     return pool.node_selector, pool.namespace_selector, pool.pod_selector
 
 
-def _told(subject: Subject, node_labels: Labels) -> Sequence[Mapping[str, str] | None]:
+def _label_sets(subject: Subject, node_labels: Labels) -> Sequence[Mapping[str, str] | None]:
     """Returns the node, namespace and pod labels of a request, in the order of `_selectors`."""
-    said = (subject.namespace_labels, subject.labels)
-    return dict(node_labels), *(None if labels is None else dict(labels) for labels in said)
+    label_sets = (subject.namespace_labels, subject.labels)
+    return dict(node_labels), *(None if labels is None else dict(labels) for labels in label_sets)
 
 
-def _numbered(pool: Pool, family: Family, index: int) -> Range | None:
+def _address_at_index(pool: Pool, family: Family, index: int) -> Range | None:
     """Returns the address at an index, counting through a pool's ranges of one family."""
-    left = index
+    offset = index
     for addresses in pool.ranges:
         if addresses.family is family:
-            if left < addresses.range.size:
-                return Range(addresses.range.start + left, addresses.range.start + left + 1)
-            left -= addresses.range.size
+            if offset < addresses.range.size:
+                return Range(addresses.range.start + offset, addresses.range.start + offset + 1)
+            offset -= addresses.range.size
     return None

@@ -55,119 +55,124 @@ class Pools:
     name = "pools"
 
     def __init__(self) -> None:
-        self._told = Acknowledged()
+        self._acknowledged = Acknowledged()
         self._began = False
         """Whether the initial pools are known. Until then, allocations are not checked against the pools."""
-        self._open: dict[int, _Change] = {}
+        self._pending: dict[int, _Change] = {}
         self._repeats: dict[int, tuple[Changing, list[Pool | None]]] = {}
         """The pending requests that change nothing, each with the definitions that its pool may have had."""
-        self._certain: dict[str, tuple[Pool | None, ...]] = {}
+        self._confirmed: dict[str, tuple[Pool | None, ...]] = {}
         """The possible definitions of each pool as of its last confirmed change. None means no pool."""
-        self._since: dict[str, list[_Change]] = {}
+        self._unconfirmed: dict[str, list[_Change]] = {}
         """
         The changes of each pool that may have taken effect since its last confirmed change, or still may.
         """
-        self._wanted: dict[str, list[Pool | None]] = {}
+        self._requested: dict[str, list[Pool | None]] = {}
         """Every definition that was ever requested for each pool."""
         self._electorate = Electorate()
         self._domains: dict[RingId, tuple[Range, ...]] = {}
         """The addresses of all pools that may exist, by ring."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        question = self._told.hear(fact)
+        tracked = self._acknowledged.hear(fact)
         was_broken = self._electorate.was_broken
         self._electorate.hear(fact)
         if self._electorate.was_broken != was_broken:
-            self._look_again()
+            self._update_domains()
         match fact:
             case Began():
                 self._began = True
-                self._certain = {pool.name: (pool,) for pool in fact.pools}
-                self._wanted = {pool.name: [pool] for pool in fact.pools}
+                self._confirmed = {pool.name: (pool,) for pool in fact.pools}
+                self._requested = {pool.name: [pool] for pool in fact.pools}
                 self._domains = domains_of(fact.pools)
             case Changing():
-                self._ask(fact)
+                self._start_change(fact)
             case Changed() | Refused() | Vanished() if fact.request in self._repeats:
-                yield from self._end_repeat(fact)
+                yield from self._check_repeat(fact)
             case Changed():
-                yield from self._confirm(fact)
-            case Refused() if fact.request in self._open:
-                yield from self._refuse(fact)
+                yield from self._check_confirmation(fact)
+            case Refused() if fact.request in self._pending:
+                yield from self._check_refusal(fact)
             case Vanished():
-                self._open.pop(fact.request, None)
-            case Given() if question is not None and self._began:
-                yield from self._outside(question.holder)
+                self._pending.pop(fact.request, None)
+            case Given() if tracked is not None and self._began:
+                yield from self._check_inside_pools(tracked.holder)
             case Observed(settled=True):
                 yield from self._compare(fact)
             case _:
                 pass
 
-    def _ask(self, asked: Changing) -> None:
+    def _start_change(self, asked: Changing) -> None:
         if asked.is_repeat:
-            self._repeats[asked.request] = asked, list(self._possible(asked.name))
+            self._repeats[asked.request] = asked, list(self._possible_definitions(asked.name))
             return
         for repeat, definitions in self._repeats.values():
             if repeat.name == asked.name:
                 definitions.append(asked.wanted)
         change = _Change(asked)
-        others = self._since.setdefault(asked.name, [])
+        others = self._unconfirmed.setdefault(asked.name, [])
         for other in others:
             other.beside.append(change)
         change.beside.extend(others)
         others.append(change)
-        self._open[asked.request] = change
-        self._wanted.setdefault(asked.name, []).append(asked.wanted)
-        self._look_again()
+        self._pending[asked.request] = change
+        self._requested.setdefault(asked.name, []).append(asked.wanted)
+        self._update_domains()
 
-    def _end_repeat(self, response: Changed | Refused | Vanished) -> Iterator[str]:
+    def _check_repeat(self, response: Changed | Refused | Vanished) -> Iterator[str]:
         asked, definitions = self._repeats.pop(response.request)
-        if isinstance(response, Changed) and asked.wanted not in (*definitions, *self._possible(asked.name)):
+        if isinstance(response, Changed) and asked.wanted not in (
+            *definitions,
+            *self._possible_definitions(asked.name),
+        ):
             yield f"an operator was told that pool {asked.name} is {asked.wanted}, but that is outdated"
 
-    def _confirm(self, told: Changed) -> Iterator[str]:
-        change = self._open.pop(told.request)
+    def _check_confirmation(self, response: Changed) -> Iterator[str]:
+        change = self._pending.pop(response.request)
         name, wanted = change.asked.name, change.asked.wanted
-        if told.pool != wanted:
-            yield f"pool {name} was to be {wanted}, and the operator was told that it is {told.pool}"
-        beside = [call for call in change.beside if not call.refused]
-        self._certain[name] = (wanted, *(call.asked.wanted for call in beside))
+        if response.pool != wanted:
+            yield f"pool {name} was to be {wanted}, and the operator was told that it is {response.pool}"
+        concurrent = [other for other in change.beside if not other.refused]
+        self._confirmed[name] = (wanted, *(other.asked.wanted for other in concurrent))
         # A change that is still pending may take effect later. All others have failed or took effect earlier.
-        self._since[name] = [call for call in self._since[name] if call.asked.request in self._open]
-        yield from self._narrow()
+        self._unconfirmed[name] = [
+            other for other in self._unconfirmed[name] if other.asked.request in self._pending
+        ]
+        yield from self._narrow_domains()
 
-    def _refuse(self, told: Refused) -> Iterator[str]:
-        change = self._open.pop(told.request)
+    def _check_refusal(self, response: Refused) -> Iterator[str]:
+        change = self._pending.pop(response.request)
         name = change.asked.name
         change.refused = True
-        if change in self._since[name]:
-            self._since[name].remove(change)
-        if told.reason not in REFUSALS:
-            yield f"a change of pool {name} was refused: {told.reason}, {told.detail}"
-        yield from self._narrow()
+        if change in self._unconfirmed[name]:
+            self._unconfirmed[name].remove(change)
+        if response.reason not in REFUSALS:
+            yield f"a change of pool {name} was refused: {response.reason}, {response.detail}"
+        yield from self._narrow_domains()
 
-    def _possible(self, name: str) -> Iterator[Pool | None]:
+    def _possible_definitions(self, name: str) -> Iterator[Pool | None]:
         """Yields the definitions that a pool may currently have. None means that it does not exist."""
         if self._electorate.was_broken:
             yield None
-            yield from self._wanted.get(name, ())
-        yield from self._certain.get(name, (None,))
-        yield from (call.asked.wanted for call in self._since.get(name, ()))
+            yield from self._requested.get(name, ())
+        yield from self._confirmed.get(name, (None,))
+        yield from (other.asked.wanted for other in self._unconfirmed.get(name, ()))
 
-    def _look_again(self) -> None:
-        names = sorted(self._certain.keys() | self._since.keys())
-        pools = [pool for name in names for pool in self._possible(name) if pool is not None]
+    def _update_domains(self) -> None:
+        names = sorted(self._confirmed.keys() | self._unconfirmed.keys())
+        pools = [pool for name in names for pool in self._possible_definitions(name) if pool is not None]
         self._domains = domains_of(pools)
 
-    def _narrow(self) -> Iterator[str]:
+    def _narrow_domains(self) -> Iterator[str]:
         """Drops definitions that are no longer possible, and reports keys that are then outside the pools."""
         before = self._domains
-        self._look_again()
+        self._update_domains()
         if any(subtract(ranges, self._domains.get(ring, ())) for ring, ranges in before.items()):
-            for holder in self._told.everybody():
-                yield from self._outside(holder)
+            for holder in self._acknowledged.everybody():
+                yield from self._check_inside_pools(holder)
 
-    def _outside(self, holder: Holder) -> Iterator[str]:
-        for ring, addresses in self._told.addresses(holder):
+    def _check_inside_pools(self, holder: Holder) -> Iterator[str]:
+        for ring, addresses in self._acknowledged.addresses(holder):
             if subtract((addresses,), self._domains.get(ring, ())):
                 yield f"{holder[1]} at {holder[0]} has {shown((ring, addresses))}, which belongs to no pool"
 
@@ -176,6 +181,6 @@ class Pools:
             if view.serving and view.pools is not None:
                 yield from (f"{machine} has pools that cannot be: {clash}" for clash in clashes(view.pools))
                 pools = {pool.name: pool for pool in view.pools if pool != automatic_pool(pool.network)}
-                for name in sorted(pools.keys() | self._certain.keys() | self._since.keys()):
-                    if pools.get(name) not in list(self._possible(name)):
+                for name in sorted(pools.keys() | self._confirmed.keys() | self._unconfirmed.keys()):
+                    if pools.get(name) not in list(self._possible_definitions(name)):
                         yield f"{machine} knows pool {name} as {pools.get(name)}, which nobody was told"

@@ -29,37 +29,37 @@ class Progress:
     name = "progress"
 
     def __init__(self) -> None:
-        self._questions = Questions()
+        self._pending = Questions()
         self._reachable: Reachable | None = None
         self._open: dict[int, Changing] = {}
-        self._since = 0.0
+        self._last_progress_at = 0.0
         """When the last change completed, or when the first of the pending changes was requested."""
         self._created: dict[str, float] = {}
         """When the operator received the confirmation for each pool, by pool name."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._questions.hear(fact)
+        asked = self._pending.hear(fact)
         if self._reachable is not None:
-            yield from self._judge(fact, asked, decision_s(self._reachable.round_trip_s))
+            yield from self._check(fact, asked, decision_s(self._reachable.round_trip_s))
         if isinstance(fact, Reachable):
             self._reachable = fact if fact.holds else None
             self._open.clear()
             self._created.clear()
 
-    def _judge(self, fact: Fact, asked: Asked | None, bound_s: float) -> Iterator[str]:
+    def _check(self, fact: Fact, asked: Asked | None, bound_s: float) -> Iterator[str]:
         if (
             self._open
             and isinstance(fact, Observed | Changed | Reachable)
-            and self._since + bound_s < fact.when
+            and self._last_progress_at + bound_s < fact.when
         ):
             yield f"most electors are connected, but no change of {len(self._open)} is made in {bound_s:g} s"
             self._open.clear()
         match fact:
             case Changing(only_adds=True):
-                self._since = self._since if self._open else fact.when
+                self._last_progress_at = self._last_progress_at if self._open else fact.when
                 self._open[fact.request] = fact
             case Changed() if fact.request in self._open:
-                self._since = self._created[self._open.pop(fact.request).name] = fact.when
+                self._last_progress_at = self._created[self._open.pop(fact.request).name] = fact.when
             case Refused() if fact.request in self._open:
                 name = self._open.pop(fact.request).name
                 yield f"most electors are connected, but the change of pool {name} is refused: {fact.detail}"

@@ -91,7 +91,7 @@ class Records:
 
     def __init__(self) -> None:
         self._keys: dict[str, _Key] = {}
-        self._questions = Questions()
+        self._pending = Questions()
         self._other_durable: set[str] = set()
         """
         The durable keys of the regular clients, which send `Asked` instead of `RecordAsked`.
@@ -101,19 +101,19 @@ class Records:
         self._electors: dict[str, int] = {}
         """The number of electors that each daemon knows, by machine name."""
         self._lost: set[Peer] = set()
-        self._lives: dict[str, set[Peer]] = {}
+        self._identities: dict[str, set[Peer]] = {}
         self._is_redundant = False
-        self._is_apart = False
+        self._served_stale = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
         self._cause = "none"
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._questions.hear(fact)
+        asked = self._pending.hear(fact)
         match fact:
             case RecordAsked():
-                self._ask(fact)
+                self._start_request(fact)
             case RecordAnswered():
-                yield from self._answer(fact)
+                yield from self._check_response(fact)
             case Replicated():
                 yield from self._audit(fact)
             case Asked(give=True, durable=True, wish=wish) if wish and not (wish.name or wish.ttl_s):
@@ -133,31 +133,31 @@ class Records:
         match fact:
             case Elected():
                 self._electors[fact.machine] = len(fact.electors)
-                lives = self._lives.setdefault(fact.machine, set())
-                if lives and fact.life not in lives:
+                identities = self._identities.setdefault(fact.machine, set())
+                if identities and fact.life not in identities:
                     self._end_identity(fact.machine)
-                lives.add(fact.life)
+                identities.add(fact.life)
             case Forgot():
-                self._is_apart = self._is_apart or fact.apart
-                self._lose(fact.machine, fact.cause or ("rolled-back" if fact.older else "replaced"))
+                self._served_stale = self._served_stale or fact.apart
+                self._apply_loss(fact.machine, fact.cause or ("rolled-back" if fact.older else "replaced"))
             case Emptied(for_good=True, lost=True) | Departed():
-                self._lose(fact.machine, "removed")
+                self._apply_loss(fact.machine, "removed")
             case Condemned():
                 for life in fact.lives:
                     if life not in self._lost:
-                        self._lose(life.name, "removed")
+                        self._apply_loss(life.name, "removed")
             case _:
                 pass
 
     def _end_identity(self, machine: str) -> None:
         """Excuses the unreplicated releases of a machine whose daemon has taken a new identity."""
         for key in self._keys.values():
-            if key.addresses == () and not key.is_replicated and key.life in self._lives[machine]:
+            if key.addresses == () and not key.is_replicated and key.life in self._identities[machine]:
                 key.addresses = None
 
-    def _lose(self, machine: str, cause: str) -> None:
+    def _apply_loss(self, machine: str, cause: str) -> None:
         """Records a loss at a machine, and drops the statements that the loss excuses."""
-        self._lost |= self._lives.get(machine, set())
+        self._lost |= self._identities.get(machine, set())
         for key in self._keys.values():
             key.is_crossed = key.asked is not None
             if not self._is_redundant or (machine in key.holders and not key.is_replicated):
@@ -166,51 +166,51 @@ class Records:
 
     # Statements
 
-    def _ask(self, asked: RecordAsked) -> None:
+    def _start_request(self, asked: RecordAsked) -> None:
         key = self._keys.setdefault(asked.key, _Key(asked.kind))
         key.asked, key.is_crossed, key.quiet_at = asked, False, math.inf
         key.holders.add(asked.machine)
         if asked.give != bool(key.addresses):
             key.addresses = None
 
-    def _answer(self, response: RecordAnswered) -> Iterator[str]:
+    def _check_response(self, response: RecordAnswered) -> Iterator[str]:
         key = self._keys[response.key]
         asked, key.asked, key.quiet_at = key.asked, None, response.when + QUIET_S
         assert asked is not None
-        had, has = key.addresses, response.addresses
+        old, new = key.addresses, response.addresses
         key.holders |= response.holders
-        if has is None:
-            if had and response.is_healthy:
-                text = f"{asked.machine} rejected {response.key}, which has {_listed(had)}: {response.detail}"
+        if new is None:
+            if old and response.is_healthy:
+                text = f"{asked.machine} rejected {response.key}, which has {_format(old)}: {response.detail}"
                 yield from self._report("refused", key, text)
             return
-        if had and had != has:
-            text = f"{asked.machine} gave {_listed(has)} to {response.key}, which had {_listed(had)}"
+        if old and old != new:
+            text = f"{asked.machine} gave {_format(new)} to {response.key}, which had {_format(old)}"
             yield from self._report("changed", key, text)
-        yield from self._check_taken(response.key, asked.machine, has)
-        if had != has:
+        yield from self._check_taken(response.key, asked.machine, new)
+        if old != new:
             waits_for_quorum = key.kind == "sticky" or (key.kind == "cluster" and asked.give)
             has_two_disks = response.is_healthy or min(self._electors.values(), default=0) >= QUORUM_OF_TWO
-            key.addresses = None if key.is_crossed else has
-            key.life = max(self._lives.get(asked.machine, ()), default=None)
+            key.addresses = None if key.is_crossed else new
+            key.life = max(self._identities.get(asked.machine, ()), default=None)
             key.stated_at, key.is_replicated = response.when, waits_for_quorum and has_two_disks
 
     def _release_other(self, asked: Asked, response: Taken) -> Iterator[str]:
         key = self._keys.setdefault(asked.key, _Key("ordinary"))
         if key.addresses == () and key.is_replicated:
-            addresses = _listed(response.addresses)
+            addresses = _format(response.addresses)
             text = f"{asked.key} was released, and {asked.machine} had {addresses} for it again"
             yield from self._report("revived", key, text)
-        if not any(other.give and other.key == asked.key for other in self._questions):
+        if not any(other.give and other.key == asked.key for other in self._pending):
             key.addresses, key.stated_at, key.is_replicated = (), response.when, False
             key.holders.add(asked.machine)
 
     # Checks
 
-    def _check_taken(self, taker: str, machine: str, addresses: Sequence[Address]) -> Iterator[str]:
+    def _check_taken(self, new_key: str, machine: str, addresses: Sequence[Address]) -> Iterator[str]:
         for name, key in self._keys.items():
-            if key.addresses and name != taker and meet(key.addresses, addresses):
-                text = f"{machine} gave {_listed(key.addresses)} to {taker}, but {name} has it"
+            if key.addresses and name != new_key and meet(key.addresses, addresses):
+                text = f"{machine} gave {_format(key.addresses)} to {new_key}, but {name} has it"
                 yield from self._report("taken", key, text)
 
     def _audit(self, fact: Replicated) -> Iterator[str]:
@@ -232,15 +232,15 @@ class Records:
         if key.addresses is None:
             return
         wrong = [holding for holding in holdings if holding.addresses != key.addresses]
-        found = "; ".join(f"{each.machine} has {_listed(each.addresses)} for {each.key}" for each in wrong)
+        found = "; ".join(f"{each.machine} has {_format(each.addresses)} for {each.key}" for each in wrong)
         if not key.addresses:
             if wrong:
                 yield from self._report("revived", key, f"{name} was released, but {found}")
         elif len(wrong) == len(holdings):
-            text = f"{name} had {_listed(key.addresses)}, but {found or 'no daemon has the key'}"
+            text = f"{name} had {_format(key.addresses)}, but {found or 'no daemon has the key'}"
             yield from self._report("missing", key, text)
         elif wrong:
-            yield from self._report("leftover", key, f"{name} has {_listed(key.addresses)}, but {found}")
+            yield from self._report("leftover", key, f"{name} has {_format(key.addresses)}, but {found}")
 
     def _report(self, rule: str, key: _Key, text: str) -> Iterator[str]:
         """
@@ -250,9 +250,9 @@ class Records:
         """
         key.addresses = None
         tag = f"{rule}/{key.kind}/{self._cause}"
-        if not self._is_apart:
+        if not self._served_stale:
             yield f"[{tag}] {text} (stated at {key.stated_at:.2f} s)"
 
 
-def _listed(addresses: Sequence[Address]) -> str:
+def _format(addresses: Sequence[Address]) -> str:
     return ", ".join(map(shown, addresses))

@@ -28,7 +28,7 @@ class Replicas:
         self._electorate = Electorate()
         self._replicated: dict[tuple[Address, ...], str] = {}
         """The keys of the replicated allocations, by their addresses."""
-        self._asked: dict[int, str] = {}
+        self._pending: dict[int, str] = {}
         """The key of each pending request for a cluster-wide key, by request number."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
@@ -40,9 +40,9 @@ class Replicas:
             case NameAsked(wish=None):
                 self._release(fact.name.removeprefix(CLUSTER))
             case NameAsked(key=str(key)):
-                self._asked[fact.request] = key
+                self._pending[fact.request] = key
             case NameAnswered():
-                asked = self._asked.pop(fact.request, None)
+                asked = self._pending.pop(fact.request, None)
                 if asked is not None and fact.durable and losses == 0:
                     self._replicated[fact.addresses] = asked
             case Observed(replicated=True):
@@ -55,5 +55,5 @@ class Replicas:
                 pass
 
     def _release(self, released: str) -> None:
-        self._asked = {number: key for number, key in self._asked.items() if key != released}
+        self._pending = {number: key for number, key in self._pending.items() if key != released}
         self._replicated = {held: key for held, key in self._replicated.items() if key != released}

@@ -24,20 +24,20 @@ class Sequential:
     name = "sequential"
 
     def __init__(self) -> None:
-        self._questions = Questions()
+        self._pending = Questions()
         self._pools: frozenset[str] = frozenset()
         """The sequential pools to check. Empty before the cluster settles, and after a release or change."""
-        self._first: dict[str, int] = {}
+        self._first_request: dict[str, int] = {}
         """The number of each key's first request. A repeated request returns the existing allocation."""
-        self._alone: int | None = None
+        self._sole_request: int | None = None
         """
         The number of the latest request if no other request was pending at the time, and otherwise None.
         """
-        self._given: dict[tuple[str, RingId], tuple[Address, Asked]] = {}
+        self._last_allocated: dict[tuple[str, RingId], tuple[Address, Asked]] = {}
         """The last address allocated without concurrent requests, and its request, by pool and ring."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._questions.hear(fact)
+        asked = self._pending.hear(fact)
         match fact:
             case Observed(settled=True):
                 pools = next((view.pools for view in fact.views.values() if view.pools is not None), ())
@@ -46,32 +46,32 @@ class Sequential:
                 # With `per_node`, the order holds only within the block of each node.
                 ordered = (pool for pool in pools if pool.order is Order.SEQUENTIAL and not pool.per_node)
                 self._pools = frozenset(pool.name for pool in ordered) - cooling
-                self._given.clear()
+                self._last_allocated.clear()
             case Asked():
-                self._first.setdefault(fact.key, fact.request)
-                self._alone = fact.request if len(list(self._questions)) == 1 else None
+                self._first_request.setdefault(fact.key, fact.request)
+                self._sole_request = fact.request if len(list(self._pending)) == 1 else None
             case Changing() | Taken(addresses=(_, *_)):
                 self._pools = frozenset()
-            case Given(addresses=(first, *_)) if asked and self._first[asked.key] == asked.request:
-                yield from self._judge(_any_of(asked), asked, first)
+            case Given(addresses=(first, *_)) if asked and self._first_request[asked.key] == asked.request:
+                yield from self._check_order(_requested_pool(asked), asked, first)
             case _:
                 pass
 
-    def _judge(self, pool: str, asked: Asked, address: Address) -> Iterator[str]:
+    def _check_order(self, pool: str, asked: Asked, address: Address) -> Iterator[str]:
         if pool not in self._pools:
             return
-        ring, what = address
-        held, before = self._given.get((pool, ring), (None, asked))
-        if held is not None and what.start < held[1].start:
+        ring, span = address
+        previous, earlier = self._last_allocated.get((pool, ring), (None, asked))
+        if previous is not None and span.start < previous[1].start:
             yield (
-                f"{before.machine} gave {shown(held)} to {before.key}, and not {shown(address)}, "
+                f"{earlier.machine} gave {shown(previous)} to {earlier.key}, and not {shown(address)}, "
                 f"which was free in pool {pool}"
             )
-        elif asked.request == self._alone:
-            self._given[pool, ring] = (address, asked)
+        elif asked.request == self._sole_request:
+            self._last_allocated[pool, ring] = (address, asked)
 
 
-def _any_of(asked: Asked) -> str:
+def _requested_pool(asked: Asked) -> str:
     """
     Returns the pool's name if a request asks for an arbitrary single address from exactly one pool.
 

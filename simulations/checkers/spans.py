@@ -25,28 +25,28 @@ class Spans(Generic[Noted]):
         self._size_max = 1
         """The size of the largest range ever added, which limits how far back a lookup must search."""
 
-    def put(self, address: Address, noted: Noted) -> None:
+    def put(self, address: Address, value: Noted) -> None:
         """Adds a value for a range."""
         ring, span = address
         entries = self._sorted.setdefault(ring, [])
-        entries.insert(bisect_left(entries, span.start + 1, key=_start), (span.start, span.stop, noted))
+        entries.insert(bisect_left(entries, span.start + 1, key=_start), (span.start, span.stop, value))
         self._size_max = max(self._size_max, span.size)
 
-    def remove(self, address: Address, noted: Noted) -> None:
+    def remove(self, address: Address, value: Noted) -> None:
         """Removes an entry that `put` added with the same arguments."""
         ring, span = address
         entries = self._sorted[ring]
         first = bisect_left(entries, span.start, key=_start)
-        del entries[entries.index((span.start, span.stop, noted), first)]
+        del entries[entries.index((span.start, span.stop, value), first)]
 
     def meeting(self, address: Address) -> Iterator[Noted]:
         """Yields the values of all ranges that overlap with `address`, ordered by their first address."""
         ring, span = address
         entries = self._sorted.get(ring, [])
         first = bisect_left(entries, span.start - self._size_max + 1, key=_start)
-        for _, stop, noted in entries[first : bisect_left(entries, span.stop, key=_start)]:
+        for _, stop, value in entries[first : bisect_left(entries, span.stop, key=_start)]:
             if span.start < stop:
-                yield noted
+                yield value
 
 
 def _start(entry: tuple[int, int, object]) -> int:

@@ -21,23 +21,23 @@ class Terms:
     name = "terms"
 
     def __init__(self) -> None:
-        self._told = Acknowledged()
-        self._any = False
+        self._acknowledged = Acknowledged()
+        self._has_ttls = False
         """Whether any allocation with a TTL has been seen."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        self._told.hear(fact)
+        self._acknowledged.hear(fact)
         match fact:
             case Given():
-                self._any = self._any or fact.held_s is not None
-            case Observed() if self._any:
-                yield from self._look(fact)
+                self._has_ttls = self._has_ttls or fact.held_s is not None
+            case Observed() if self._has_ttls:
+                yield from self._check_views(fact)
             case _:
                 pass
 
-    def _look(self, observed: Observed) -> Iterator[str]:
-        for machine, key in self._told.everybody():
-            held, view = self._told.held((machine, key)), observed.views.get(machine)
+    def _check_views(self, observed: Observed) -> Iterator[str]:
+        for machine, key in self._acknowledged.everybody():
+            held, view = self._acknowledged.held((machine, key)), observed.views.get(machine)
             if held is None or held.durable or held.until == math.inf or view is None or not view.serving:
                 continue
             if key not in view.keys:

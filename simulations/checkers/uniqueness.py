@@ -20,44 +20,44 @@ class Uniqueness:
     name = "uniqueness"
 
     def __init__(self) -> None:
-        self._told = Acknowledged()
-        self._noted: dict[Holder, tuple[Address, ...]] = {}
+        self._acknowledged = Acknowledged()
+        self._indexed: dict[Holder, tuple[Address, ...]] = {}
         """The addresses under which each key is currently entered in `_holders`."""
         self._holders: Spans[Holder] = Spans()
 
     def hear(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Forgot):
             return
-        question = self._told.hear(fact)
-        for holder in self._told.ended:
+        tracked = self._acknowledged.hear(fact)
+        for holder in self._acknowledged.ended:
             yield from self._update(holder)
         if isinstance(fact, Asked):
             yield from self._update((fact.machine, fact.key))
         elif isinstance(fact, Emptied):
-            for holder in [holder for holder in self._noted if holder[0] == fact.machine]:
+            for holder in [holder for holder in self._indexed if holder[0] == fact.machine]:
                 yield from self._update(holder)
         elif isinstance(fact, Moved):
             yield from self._update((fact.machine, fact.key))
             yield from self._update((fact.to, fact.key))
-        elif question is not None:
-            yield from self._update(question.holder)
+        elif tracked is not None:
+            yield from self._update(tracked.holder)
 
     def _update(self, holder: Holder) -> Iterator[str]:
         """Records the addresses that a key holds now, and reports every other key that also holds one."""
-        before, now = self._noted.get(holder, ()), self._told.addresses(holder)
+        before, now = self._indexed.get(holder, ()), self._acknowledged.addresses(holder)
         if before == now:
             return
         for address in before:
             self._holders.remove(address, holder)
         for address in now:
             for other in self._holders.meeting(address):
-                yield f"{shown(address)} was given to {_named(holder)}, but {_named(other)} has it"
+                yield f"{shown(address)} was given to {_describe(holder)}, but {_describe(other)} has it"
             self._holders.put(address, holder)
         if now:
-            self._noted[holder] = now
+            self._indexed[holder] = now
         else:
-            del self._noted[holder]
+            del self._indexed[holder]
 
 
-def _named(holder: Holder) -> str:
+def _describe(holder: Holder) -> str:
     return f"{holder[1]} at {holder[0]}"

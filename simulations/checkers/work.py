@@ -38,14 +38,14 @@ class Work:
     name = "work"
 
     def __init__(self) -> None:
-        self._questions = Questions()
+        self._pending = Questions()
         self._refused: list[tuple[Asked, Refused]] = []
         """The `exhausted` refusals since the previous observation, with their requests."""
         self._wanted = 0
         """The number of addresses requested since the previous observation, or already pending then."""
-        self._fallen: set[str] = set()
+        self._stopped: set[str] = set()
         """The machines whose daemons have stopped since the previous observation."""
-        self._is_known = True
+        self._are_counts_usable = True
         """Whether the reported free counts are usable, which they are not if a pool has both families."""
         self._limited = False
         """Whether any pool has ever limited how many addresses a daemon may allocate."""
@@ -53,73 +53,75 @@ class Work:
         """The numbers of the pending pool changes."""
         self._changed = False
         """Whether a pool change has been pending at any time since the previous observation."""
-        self._before: Observed | None = None
-        self._could_help: dict[int, frozenset[str]] = {}
+        self._previous: Observed | None = None
+        self._possible_donors: dict[int, frozenset[str]] = {}
         """For each pending request, the machines that have been possible donors throughout."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._questions.hear(fact)
+        asked = self._pending.hear(fact)
         if isinstance(fact, Changing):
             self._changes.add(fact.request)
             self._changed = True
-            self._limit([] if fact.wanted is None else [fact.wanted])
+            self._note_limits([] if fact.wanted is None else [fact.wanted])
         elif isinstance(fact, Changed | Refused | Vanished):
             self._changes.discard(fact.request)
         match fact:
             case Began():
-                self._is_known = not any(map(is_mixed, fact.pools))
-                self._limit(fact.pools)
+                self._are_counts_usable = not any(map(is_mixed, fact.pools))
+                self._note_limits(fact.pools)
             case Asked(give=True):
                 self._wanted += fact.size
-            case Refused(reason="exhausted") if asked is not None and self._is_judged(asked):
+            case Refused(reason="exhausted") if asked is not None and self._is_checked(asked):
                 self._refused.append((asked, fact))
             case Down():
-                self._fallen.add(fact.machine)
+                self._stopped.add(fact.machine)
             case Observed():
-                yield from self._look(fact)
+                yield from self._check_refusals(fact)
             case _:
                 if asked is not None:
-                    self._could_help.pop(asked.request, None)
+                    self._possible_donors.pop(asked.request, None)
 
-    def _limit(self, pools: Iterable[Pool]) -> None:
+    def _note_limits(self, pools: Iterable[Pool]) -> None:
         self._limited = self._limited or any(pool.node_limit is not None or pool.per_node for pool in pools)
 
-    def _is_judged(self, asked: Asked) -> bool:
+    def _is_checked(self, asked: Asked) -> bool:
         """Returns whether any single address satisfies a request, and no pool has a per-node limit."""
         if not asked.give or asked.size > 1:
             return False
-        wish = asked.wish
-        if wish is None:
+        request = asked.wish
+        if request is None:
             return True
-        certain = wish.name or any(want.within or want.index is not None for want in wish.wants)
-        return not certain and not self._limited
+        is_specific = request.name or any(want.within or want.index is not None for want in request.wants)
+        return not is_specific and not self._limited
 
-    def _look(self, now: Observed) -> Iterator[str]:
-        waiting = [question for question in self._questions if question.give]
-        helpers: dict[str, frozenset[str]] = {}
+    def _check_refusals(self, now: Observed) -> Iterator[str]:
+        waiting = [pending for pending in self._pending if pending.give]
+        donors: dict[str, frozenset[str]] = {}
         for request in [*waiting, *(asked for asked, _ in self._refused)]:
-            if request.machine not in helpers:
-                helpers[request.machine] = frozenset(self._helpers(request.machine, now))
-            could = helpers[request.machine]
-            self._could_help[request.request] = self._could_help.get(request.request, could) & could
+            if request.machine not in donors:
+                donors[request.machine] = frozenset(self._donors_for(request.machine, now))
+            current = donors[request.machine]
+            self._possible_donors[request.request] = (
+                self._possible_donors.get(request.request, current) & current
+            )
         for asked, refused in self._refused:
-            for name in sorted(self._could_help.pop(asked.request)):
+            for name in sorted(self._possible_donors.pop(asked.request)):
                 free = _free(now, name)
                 yield (
                     f"{asked.machine} refused {asked.key} as exhausted at {refused.when:.3f}, "
                     f"while {name} was in reach and had {free} free addresses: {refused.detail}"
                 )
-        self._before, self._refused, self._fallen = now, [], set()
+        self._previous, self._refused, self._stopped = now, [], set()
         self._changed = bool(self._changes)
         self._wanted = sum(asked.size for asked in waiting)
 
-    def _helpers(self, machine: str, now: Observed) -> Iterator[str]:
+    def _donors_for(self, machine: str, now: Observed) -> Iterator[str]:
         """Yields the daemons that were possible donors for a machine ever since the previous observation."""
-        before = self._before
-        if before is None or not self._is_known or self._changed:
+        before = self._previous
+        if before is None or not self._are_counts_usable or self._changed:
             return
         for name in now.reach.get(machine, ()):
-            if name not in self._fallen and all(
+            if name not in self._stopped and all(
                 name in _seen_alive(observed, machine) and _free(observed, name) > self._wanted + MARGIN
                 for observed in (before, now)
             ):

@@ -28,11 +28,11 @@ class Case:
     """The invariants to check. The others are skipped, because they may fail sooner without the rule."""
 
 
-_POOLS = (Invariant.INSIDE,)
+_INSIDE_POOL = (Invariant.INSIDE,)
 
 _SMALL = World(seeds="abx", owners="bx", crashing="x", crashes_max=1, grants_max=1, decisions_max=1)
 
-_UNSEEN = World(
+_UNSEEN_GRANT = World(
     seeds="abcx",
     owners="x",
     proposers="ab",
@@ -43,7 +43,7 @@ _UNSEEN = World(
 )
 """x has granted its address to c and crashed, so only c knows of the grant."""
 
-_SET_ASIDE = World(
+_MINORITY_PROPOSAL = World(
     seeds="bcdx",
     owners="xd",
     proposers="bd",
@@ -67,13 +67,13 @@ CASES: Mapping[str, Case] = MappingProxyType(
         "R2": Case(weakened_rules.TrustsFenced(), _SMALL),
         "R2-serves": Case(weakened_rules.ServesFenced(), _SMALL, (Invariant.NOTHING_LOST,)),
         "R3": Case(weakened_rules.GrowsInBallot(), WORLDS["chain"]),
-        "R4": Case(weakened_rules.Majority(), _UNSEEN),
+        "R4": Case(weakened_rules.Majority(), _UNSEEN_GRANT),
         "R4-alone": Case(weakened_rules.Alone(), World(seeds="abx", owners="ax")),
         "R4-affirmed": Case(weakened_rules.Unaffirmed(), WORLDS["electors"]),
         "R4-half": Case(
             weakened_rules.EitherHalf(), replace(WORLDS["apart"], seeds="ad"), (Invariant.AGREEMENT,)
         ),
-        "R5": Case(weakened_rules.AtOnce(), _SET_ASIDE),
+        "R5": Case(weakened_rules.AtOnce(), _MINORITY_PROPOSAL),
         "R6": Case(
             weakened_rules.IgnoresOwnRemoval(),
             World(seeds="ax", owners="ax", proposers="a", claim=Claim.FORCED),
@@ -82,26 +82,28 @@ CASES: Mapping[str, Case] = MappingProxyType(
         "admitted": Case(weakened_rules.OneElector(), WORLDS["electors"]),
         "enrols": Case(weakened_rules.AdmitsAnyway(), WORLDS["growing"]),
         "uses": Case(
-            weakened_rules.GivesUpUsed(), World(seeds="ab", owners="b", users="b", extents=(None,)), _POOLS
+            weakened_rules.GivesUpUsed(),
+            World(seeds="ab", owners="b", users="b", extents=(None,)),
+            _INSIDE_POOL,
         ),
         "votes": Case(weakened_rules.DropsVotes(), WORLDS["both-grow"]),
-        "taken-up": Case(weakened_rules.AsksOnce(), WORLDS["taken-up"], _POOLS),
-        "late-call": Case(weakened_rules.FollowsLastCall(), WORLDS["given-up"], _POOLS),
+        "taken-up": Case(weakened_rules.AsksOnce(), WORLDS["taken-up"], _INSIDE_POOL),
+        "late-call": Case(weakened_rules.FollowsLastCall(), WORLDS["given-up"], _INSIDE_POOL),
         "answer-stands": Case(weakened_rules.AnswerStands(), WORLDS["growing"]),
         "passed-over": Case(weakened_rules.TakesItForMade(), WORLDS["passed-over"], (Invariant.AGREEMENT,)),
         "admits": Case(weakened_rules.AdmitsAll(), WORLDS["unenrolled"], (Invariant.ADMITTED,)),
         "majority": Case(weakened_rules.AnyElector(), WORLDS["two-pools"]),
         "new-electors": Case(weakened_rules.ElectsSilently(), WORLDS["new-electors"], (Invariant.ADMITTED,)),
-        "closed": Case(weakened_rules.FreesAtOnce(), replace(_UNSEEN, by_majority=True)),
+        "closed": Case(weakened_rules.FreesAtOnce(), replace(_UNSEEN_GRANT, by_majority=True)),
         "absent": Case(weakened_rules.ServesAbsent(), parked.MARK_KNOWN),
         "renewed": Case(weakened_rules.FreesOldTokens(), parked.MARK_UNKNOWN),
         "late-grant": Case(weakened_rules.TakesLateGrants(), WORLDS["late-grant"]),
-        "owners": Case(weakened_rules.AsksNoOwner(), _OWNER_UNASKED, _POOLS),
-        "withheld": Case(weakened_rules.FollowsLastBallot(), WORLDS["owner-left-out"], _POOLS),
-        "restated": Case(weakened_rules.KeepsTokens(), WORLDS["excluded"], _POOLS),
+        "owners": Case(weakened_rules.AsksNoOwner(), _OWNER_UNASKED, _INSIDE_POOL),
+        "withheld": Case(weakened_rules.FollowsLastBallot(), WORLDS["owner-left-out"], _INSIDE_POOL),
+        "restated": Case(weakened_rules.KeepsTokens(), WORLDS["excluded"], _INSIDE_POOL),
         "caught-up": Case(weakened_rules.LearnsOwnersLater(), WORLDS["missed"]),
         "own-ballot": Case(weakened_rules.AnyBallot(), WORLDS["outvoted"]),
-        "lost-majority": Case(weakened_rules.HearsFenced(), WORLDS["lost-majority"], _POOLS),
+        "lost-majority": Case(weakened_rules.HearsFenced(), WORLDS["lost-majority"], _INSIDE_POOL),
         "skips": Case(weakened_rules.CountsOn(), WORLDS["unheard-of"], (Invariant.LATEST,)),
         "name-stored": Case(weakened_rules.NamesAlone(), WORLDS["name-taken"]),
         "names-frozen": Case(weakened_rules.StoresMeanwhile(), WORLDS["name-taken"]),

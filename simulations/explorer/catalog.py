@@ -20,7 +20,7 @@ from simulations.explorer.old_release import OldProposal
 from simulations.explorer.worlds import SETTLE, Claim, World, promised
 from weaveipam.core.decisions.unanimous import UnanimousProposal
 
-_AGAIN = World(
+_SECOND_PROPOSER = World(
     seeds="abx",
     owners="xxa",
     crashing="x",
@@ -52,7 +52,7 @@ _CHAIN = World(
 x has granted its address to b, which can pass it on. Only b knows of the grant while x is being removed.
 """
 
-_TWO_ASK = World(
+_CRASHED_PROPOSER = World(
     seeds="bcdx",
     owners="cxdb",
     proposers="bcd",
@@ -153,7 +153,7 @@ _UNKNOWN_NEWCOMER = World(
 The newcomer n has accepted a proposal, and members that do not know n make the decision with that number.
 """
 
-_DOUBLED = World(
+_DUPLICATE_MESSAGES = World(
     seeds="a",
     newcomers="bn",
     owners="a",
@@ -165,7 +165,7 @@ _DOUBLED = World(
 )
 """b sends a proposal to the only elector, and its messages may arrive twice."""
 
-_GIVEN_UP = World(
+_ABANDONED_DELETION = World(
     seeds="ab",
     owners="b",
     users="b",
@@ -177,7 +177,7 @@ _GIVEN_UP = World(
 )
 """a has accepted its own proposal to delete the pool, and may propose a larger pool before b accepts."""
 
-_TAKEN_UP = World(
+_REPEATED_DELETION = World(
     seeds="abc",
     owners="c",
     users="c",
@@ -211,7 +211,9 @@ Both members have accepted that a gets the pool's new address, but b may still p
 """
 
 _MISTAKEN = World(seeds="abx", owners="ax", crashes_max=0, decisions_max=1, claim=Claim.WRONG)
-_APART = World(seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=Claim.APART)
+_PARTITIONED = World(
+    seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=Claim.APART
+)
 _FORCED = World(seeds="abx", owners="ax", crashes_max=1, claim=Claim.FORCED)
 
 
@@ -220,9 +222,9 @@ def _by_majority(world: World) -> World:
     return replace(world, by_majority=True)
 
 
-_QUIET = _by_majority(World(seeds="abc", owners="a", crashes_max=0, grants_max=0, decisions_max=1))
+_FAULTLESS = _by_majority(World(seeds="abc", owners="a", crashes_max=0, grants_max=0, decisions_max=1))
 
-_TWO_POOLS = replace(_QUIET, proposers="ab", extents=(Range(0, 2),))
+_TWO_POOLS = replace(_FAULTLESS, proposers="ab", extents=(Range(0, 2),))
 """a and b both propose to widen the pool, each with itself as the owner of the new address."""
 
 _OUTVOTED = replace(
@@ -231,15 +233,19 @@ _OUTVOTED = replace(
 )
 """Only a has accepted its own proposal, and b has started a higher ballot."""
 
-_OWNER_AWAY = replace(_QUIET, owners="c", users="c", proposers="ab", extents=(None,), idle_decisions_max=1)
+_OWNER_UNREACHABLE = replace(
+    _FAULTLESS, owners="c", users="c", proposers="ab", extents=(None,), idle_decisions_max=1
+)
 """A quorum wants to delete the pool, but the remaining member, c, owns its only address."""
 
 _ALL_WITHHOLD = ("a proposes no pool", *promised("a", "bc"), *promised("a", "bc", asked=2))
 
-_OWNER_LEFT_OUT = replace(_OWNER_AWAY, beginning=(*_ALL_WITHHOLD, "b hears from a: accept"))
+_OWNER_LEFT_OUT = replace(_OWNER_UNREACHABLE, beginning=(*_ALL_WITHHOLD, "b hears from a: accept"))
 """A quorum has accepted the deletion of the pool. The owner, c, may receive another ballot first."""
 
-_EXCLUDED = replace(_QUIET, owners="aa", users="c", proposers="a", receivers="c", grants_max=1, excludes=True)
+_EXCLUDED = replace(
+    _FAULTLESS, owners="aa", users="c", proposers="a", receivers="c", grants_max=1, excludes=True
+)
 """A quorum may exclude an address from the pool, which its owner may then grant to the third member, c."""
 
 _NEW_ELECTORS = _by_majority(
@@ -317,7 +323,7 @@ _LOST_MAJORITY = _by_majority(
 )
 """Two of three electors have assigned a new address to the third, c, and crash before c learns of it."""
 
-_UNHEARD_OF = replace(
+_UNKNOWN_DECISION = replace(
     _TWO_POOLS,
     proposers="ac",
     crashes_max=2,
@@ -331,7 +337,7 @@ _UNHEARD_OF = replace(
 )
 """Two of three electors have made a decision that the third, c, knows nothing about."""
 
-_NAMES = replace(_QUIET, owners="c", users="ac", proposers="a", names=True)
+_NAMES = replace(_FAULTLESS, owners="c", users="ac", proposers="a", names=True)
 """a may take over the unused names of c, while c may start to use its name."""
 
 _NAMES_ASKED = ("a proposes to take the unused names of c", *promised("a", "b"), "a waits no longer")
@@ -447,14 +453,14 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
         "pair": World(seeds="ab", newcomers="mn", owners="ab", grants_max=1, idle_decisions_max=1),
         "joining": World(seeds="abc", newcomers="n", owners="ab", grants_max=2),
         "leftover": World(seeds="ax", newcomers="n", owners="ax", grants_max=2, restarts=True),
-        "again": _AGAIN,
+        "again": _SECOND_PROPOSER,
         "electors": _ELECTORS,
         "growing": _GROWING,
         "passed-over": _PASSED_OVER,
         "unenrolled": _UNKNOWN_NEWCOMER,
-        "doubled": _DOUBLED,
+        "doubled": _DUPLICATE_MESSAGES,
         "chain": _CHAIN,
-        "two-ask": _TWO_ASK,
+        "two-ask": _CRASHED_PROPOSER,
         "sole": World(
             seeds="a",
             newcomers="bcn",
@@ -463,7 +469,7 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
             beginning=("b asks to be admitted", "c asks to be admitted", SETTLE),
         ),
         "mistaken": _MISTAKEN,
-        "apart": _APART,
+        "apart": _PARTITIONED,
         "forced": _FORCED,
         "forced-join": World(seeds="abx", newcomers="n", owners="ax", crashes_max=1, claim=Claim.FORCED),
         "grow-or-delete": World(
@@ -519,9 +525,9 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
             decisions_max=1,
             beginning=("x allocates 0",),
         ),
-        "taken-up": _TAKEN_UP,
+        "taken-up": _REPEATED_DELETION,
         "both-grow": _BOTH_GROW,
-        "given-up": _GIVEN_UP,
+        "given-up": _ABANDONED_DELETION,
     }
 )
 """The worlds in which every decision needs all members, as in release 0.1.0."""
@@ -537,7 +543,7 @@ WORLDS: Mapping[str, World] = MappingProxyType(
         },
         "two-pools": _TWO_POOLS,
         "outvoted": _OUTVOTED,
-        "owner-away": _OWNER_AWAY,
+        "owner-away": _OWNER_UNREACHABLE,
         "owner-left-out": _OWNER_LEFT_OUT,
         "new-electors": _NEW_ELECTORS,
         "shrinking": replace(
@@ -550,7 +556,7 @@ WORLDS: Mapping[str, World] = MappingProxyType(
         "third-node": parked.THIRD_NODE,
         "late-grant": parked.LATE_GRANT,
         "lost-majority": _LOST_MAJORITY,
-        "unheard-of": _UNHEARD_OF,
+        "unheard-of": _UNKNOWN_DECISION,
         "names": replace(_NAMES, users="abc", proposers="ab", crashes_max=1, grants_max=1, decisions_max=2),
         "name-taken": _NAME_TAKEN,
         "name-used-again": _NAME_USED_AGAIN,

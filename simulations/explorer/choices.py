@@ -46,10 +46,10 @@ def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterato
     """Yields all spontaneous steps of one member, including operator commands, in a fixed order."""
     me = member.me.name
     if len(world.peers) - len(scene.running) < world.crashes_max and me in (world.crashing or me):
-        yield f"{me} crashes", partial(_crashed, member)
+        yield f"{me} crashes", partial(_crash, member)
     if world.restarts and (member.proposal or member.admitted_by):
-        yield f"{me} restarts", partial(_restarted, member)
-    yield from _gives(world, shell, member, scene)
+        yield f"{me} restarts", partial(_restart, member)
+    yield from _address_steps(world, shell, member, scene)
     if world.coalesces and all(run.token.epoch < world.grants_max for run in member.ring):
         yield f"{me} coalesces its runs", partial(shell.coalesce, member)
     if member.acceptor.config.absent:
@@ -57,10 +57,10 @@ def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterato
     if me in world.newcomers:
         yield f"{me} asks to be admitted", partial(shell.request_admission, member)
     if member.acceptor.config.number % SURVIVORS_SKIP < world.decisions_max and me in (world.proposers or me):
-        yield from _calls(world, shell, member, scene)
+        yield from _ballot_steps(world, shell, member, scene)
 
 
-def _gives(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
+def _address_steps(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
     """Yields the member's grants to other members, and the allocations and releases of its clients."""
     me = member.me.name
     for address in member.owned():
@@ -85,15 +85,15 @@ def _gives(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator
         yield f"{me} releases {address}", partial(shell.release, member, address)
 
 
-def _calls(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
+def _ballot_steps(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
     """Yields the steps in which the member continues its current ballot or starts a new one."""
     me, acceptor = member.me.name, member.acceptor
-    over = acceptor.config.former_peers | {member.me}
+    protected = acceptor.config.former_peers | {member.me}
     if world.claim is Claim.TRUE:
-        over |= scene.running
-    named = [peer for peer in world.peers if peer not in over]
+        protected |= scene.running
+    removable = [peer for peer in world.peers if peer not in protected]
     if member.proposal is not None:
-        for more in _subsets(named):
+        for more in _subsets(removable):
             if not member.proposal.fenced.issuperset(more):
                 yield f"{me} is told that {names(more)} is gone too", partial(shell.widen, member, more)
         if member.proposal.asked < world.calls_max:
@@ -101,26 +101,28 @@ def _calls(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator
         yield f"{me} waits no longer", partial(shell.go_on, member)
     if acceptor.promised is not None and acceptor.promised.round >= world.rounds_max:
         return
-    away = acceptor.electors - scene.running if acceptor.config.by_majority else frozenset()
+    crashed = acceptor.electors - scene.running if acceptor.config.by_majority else frozenset()
     retired = frozenset(peer for peer in world.peers if peer.name in world.retiring)
     marks = frozenset(peer for peer in world.peers if peer.name in world.marked)
     kinds = (Proposal,) if acceptor.config.by_majority else world.unanimous
-    for what, wanted in _requests(world, acceptor, scene, named):
+    for what, wanted in _proposals(world, acceptor, scene, removable):
         for kind in kinds:
             text = f"{me} proposes {what}{' as 0.1.0' if kind is OldProposal and len(kinds) > 1 else ''}"
             yield (
                 text,
-                partial(shell.begin, member, replace(wanted, away=away, retired=retired, marks=marks), kind),
+                partial(
+                    shell.begin, member, replace(wanted, away=crashed, retired=retired, marks=marks), kind
+                ),
             )
 
 
-def _requests(
-    world: World, acceptor: AcceptorState, scene: Scene, named: Sequence[Peer]
+def _proposals(
+    world: World, acceptor: AcceptorState, scene: Scene, removable: Sequence[Peer]
 ) -> Iterator[tuple[str, DecisionRequest]]:
-    """Yields each decision that a member may propose, with its label. `named` are the removable members."""
+    """Yields each decision that a member may propose, together with its description for the label."""
     is_idle = acceptor.config.number < world.idle_decisions_max or bool(acceptor.config.closed)
     is_idle = is_idle or bool(acceptor.config.absent)
-    for victims in _subsets(named, at_least=int(not is_idle)):
+    for victims in _subsets(removable, at_least=int(not is_idle)):
         wanted = DecisionRequest(
             removes=frozenset(victims),
             forced=frozenset(victims) if world.claim is Claim.FORCED else frozenset(),
@@ -140,11 +142,11 @@ def _names(peers: Collection[Peer]) -> frozenset[str]:
     return frozenset(peer.name for peer in peers)
 
 
-def _crashed(member: Member) -> Step:
+def _crash(member: Member) -> Step:
     return replace(member, alive=False, proposal=None), ()
 
 
-def _restarted(member: Member) -> Step:
+def _restart(member: Member) -> Step:
     """Returns the step of a restart, in which the member loses all state that is not on disk."""
     return replace(member, proposal=None, admitted_by=frozenset()), ()
 

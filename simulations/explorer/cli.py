@@ -80,21 +80,21 @@ def explore(
         cases = {without: CASES[without]}
     else:
         cases = {
-            name: Case(RULES, explored, tuple(Invariant))
-            for name, explored in WORLDS.items()
+            name: Case(RULES, model, tuple(Invariant))
+            for name, model in WORLDS.items()
             if world in {None, name}
         }
     found = False
     try:
         for name, case in cases.items():
-            found |= _explored(name, case, depth, states, walks, seed)
+            found |= _explore_world(name, case, depth, states, walks, seed)
     except KeyboardInterrupt:
         print("interrupted", file=sys.stderr)
         sys.exit(EXIT_INTERRUPTED)
     sys.exit(EXIT_VIOLATED if found else EXIT_HELD)
 
 
-def _explored(name: str, case: Case, depth: int, states: int, walks: int, seed: int) -> bool:
+def _explore_world(name: str, case: Case, depth: int, states: int, walks: int, seed: int) -> bool:
     """Explores one world and prints the results. Returns whether it found a counterexample."""
 
     def watch(progress: str) -> None:
@@ -104,27 +104,27 @@ def _explored(name: str, case: Case, depth: int, states: int, walks: int, seed: 
         graph = Graph(case.world, case.rules)
         return graph, Checker(graph, case.invariants)
 
-    began = time.monotonic()
+    started_at = time.monotonic()
     searched = breadth_first(*make(), depth, states, watch)
-    print(f"{name}: {_by_breadth(searched)}, {time.monotonic() - began:.1f} s", flush=True)
+    print(f"{name}: {_format_coverage(searched)}, {time.monotonic() - started_at:.1f} s", flush=True)
     if searched.found is None and walks and not searched.whole:
-        began = time.monotonic()
+        started_at = time.monotonic()
         searched = walk(make, Random(seed), walks, _STEPS_MAX, watch)
         walked = f"{searched.walks:,} walks of {searched.steps:,} steps in all"
-        print(f"{name}: {walked}, {time.monotonic() - began:.1f} s", flush=True)
+        print(f"{name}: {walked}, {time.monotonic() - started_at:.1f} s", flush=True)
     if searched.found is not None:
-        _tell(case, searched.found)
+        _print_counterexample(case, searched.found)
     return searched.found is not None
 
 
-def _by_breadth(searched: Searched) -> str:
+def _format_coverage(searched: Searched) -> str:
     extent = "all there are" if searched.whole else f"including all within {searched.depth} steps"
     return f"{searched.states:,} states, {extent}"
 
 
-def _tell(case: Case, found: Found) -> None:
+def _print_counterexample(case: Case, found: Found) -> None:
     print(f"  {found.wrong}:")
-    for words in case.world.beginning:
-        print(f"     - {words}")
-    for number, words in enumerate(found.steps, start=1):
-        print(f"  {number:>4} {words}")
+    for label in case.world.beginning:
+        print(f"     - {label}")
+    for number, label in enumerate(found.steps, start=1):
+        print(f"  {number:>4} {label}")

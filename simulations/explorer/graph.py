@@ -67,26 +67,28 @@ class Graph:
         """For each member, a bit mask of the messages that are addressed to it."""
         self._broadcast = 0
         """A bit mask of the messages that any member can receive."""
-        self._asking = dict.fromkeys(self._peers, 0)
+        self._admission_requests = dict.fromkeys(self._peers, 0)
         """For each member, a bit mask of its admission requests."""
-        self._turns: dict[tuple[int, int, Scene], list[_Turn]] = {}
-        self._chosen: dict[tuple[int, Scene], list[_Turn]] = {}
-        self._heard: dict[tuple[int, int, Shell], _Turn] = {}
+        self._turn_cache: dict[tuple[int, int, Scene], list[_Turn]] = {}
+        self._spontaneous_cache: dict[tuple[int, Scene], list[_Turn]] = {}
+        self._arrival_cache: dict[tuple[int, int, Shell], _Turn] = {}
         self.first: State = (tuple(map(self._numbered, world.members())), 0)
-        for words in world.beginning:
-            self.first = self.settled(self.first) if words == SETTLE else self.taken(self.first, words)
+        for label in world.beginning:
+            self.first = self.settled(self.first) if label == SETTLE else self.taken(self.first, label)
 
     def moves(self, state: State) -> Iterator[Move]:
         """Yields all steps that change a state, in a fixed order."""
         members, sent = state
         scene = self._scene(state)
-        for at, number in enumerate(members):
+        for index, number in enumerate(members):
             if not self.members[number].acts:
                 continue
-            pending = sent & (self._inboxes[self._peers[at]] | self._broadcast)
-            for words, after, messages, arrival in self._member_turns(number, pending, scene):
+            pending = sent & (self._inboxes[self._peers[index]] | self._broadcast)
+            for label, after, messages, arrival in self._member_turns(number, pending, scene):
                 if after != number or messages | sent != sent:
-                    yield Move(words, ((*members[:at], after, *members[at + 1 :]), sent | messages), arrival)
+                    yield Move(
+                        label, ((*members[:index], after, *members[index + 1 :]), sent | messages), arrival
+                    )
 
     def drawn(self, state: State, rng: Random, arrivals_share: float) -> Move | None:
         """
@@ -98,35 +100,37 @@ class Graph:
         members, sent = state
         scene = self._scene(state)
         shell = self._shell(scene)
-        acting = [(at, number) for at, number in enumerate(members) if self.members[number].acts]
-        hearings: list[tuple[int, Callable[[], _Turn]]] = []
-        chosen: list[tuple[int, Callable[[], _Turn]]] = []
-        for at, number in acting:
-            pending = sent & (self._inboxes[self._peers[at]] | self._broadcast)
-            hearings += [(at, partial(self._probe_results, number, bit, shell)) for bit in _bits(pending)]
-            for words, step in choices(self.world, shell, self.members[number], scene):
-                chosen.append((at, partial(self._turn, number, words, step)))
-        rng.shuffle(hearings)
-        rng.shuffle(chosen)
-        ordered = [*hearings, *chosen] if rng.random() < arrivals_share else [*chosen, *hearings]
-        for at, turned in ordered:
-            words, after, messages, arrival = turned()
-            if after != members[at] or messages | sent != sent:
-                return Move(words, ((*members[:at], after, *members[at + 1 :]), sent | messages), arrival)
+        acting = [(index, number) for index, number in enumerate(members) if self.members[number].acts]
+        arrivals: list[tuple[int, Callable[[], _Turn]]] = []
+        spontaneous: list[tuple[int, Callable[[], _Turn]]] = []
+        for index, number in acting:
+            pending = sent & (self._inboxes[self._peers[index]] | self._broadcast)
+            arrivals += [(index, partial(self._arrival_turn, number, bit, shell)) for bit in _bits(pending)]
+            for label, step in choices(self.world, shell, self.members[number], scene):
+                spontaneous.append((index, partial(self._turn, number, label, step)))
+        rng.shuffle(arrivals)
+        rng.shuffle(spontaneous)
+        ordered = [*arrivals, *spontaneous] if rng.random() < arrivals_share else [*spontaneous, *arrivals]
+        for index, execute in ordered:
+            label, after, messages, arrival = execute()
+            if after != members[index] or messages | sent != sent:
+                return Move(
+                    label, ((*members[:index], after, *members[index + 1 :]), sent | messages), arrival
+                )
         return None
 
-    def taken(self, state: State, words: str) -> State:
+    def taken(self, state: State, label: str) -> State:
         """
-        Returns the state after the first step whose label starts with `words`.
+        Returns the state after the first step whose label starts with `label`.
 
         Raises:
             LookupError: there is no such step.
         """
         for move in self.moves(state):
-            if move.words.startswith(words):
+            if move.words.startswith(label):
                 return move.after
-        there = "; ".join(move.words for move in self.moves(state))
-        raise LookupError(f"no step begins with {words!r}; there are: {there}")
+        labels = "; ".join(move.words for move in self.moves(state))
+        raise LookupError(f"no step begins with {label!r}; there are: {labels}")
 
     def settled(self, state: State) -> State:
         """Delivers messages until none has any further effect, and returns the resulting state."""
@@ -141,67 +145,69 @@ class Graph:
         return [self.members[number] for number in state[0]]
 
     def _scene(self, state: State) -> Scene:
-        running = admitted = there = 0
-        for at, number in enumerate(state[0]):
+        running = admitted = visible = 0
+        for index, number in enumerate(state[0]):
             member = self.members[number]
-            known = member.acceptor.admitted or bool(state[1] & self._asking[member.me])
-            running |= member.alive << at
-            admitted |= member.acceptor.admitted << at
-            there |= (member.alive and known) << at
-        found = self._scenes.get((running, admitted, there))
+            known = member.acceptor.admitted or bool(state[1] & self._admission_requests[member.me])
+            running |= member.alive << index
+            admitted |= member.acceptor.admitted << index
+            visible |= (member.alive and known) << index
+        found = self._scenes.get((running, admitted, visible))
         if found is None:
-            found = Scene(*map(self._those, (running, admitted, there)))
-            self._scenes[running, admitted, there] = found
+            found = Scene(*map(self._peers_in, (running, admitted, visible)))
+            self._scenes[running, admitted, visible] = found
         return found
 
     def _member_turns(self, number: int, pending: int, scene: Scene) -> list[_Turn]:
         key = (number, pending, scene)
-        found = self._turns.get(key)
+        found = self._turn_cache.get(key)
         if found is None:
-            found = [*self._own_turns(number, scene)]
+            found = [*self._spontaneous_turns(number, scene)]
             for bit in _bits(pending):
-                turn = self._probe_results(number, bit, self._shell(scene))
+                turn = self._arrival_turn(number, bit, self._shell(scene))
                 if turn.after != number or turn.messages:
                     found.append(turn)
-            self._turns[key] = found
+            self._turn_cache[key] = found
         return found
 
-    def _probe_results(self, number: int, message_number: int, shell: Shell) -> _Turn:
+    def _arrival_turn(self, number: int, message_number: int, shell: Shell) -> _Turn:
         key = (number, message_number, shell)
-        found = self._heard.get(key)
+        found = self._arrival_cache.get(key)
         if found is None:
             member, message = self.members[number], self.messages[message_number]
-            words = heard(member.me, message)
-            found = self._turn(number, words, partial(shell.receive, member, message), arrival=True)
-            self._heard[key] = found
+            label = heard(member.me, message)
+            found = self._turn(number, label, partial(shell.receive, member, message), arrival=True)
+            self._arrival_cache[key] = found
         return found
 
-    def _own_turns(self, number: int, scene: Scene) -> list[_Turn]:
+    def _spontaneous_turns(self, number: int, scene: Scene) -> list[_Turn]:
         """Returns the steps that a member can take without receiving a message."""
         key = (number, scene)
-        found = self._chosen.get(key)
+        found = self._spontaneous_cache.get(key)
         if found is None:
             member = self.members[number]
-            there = choices(self.world, self._shell(scene), member, scene)
-            turns = [self._turn(number, words, step) for words, step in there]
-            self._chosen[key] = found = [turn for turn in turns if turn.after != number or turn.messages]
+            steps = choices(self.world, self._shell(scene), member, scene)
+            turns = [self._turn(number, label, step) for label, step in steps]
+            self._spontaneous_cache[key] = found = [
+                turn for turn in turns if turn.after != number or turn.messages
+            ]
         return found
 
     def _turn(
-        self, number: int, words: str, step: Callable[[], Step | None], *, arrival: bool = False
+        self, number: int, label: str, step: Callable[[], Step | None], *, arrival: bool = False
     ) -> _Turn:
         """Executes a step and interns its results. A failed assertion leaves the member `broken`."""
         try:
-            made = step()
+            result = step()
         except AssertionError as error:
-            made = replace(self.members[number], broken=str(error)), ()
-        if made is None:
-            return _Turn(words, number, 0, arrival)
-        after, messages = made
+            result = replace(self.members[number], broken=str(error)), ()
+        if result is None:
+            return _Turn(label, number, 0, arrival)
+        after, messages = result
         bits = 0
         for message in messages:
             bits |= 1 << self._message_number(message)
-        return _Turn(words, self._numbered(after), bits, arrival)
+        return _Turn(label, self._numbered(after), bits, arrival)
 
     def _shell(self, scene: Scene) -> Shell:
         """
@@ -210,16 +216,18 @@ class Graph:
         Reachability matters only in worlds where operators may remove a running member by mistake, so all
         other worlds share one shell.
         """
-        near = scene.running if self.world.claim is Claim.WRONG else frozenset[Peer]()
-        found = self._shells.get(near)
+        reachable = scene.running if self.world.claim is Claim.WRONG else frozenset[Peer]()
+        found = self._shells.get(reachable)
         if found is None:
             world = self.world
-            found = Shell(self._rules, near, world.leavers, world.names, obeys_absences=bool(world.marked))
-            self._shells[near] = found
+            found = Shell(
+                self._rules, reachable, world.leavers, world.names, obeys_absences=bool(world.marked)
+            )
+            self._shells[reachable] = found
         return found
 
-    def _those(self, bits: int) -> frozenset[Peer]:
-        return frozenset(peer for at, peer in enumerate(self._peers) if bits >> at & 1)
+    def _peers_in(self, bits: int) -> frozenset[Peer]:
+        return frozenset(peer for index, peer in enumerate(self._peers) if bits >> index & 1)
 
     def _numbered(self, member: Member) -> int:
         key = _key(member)
@@ -237,7 +245,7 @@ class Graph:
             elif message.to in self._inboxes:
                 self._inboxes[message.to] |= 1 << found
             if isinstance(message.content, AdmissionRequest):
-                self._asking[message.sender] |= 1 << found
+                self._admission_requests[message.sender] |= 1 << found
         return found
 
 

@@ -59,42 +59,45 @@ class Checker:
         self._graph = graph
         self._forced = graph.world.claim is Claim.FORCED
         checks = {
-            Invariant.ONE_OWNER: self._two_owners,
-            Invariant.NOTHING_LOST: self._lost,
-            Invariant.INSIDE: self._outside,
-            Invariant.ONE_TOKEN: self._two_meanings,
-            Invariant.AGREEMENT: self._disagreement,
-            Invariant.LATEST: self._outranked,
-            Invariant.ADMITTED: self._passed_over,
-            Invariant.RELEASED: self._released_name,
-            Invariant.CALLED_GONE: self._stopped,
+            Invariant.ONE_OWNER: self._check_one_owner,
+            Invariant.NOTHING_LOST: self._check_nothing_lost,
+            Invariant.INSIDE: self._check_inside,
+            Invariant.ONE_TOKEN: self._check_one_token,
+            Invariant.AGREEMENT: self._check_agreement,
+            Invariant.LATEST: self._check_latest,
+            Invariant.ADMITTED: self._check_admitted,
+            Invariant.RELEASED: self._check_released,
+            Invariant.CALLED_GONE: self._check_stopped,
         }
-        counts = {Claim.FORCED: {Invariant.ONE_OWNER}, Claim.APART: {Invariant.AGREEMENT}}
-        wanted = counts.get(graph.world.claim, set(Invariant)).intersection(invariants)
-        self._checks = [self._broken, *(check for invariant, check in checks.items() if invariant in wanted)]
-        self._fine: set[tuple[int, ...]] = set()
+        applicable = {Claim.FORCED: {Invariant.ONE_OWNER}, Claim.APART: {Invariant.AGREEMENT}}
+        wanted = applicable.get(graph.world.claim, set(Invariant)).intersection(invariants)
+        self._checks = [
+            self._check_assertions,
+            *(check for invariant, check in checks.items() if invariant in wanted),
+        ]
+        self._passed: set[tuple[int, ...]] = set()
         """The combinations of member states that have already passed all checks."""
 
     def wrong(self, state: State) -> str:
         """Returns a description of a state's first violation, or an empty string if it has none."""
-        if state[0] in self._fine:
+        if state[0] in self._passed:
             return ""
         members = self._graph.those(state)
         found = next((wrong for check in self._checks if (wrong := check(members))), "")
         if not found:
-            self._fine.add(state[0])
+            self._passed.add(state[0])
         return found
 
-    def _broken(self, members: Sequence[Member]) -> str:
+    def _check_assertions(self, members: Sequence[Member]) -> str:
         return next(
             (f"{member.me.name} breaks an assertion: {member.broken}" for member in members if member.broken),
             "",
         )
 
-    def _two_owners(self, members: Sequence[Member]) -> str:
+    def _check_one_owner(self, members: Sequence[Member]) -> str:
         owners: dict[int, Member] = {}
         for member in members:
-            if self._forced and not member.is_notified and self._fenced(member, members):
+            if self._forced and not member.is_notified and self._is_fenced(member, members):
                 continue  # it was forcibly removed, and does not know that yet
             for address in member.owned():
                 if (self._graph.world.names or member.withholds(address)) and address not in member.used:
@@ -102,9 +105,9 @@ class Checker:
                 if address in owners:
                     return f"{address} has two owners: {owners[address].me.name} and {member.me.name}"
                 owners[address] = member
-        return self._taken_name(members) if self._graph.world.names else ""
+        return self._check_names_in_use(members) if self._graph.world.names else ""
 
-    def _taken_name(self, members: Sequence[Member]) -> str:
+    def _check_names_in_use(self, members: Sequence[Member]) -> str:
         """Checks that no name is in use at one member while a member that knows later decisions owns it."""
         for user in (member for member in members if member.acts):
             later = (other for other in members if other.acceptor.config.number > user.acceptor.config.number)
@@ -115,7 +118,7 @@ class Checker:
                     )
         return ""
 
-    def _released_name(self, members: Sequence[Member]) -> str:
+    def _check_released(self, members: Sequence[Member]) -> str:
         """Checks that no proposal lists a name whose release a quorum has confirmed."""
         for proposer in members:
             proposal = proposer.proposal
@@ -124,7 +127,7 @@ class Checker:
                     return f"{record.address.start} has ended, and {proposer.me.name} lists it as in use"
         return ""
 
-    def _lost(self, members: Sequence[Member]) -> str:
+    def _check_nothing_lost(self, members: Sequence[Member]) -> str:
         """Checks that running members own the whole pool once all other members are removed."""
         gone = {member.me for member in members if not member.acts}
         acting = [member for member in members if member.acts]
@@ -134,20 +137,20 @@ class Checker:
         known = EMPTY
         for member in acting:
             known = merge(known, member.ring).ring
-        there = _domain(_latest(acting))
+        domain = _domain(_latest(acting))
         # A removal without the promise of a member that is marked as absent misses the addresses that this
         # member has transferred. The next decision reclaims them, so they do not count as lost.
         world = self._graph.world
-        runs = (run for addresses in there for run in known.within(addresses) if run.owner in gone)
+        runs = (run for addresses in domain for run in known.within(addresses) if run.owner in gone)
         lost = next(
             (run for run in runs if {run.author.name, world.owners[0]}.isdisjoint(world.marked)), None
         )
         if lost is not None:
             return f"{lost.start} is lost: its owner {lost.owner.name} was removed"
-        unsaid = subtract(there, [Range(run.start, run.stop) for run in known])
-        return f"{unsaid[0].start} is lost: it has no owner" if unsaid else ""
+        unowned = subtract(domain, [Range(run.start, run.stop) for run in known])
+        return f"{unowned[0].start} is lost: it has no owner" if unowned else ""
 
-    def _outside(self, members: Sequence[Member]) -> str:
+    def _check_inside(self, members: Sequence[Member]) -> str:
         acting = [member for member in members if member.acts]
         latest = _domain(_latest(acting)) if acting else ()
         for member in acting:
@@ -163,25 +166,25 @@ class Checker:
                 return f"{used} is in use at {member.me.name}, and in no pool"
             if excluded := sorted(filter(_latest(acting).excludes, member.in_use)):
                 return f"{excluded[0]} is in use at {member.me.name}, and excluded"
-            said = [Range(run.start, run.stop) for run in member.ring]
-            odd = subtract(said, _domain(member))
-            if odd:
-                return f"{member.me.name} knows an owner of {odd[0].start}, which is in no pool"
+            known = [Range(run.start, run.stop) for run in member.ring]
+            outside = subtract(known, _domain(member))
+            if outside:
+                return f"{member.me.name} knows an owner of {outside[0].start}, which is in no pool"
         return ""
 
-    def _two_meanings(self, members: Sequence[Member]) -> str:
-        said: dict[tuple[int, Token], Member] = {}
+    def _check_one_token(self, members: Sequence[Member]) -> str:
+        first_seen: dict[tuple[int, Token], Member] = {}
         for member in _in_one_history(members):
             for run in member.ring:
                 for address in range(run.start, run.stop):
-                    other = said.setdefault((address, run.token), member)
-                    mine = other.ring.at(address)
-                    if mine is not None and mine.owner != run.owner:
+                    other = first_seen.setdefault((address, run.token), member)
+                    other_run = other.ring.at(address)
+                    if other_run is not None and other_run.owner != run.owner:
                         both = f"{other.me.name} and {member.me.name}"
                         return f"{both} know one token of {address} with two owners"
         return ""
 
-    def _disagreement(self, members: Sequence[Member]) -> str:
+    def _check_agreement(self, members: Sequence[Member]) -> str:
         members = _in_one_history(members)
         configs = {member.acceptor.config.number: member for member in members}
         for member in members:
@@ -190,7 +193,7 @@ class Checker:
                 return f"{member.me.name} and {other.me.name} disagree about what was decided"
         return ""
 
-    def _outranked(self, members: Sequence[Member]) -> str:
+    def _check_latest(self, members: Sequence[Member]) -> str:
         """Checks that the decisions of a removed daemon cannot appear to be newer if the daemon returns."""
         configs = {member.me: member.acceptor.config for member in members}
         for member in members:
@@ -201,28 +204,28 @@ class Checker:
                     )
         return ""
 
-    def _passed_over(self, members: Sequence[Member]) -> str:
+    def _check_admitted(self, members: Sequence[Member]) -> str:
         """Checks that the remaining electors know all admitted members whenever they form a quorum."""
         acting = [member for member in members if member.acts]
         if not acting:
             return ""
         electors = _latest(acting).acceptor.electors
-        left = [member for member in acting if member.me in electors]
-        if not RULES.electors_suffice(electors.difference(member.me for member in left), electors):
+        remaining = [member for member in acting if member.me in electors]
+        if not RULES.electors_suffice(electors.difference(member.me for member in remaining), electors):
             return ""
-        known = {peer for member in left for peer in member.acceptor.roster}
-        passed = next(
+        known = {peer for member in remaining for peer in member.acceptor.roster}
+        overlooked = next(
             (member for member in acting if member.acceptor.admitted and member.me not in known), None
         )
-        return f"{passed.me.name} is admitted, and no elector knows it" if passed else ""
+        return f"{overlooked.me.name} is admitted, and no elector knows it" if overlooked else ""
 
-    def _stopped(self, members: Sequence[Member]) -> str:
+    def _check_stopped(self, members: Sequence[Member]) -> str:
         for member in members:
-            if member.stopped and not self._fenced(member, members):
+            if member.stopped and not self._is_fenced(member, members):
                 return f"{member.me.name} has stopped, and no member removes it"
         return ""
 
-    def _fenced(self, suspect: Member, members: Sequence[Member]) -> bool:
+    def _is_fenced(self, suspect: Member, members: Sequence[Member]) -> bool:
         return any(
             suspect.me in member.acceptor.fenced or suspect.me in member.acceptor.config.former_peers
             for member in members

@@ -136,10 +136,10 @@ Step: TypeAlias = tuple[Member, tuple[SentMessage, ...]]
 
 
 @lru_cache(maxsize=1 << 16)
-def digest(told: RingRuns) -> int:
+def digest(ring_runs: RingRuns) -> int:
     """Returns a digest of ring statements, which is the sum of the 64-bit hashes of their runs."""
     return sum(
-        int.from_bytes(blake2b(repr(run).encode(), digest_size=8).digest(), "big") for run in told.runs
+        int.from_bytes(blake2b(repr(run).encode(), digest_size=8).digest(), "big") for run in ring_runs.runs
     )
 
 

@@ -77,8 +77,10 @@ def comes_back(owner: Member, listed: Iterable[NameRecord], number: int) -> Name
     """
     config = owner.acceptor.config
     for record in listed if config.number < number else ():
-        request = _number(record, config.number, NameAction.END)
-        if RULES.is_name_stored(config.electors, [by for each, by in owner.stored_by if each == request]):
+        request = _request_number(record, config.number, NameAction.END)
+        if RULES.is_name_stored(
+            config.electors, [elector for confirmed, elector in owner.stored_by if confirmed == request]
+        ):
             return record
     return None
 
@@ -91,9 +93,9 @@ def _entry(member: Member, address: int, action: NameAction) -> NameEntry:
     run = member.ring.at(address)
     assert run is not None, "the member owns the name"
     record = NameRecord(RING, Range(address, address + 1), run.token)
-    return NameEntry(_number(record, member.acceptor.config.number, action), action, record)
+    return NameEntry(_request_number(record, member.acceptor.config.number, action), action, record)
 
 
-def _number(record: NameRecord, decisions: int, action: NameAction) -> int:
+def _request_number(record: NameRecord, decisions: int, action: NameAction) -> int:
     """Returns a request number whose digits encode the action, address, token and decision number."""
     return int("".join(map(str, (action.value, record.address.start, *record.token, decisions))))

@@ -13,7 +13,7 @@ from dataclasses import replace
 from simulations.explorer.worlds import World, promised
 
 
-def _decided(proposer: str, members: str) -> tuple[str, ...]:
+def _decision_steps(proposer: str, members: str) -> tuple[str, ...]:
     """
     Returns the steps that complete a ballot after `members` have promised.
 
@@ -26,7 +26,7 @@ def _decided(proposer: str, members: str) -> tuple[str, ...]:
     )
 
 
-def _learned(member: str, number: int = 1) -> tuple[str, ...]:
+def _catch_up_steps(member: str, number: int = 1) -> tuple[str, ...]:
     """Returns the steps in which a member that has missed all decisions gets the configuration from `a`."""
     return (
         f"{member} hears from a: decision {number}",
@@ -35,7 +35,12 @@ def _learned(member: str, number: int = 1) -> tuple[str, ...]:
     )
 
 
-_MARKED = ("a proposes a decision", *promised("a", "b"), *_decided("a", "b"), "b hears from a: decision 1")
+_MARKED = (
+    "a proposes a decision",
+    *promised("a", "b"),
+    *_decision_steps("a", "b"),
+    "b hears from a: decision 1",
+)
 
 PARKED = World(
     seeds="abpx",
@@ -54,7 +59,9 @@ PARKED = World(
 """x owns the only address, and does not know yet that p is marked as absent."""
 
 RENEWED = replace(
-    PARKED, beginning=(*_MARKED, *_learned("x"), "x renews its tokens", "a hears from x: 0"), proposers="ap"
+    PARKED,
+    beginning=(*_MARKED, *_catch_up_steps("x"), "x renews its tokens", "a hears from x: 0"),
+    proposers="ap",
 )
 """The owner, x, has renewed its token. p may propose a decision, which clears its mark."""
 
@@ -66,7 +73,7 @@ MARK_KNOWN = replace(
     proposers="a",
     receivers="p",
     decisions_max=2,
-    beginning=(*RENEWED.beginning, "b hears from x: 0", *_learned("p")),
+    beginning=(*RENEWED.beginning, "b hears from x: 0", *_catch_up_steps("p")),
 )
 """All members know of the mark, and p is the only possible receiver of a grant."""
 
@@ -81,9 +88,9 @@ THIRD_NODE = replace(
     beginning=(
         "a proposes a decision",
         *promised("a", "bc"),
-        *_decided("a", "bc"),
+        *_decision_steps("a", "bc"),
         *(f"{member} hears from a: decision 1" for member in "bc"),
-        *_learned("x"),
+        *_catch_up_steps("x"),
         "x renews its tokens",
         "a hears from x: 0",
         "x grants 0 to y",
@@ -109,7 +116,7 @@ LATE_GRANT = replace(
         "b hears from a: accept in ballot 1.1.a",
         "a hears from b: I have accepted ballot 1.1.a",
         "b hears from a: decision 2",
-        *_learned("p", 2),
+        *_catch_up_steps("p", 2),
         "a hears from p: 0",
     ),
 )

@@ -19,12 +19,12 @@ Watch: TypeAlias = Callable[[str], None]
 """A callback that receives progress messages during a search."""
 
 
-_ARRIVALS = 0.7
+_ARRIVALS_SHARE = 0.7
 """
 The probability that a walk prefers a message arrival. If it is low, all members crash early in most walks.
 """
 
-_WALKS_TOGETHER = 250
+_WALKS_PER_GRAPH = 250
 """The number of walks that share one graph. A graph caches every state, so more walks need more memory."""
 
 
@@ -52,42 +52,44 @@ class Searched:
     found: Found | None = None
 
 
-def _unwatched(_progress: str) -> None:
+def _ignore_progress(_progress: str) -> None:
     """Ignores a progress message."""
 
 
 def breadth_first(
-    graph: Graph, checker: Checker, depth: int, states_max: int, watch: Watch = _unwatched
+    graph: Graph, checker: Checker, depth: int, states_max: int, watch: Watch = _ignore_progress
 ) -> Searched:
     """Searches for the shortest counterexample, up to `depth` steps and about `states_max` states."""
     parents: dict[State, State | None] = {graph.first: None}
-    level, deep = [graph.first], 0
-    wrong = checker.wrong(graph.first)
-    while level and deep < depth and len(parents) <= states_max and not wrong:
-        following: list[State] = []
+    level, reached = [graph.first], 0
+    violation = checker.wrong(graph.first)
+    while level and reached < depth and len(parents) <= states_max and not violation:
+        next_level: list[State] = []
         for move, before in ((move, state) for state in level for move in graph.moves(state)):
             if move.after in parents:
                 continue
             parents[move.after] = before
-            wrong = checker.wrong(move.after)
-            if wrong:
-                return Searched(len(parents), deep, found=Found(wrong, _way(graph, parents, move.after)))
-            following.append(move.after)
+            violation = checker.wrong(move.after)
+            if violation:
+                return Searched(
+                    len(parents), reached, found=Found(violation, _path_to(graph, parents, move.after))
+                )
+            next_level.append(move.after)
             if len(parents) > states_max:
-                return Searched(len(parents), deep)
-        level, deep = following, deep + 1
-        watch(f"{len(parents):,} states within {deep} steps")
-    return Searched(len(parents), deep, whole=not level)
+                return Searched(len(parents), reached)
+        level, reached = next_level, reached + 1
+        watch(f"{len(parents):,} states within {reached} steps")
+    return Searched(len(parents), reached, whole=not level)
 
 
-def _way(graph: Graph, parents: dict[State, State | None], last: State) -> tuple[str, ...]:
+def _path_to(graph: Graph, parents: dict[State, State | None], last: State) -> tuple[str, ...]:
     """Returns the labels of the steps from the initial state to `last`."""
-    words: list[str] = []
+    labels: list[str] = []
     state = last
     while (before := parents[state]) is not None:
-        words.append(next(move.words for move in graph.moves(before) if move.after == state))
+        labels.append(next(move.words for move in graph.moves(before) if move.after == state))
         state = before
-    return tuple(reversed(words))
+    return tuple(reversed(labels))
 
 
 def walk(
@@ -95,7 +97,7 @@ def walk(
     rng: Random,
     walks: int,
     steps_max: int,
-    watch: Watch = _unwatched,
+    watch: Watch = _ignore_progress,
 ) -> Searched:
     """
     Searches for a counterexample with random walks, and shortens the first one that it finds.
@@ -109,48 +111,48 @@ def walk(
     """
     steps = 0
     for number in range(walks):
-        if number % _WALKS_TOGETHER == 0:
+        if number % _WALKS_PER_GRAPH == 0:
             graph, checker = make()
-        state, words = graph.first, list[str]()
-        while len(words) < steps_max and (move := graph.drawn(state, rng, _ARRIVALS)) is not None:
+        state, labels = graph.first, list[str]()
+        while len(labels) < steps_max and (move := graph.drawn(state, rng, _ARRIVALS_SHARE)) is not None:
             state = move.after
-            words.append(move.words)
+            labels.append(move.words)
             steps += 1
             if checker.wrong(state):
-                return Searched(walks=number + 1, steps=steps, found=shortened(graph, checker, words))
-        if number % _WALKS_TOGETHER == _WALKS_TOGETHER - 1:
+                return Searched(walks=number + 1, steps=steps, found=shortened(graph, checker, labels))
+        if number % _WALKS_PER_GRAPH == _WALKS_PER_GRAPH - 1:
             watch(f"{number + 1:,} walks of {steps:,} steps")
     return Searched(walks=walks, steps=steps)
 
 
-def shortened(graph: Graph, checker: Checker, words: Sequence[str]) -> Found:
+def shortened(graph: Graph, checker: Checker, labels: Sequence[str]) -> Found:
     """Returns a counterexample from which no single step can be dropped, given a longer one's labels."""
-    best = list(words)
-    at = len(best)
-    while at:
-        at -= 1
-        fewer = _replayed(graph, checker, [*best[:at], *best[at + 1 :]])
+    best = list(labels)
+    index = len(best)
+    while index:
+        index -= 1
+        fewer = _replay(graph, checker, [*best[:index], *best[index + 1 :]])
         if fewer is not None:
-            best, at = fewer, len(fewer)
+            best, index = fewer, len(fewer)
     state = graph.first
     for step in best:
         state = graph.taken(state, step)
     return Found(checker.wrong(state), tuple(best))
 
 
-def _replayed(graph: Graph, checker: Checker, words: Sequence[str]) -> list[str] | None:
+def _replay(graph: Graph, checker: Checker, labels: Sequence[str]) -> list[str] | None:
     """
     Replays steps by label, and skips those that are impossible.
 
     Returns the executed steps up to the first violation, or None if no violation occurs.
     """
-    state, made = graph.first, list[str]()
-    for word in words:
-        move = next((move for move in graph.moves(state) if move.words == word), None)
+    state, executed = graph.first, list[str]()
+    for label in labels:
+        move = next((move for move in graph.moves(state) if move.words == label), None)
         if move is None:
             continue
         state = move.after
-        made.append(word)
+        executed.append(label)
         if checker.wrong(state):
-            return made
+            return executed
     return None

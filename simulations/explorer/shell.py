@@ -67,23 +67,23 @@ class Shell:
         """Transfers a free address to another member."""
         if not self._may_receive(member, receiver):
             return None
-        if not self._has(member, address) or address in member.used:
+        if not self._may_use(member, address) or address in member.used:
             return None
-        return self._state(member, grant(member.ring, Range(address, address + 1), member.me, receiver))
+        return self._publish(member, grant(member.ring, Range(address, address + 1), member.me, receiver))
 
     def transfer_in_use(self, member: Member, address: int, receiver: Peer) -> Step | None:
         """Transfers an address together with its allocation, as a leaving member does."""
         if not self._may_receive(member, receiver):
             return None
-        if not self._has(member, address) or address not in member.used:
+        if not self._may_use(member, address) or address not in member.used:
             return None
         (run,) = delta = grant(member.ring, Range(address, address + 1), member.me, receiver)
-        given = Grant(_number(run), UNSOLICITED, RING, (run,))
+        message = Grant(_grant_number(run), UNSOLICITED, RING, (run,))
         member = replace(
-            member, used=member.used - {address}, unconfirmed=member.unconfirmed | {(receiver, given)}
+            member, used=member.used - {address}, unconfirmed=member.unconfirmed | {(receiver, message)}
         )
-        member, messages = self._state(member, delta)
-        return member, (*messages, SentMessage(member.me, receiver, given))
+        member, messages = self._publish(member, delta)
+        return member, (*messages, SentMessage(member.me, receiver, message))
 
     def _may_receive(self, member: Member, receiver: Peer) -> bool:
         if receiver == member.me or not self.rules.may_receive(receiver, _removed(member)):
@@ -92,7 +92,7 @@ class Shell:
 
     def allocate(self, member: Member, address: int) -> Step | None:
         """Allocates an address to a client."""
-        if not self._has(member, address) or address in member.used or member.excludes(address):
+        if not self._may_use(member, address) or address in member.used or member.excludes(address):
             return None
         if self.has_names and not names.may_use(member, address, self.rules):
             return None
@@ -100,10 +100,10 @@ class Shell:
 
     def claim(self, member: Member, address: int) -> Step | None:
         """Asks the electors to store the name that a free address stands for."""
-        is_free = self._has(member, address) and address not in member.used
+        is_free = self._may_use(member, address) and address not in member.used
         return (member, names.requests(member, address, NameAction.STORE)) if is_free else None
 
-    def _has(self, member: Member, address: int) -> bool:
+    def _may_use(self, member: Member, address: int) -> bool:
         """Returns whether a member may use an address: it is admitted, has it, and is not withholding it."""
         may_own = member.acts and member.acceptor.admitted
         return may_own and self._has_received(member, address) and not member.withholds(address)
@@ -120,25 +120,27 @@ class Shell:
         if not member.acts:
             return None
         member = replace(member, used=member.used - {address})
-        if not self.has_names or not self._has(member, address):
+        if not self.has_names or not self._may_use(member, address):
             return member, ()
-        ended = names.requests(member, address, NameAction.END)
-        member, told = self._state(
+        tombstones = names.requests(member, address, NameAction.END)
+        member, gossip = self._publish(
             member, grant(member.ring, Range(address, address + 1), member.me, member.me)
         )
-        return member, (*told, *ended)
+        return member, (*gossip, *tombstones)
 
     def coalesce(self, member: Member) -> Step | None:
         """Merges the member's adjacent runs, if it has any."""
         delta = coalesce(member.ring, member.me, Range(0, RING.family.size))
-        return self._state(member, delta) if member.acts and delta else None
+        return self._publish(member, delta) if member.acts and delta else None
 
     def renew(self, member: Member) -> Step | None:
         """Renews the tokens of the member's addresses that are older than the latest mark of absence."""
         marked_at = max(member.acceptor.config.absent_since.values())
-        single = (Range(at, at + 1) for at in member.owned() if self._has_received(member, at))
+        single = (
+            Range(address, address + 1) for address in member.owned() if self._has_received(member, address)
+        )
         delta = Ring.of(run for part in single for run in coalesce(member.ring, member.me, part, marked_at))
-        return self._state(member, delta) if delta else None
+        return self._publish(member, delta) if delta else None
 
     def request_admission(self, member: Member) -> Step | None:
         """Asks the electors to admit the member."""
@@ -168,7 +170,7 @@ class Shell:
         if member.me in proposal.fenced:
             return None
         survivors = (Peer(name, member.me.incarnation) for name in sorted(wanted.survivors or ()))
-        return self._call(member, proposal.with_survivors(survivors).withholding_later())
+        return self._send_prepare(member, proposal.with_survivors(survivors).withholding_later())
 
     def widen(self, member: Member, more: Collection[Peer]) -> Step | None:
         """Adds members to the removal in progress, in a new ballot if the rules require one."""
@@ -188,7 +190,7 @@ class Shell:
         if not member.acts or proposal is None or not proposal.is_promised(self.rules):
             return None
         waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
-        return self._call(member, proposal.again()) if waits else None
+        return self._send_prepare(member, proposal.again()) if waits else None
 
     def go_on(self, member: Member) -> Step | None:
         """Stops waiting for the promises of all members, and continues if enough have promised."""
@@ -202,16 +204,16 @@ class Shell:
     def receive(self, member: Member, message: SentMessage) -> Step:  # noqa: C901, PLR0912  # one case per message
         """Processes the arrival of a message."""
         sender, content = message.sender, message.content
-        is_deaf = not self.rules.learns_from(sender, _removed(member))
+        ignores_sender = not self.rules.learns_from(sender, _removed(member))
         match content:
             case Ownership() if all(run.author == sender for run in content.runs):
                 return self._merge(member, content.runs), ()  # other members may have relayed the runs
-            case Decided() if is_deaf:
+            case Decided() if ignores_sender:
                 return member, (SentMessage(member.me, sender, RemovalNotice((sender,))),)
-            case Ownership() | Grant() | ConfigShare() if is_deaf:
+            case Ownership() | Grant() | ConfigShare() if ignores_sender:
                 pass
             case Ownership() | Grant() | GrantAck():
-                return self._receive_space(member, sender, content)
+                return self._receive_transfer(member, sender, content)
             case NameRequest() | NameReply():
                 return names.receive(member, sender, content, self.rules)
             case Prepare():
@@ -219,7 +221,7 @@ class Shell:
             case Promise() if member.proposal is not None and member.proposal.command is None:
                 return self._continue(member, member.proposal.add_promise(sender, content))
             case Declined():
-                return self._declined(member, content)
+                return self._receive_declined(member, content)
             case Accept():
                 return self._accept(member, sender, content)
             case Accepted() if member.proposal is not None and member.proposal.ballot == content.ballot:
@@ -237,7 +239,7 @@ class Shell:
                 return self._notify(member, closed), ()
         return member, ()
 
-    def _receive_space(self, member: Member, sender: Peer, content: Ownership | Grant | GrantAck) -> Step:
+    def _receive_transfer(self, member: Member, sender: Peer, content: Ownership | Grant | GrantAck) -> Step:
         match content:
             case Ownership():
                 return self._merge(member, content.runs), ()
@@ -263,7 +265,7 @@ class Shell:
         messages: tuple[SentMessage, ...] = ()
         if held.token == run.token:
             member = replace(member, used=member.used | {run.start})
-            member, messages = self._state(
+            member, messages = self._publish(
                 member, grant(member.ring, Range(run.start, run.stop), member.me, member.me)
             )
         return member, (*messages, SentMessage(member.me, donor, GrantAck(received.grant)))
@@ -281,20 +283,30 @@ class Shell:
         closures = (
             SentMessage(member.me, fenced, RemovalNotice(content.fenced)) for fenced in content.fenced
         )
-        return member, (*messages, SentMessage(member.me, sender, self._answer(member, content)), *closures)
+        return member, (
+            *messages,
+            SentMessage(member.me, sender, self._build_promise(member, content)),
+            *closures,
+        )
 
-    def _answer(self, member: Member, asked: Prepare) -> Promise:
+    def _build_promise(self, member: Member, prepare: Prepare) -> Promise:
         vacated = {
-            at for span in asked.vacates for part in span.ranges for at in range(part.start, part.stop)
+            address
+            for span in prepare.vacates
+            for part in span.ranges
+            for address in range(part.start, part.stop)
         }
-        uses = [AddressUse("client", RING, Range(at, at + 1)) for at in sorted(member.in_use & vacated)]
-        reply = promise_reply(member.acceptor, {RING: member.ring}, asked, digest, uses)
+        uses = [
+            AddressUse("client", RING, Range(address, address + 1))
+            for address in sorted(member.in_use & vacated)
+        ]
+        reply = promise_reply(member.acceptor, {RING: member.ring}, prepare, digest, uses)
         if self.obeys_absences:
             reply = replace(reply, candidacy=Candidacy(obeys_absences=True))
-        if asked.names:
+        if prepare.names:
             reply = names.with_names(reply, member)
-        owned = (Range(at, at + 1) for at in vacated if self._has_received(member, at))
-        heard = still_running(self.reachable & member.acceptor.ignored, asked, self.rules)
+        owned = (Range(address, address + 1) for address in vacated if self._has_received(member, address))
+        heard = still_running(self.reachable & member.acceptor.ignored, prepare, self.rules)
         return replace(reply, owned=merge_spans([RingRanges(RING, tuple(owned))]), heard=heard)
 
     def _decline(self, member: Member, sender: Peer, declined: Declined) -> tuple[SentMessage, ...]:
@@ -303,7 +315,7 @@ class Shell:
             return message, SentMessage(member.me, sender, ConfigShare(member.acceptor.config))
         return (message,)
 
-    def _declined(self, member: Member, content: Declined) -> Step:
+    def _receive_declined(self, member: Member, content: Declined) -> Step:
         proposal = member.proposal
         known = proposal is not None and (proposal.number, proposal.ballot) == (
             content.number,
@@ -319,7 +331,7 @@ class Shell:
         acceptor, declined = member.acceptor.accept(content, self.rules)
         if declined is not None:
             return member, self._decline(member, sender, declined)
-        member, messages = self._accepted(replace(member, acceptor=acceptor), content)
+        member, messages = self._apply_accepted(replace(member, acceptor=acceptor), content)
         return member, (*messages, SentMessage(member.me, sender, Accepted(content.number, content.ballot)))
 
     def _learn_number(self, member: Member, sender: Peer, decided: Decided) -> Step:
@@ -339,7 +351,7 @@ class Shell:
             return self._complete(member)
         if not member.acceptor.may_miss_decisions:
             return self._notify(member, (member.me,)), ()
-        ring = _confined(member.ring, config.pools)
+        ring = _clip_to_pools(member.ring, config.pools)
         member = replace(
             member, acceptor=member.acceptor.adopt(config), ring=ring, admitted_by=frozenset(), proposal=None
         )
@@ -355,17 +367,17 @@ class Shell:
             return member, (SentMessage(member.me, sender, ConfigShare(config)),)
         if number > config.number or sender in _removed(member):
             return member, ()
-        acceptor, there = member.acceptor.add_to_roster(sender, self.rules)
-        messages = (SentMessage(member.me, sender, AdmissionVote(number, sender)),) if there else ()
+        acceptor, is_on_roster = member.acceptor.add_to_roster(sender, self.rules)
+        messages = (SentMessage(member.me, sender, AdmissionVote(number, sender)),) if is_on_roster else ()
         return replace(member, acceptor=acceptor), messages
 
     def _count_vote(self, member: Member, sender: Peer, number: int) -> Member:
         if member.acceptor.admitted or number != member.acceptor.config.number:
             return member
-        by = member.admitted_by | {sender}
-        if self.rules.is_admitted(member.acceptor.config.electors, by):
+        voters = member.admitted_by | {sender}
+        if self.rules.is_admitted(member.acceptor.config.electors, voters):
             return replace(member, acceptor=member.acceptor.admit(), admitted_by=frozenset())
-        return replace(member, admitted_by=by)
+        return replace(member, admitted_by=voters)
 
     def _notify(self, member: Member, closed: Collection[Peer]) -> Member:
         return replace(
@@ -376,16 +388,16 @@ class Shell:
 
     # Proposer
 
-    def _call(self, member: Member, proposal: Proposal) -> Step:
+    def _send_prepare(self, member: Member, proposal: Proposal) -> Step:
         """Starts the promise phase. The proposer promises first, and then asks the other members."""
-        call = proposal.prepare(digest)
+        prepare = proposal.prepare(digest)
         acceptor, declined = member.acceptor.promise(
-            call, self.reachable.intersection(call.fenced), self.rules
+            prepare, self.reachable.intersection(prepare.fenced), self.rules
         )
         if declined is not None:
             return replace(member, proposal=None), ()
         member = replace(member, acceptor=acceptor)
-        return self._continue(member, proposal.add_promise(member.me, self._answer(member, call)))
+        return self._continue(member, proposal.add_promise(member.me, self._build_promise(member, prepare)))
 
     def _continue(self, member: Member, proposal: Proposal, *, is_patient: bool = True) -> Step:
         """
@@ -399,11 +411,11 @@ class Shell:
         if proposal.is_promised(self.rules) and (not is_patient or proposal.all_promised(self.rules)):
             more = proposal.with_next_question(self.rules)
             if more is not None:
-                return self._call(member, more)
+                return self._send_prepare(member, more)
             waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
             if not proposal.survivors_problem(self.rules) and not waits:
                 if (more := proposal.with_names_question(self.rules)) is not None:
-                    return self._call(member, more)
+                    return self._send_prepare(member, more)
                 return self._propose(member, proposal.with_command({RING: member.ring}, self.rules))
         if proposal.is_decided(self.rules):
             return self._complete(member, proposal.ballot if member.acceptor.config.by_majority else None)
@@ -420,13 +432,13 @@ class Shell:
         acceptor, declined = member.acceptor.accept(request, self.rules)
         if declined is not None:
             return replace(member, proposal=None), ()
-        member, messages = self._accepted(replace(member, acceptor=acceptor), request)
+        member, messages = self._apply_accepted(replace(member, acceptor=acceptor), request)
         member, more = self._continue(member, proposal.add_accepted(member.me))
         return member, (*messages, *more)
 
     # Decisions
 
-    def _accepted(self, member: Member, request: Accept) -> Step:
+    def _apply_accepted(self, member: Member, request: Accept) -> Step:
         member = names.accepted(member, request, self.rules)
         takes_effect = self.rules.takes_effect(complete=False)
         return self._install(member, request.command.statements if takes_effect else ())
@@ -437,7 +449,7 @@ class Shell:
         command = member.acceptor.vote.command
         acceptor = member.acceptor.complete(self.rules)
         member = replace(
-            member, acceptor=acceptor, ring=_confined(member.ring, acceptor.pools), proposal=None
+            member, acceptor=acceptor, ring=_clip_to_pools(member.ring, acceptor.pools), proposal=None
         )
         member = names.after_decision(member)
         messages: tuple[SentMessage, ...] = (
@@ -452,7 +464,7 @@ class Shell:
         """Merges the statements of a decision into the member's ring, and gossips them."""
         messages: tuple[SentMessage, ...] = ()
         for received in decided:
-            content = _confined(Ring.of(received.runs), member.acceptor.pools)
+            content = _clip_to_pools(Ring.of(received.runs), member.acceptor.pools)
             member = replace(member, ring=merge(member.ring, content).ring)
             messages += statements(member.me, content)
         return member, messages
@@ -460,14 +472,14 @@ class Shell:
     def _merge(self, member: Member, runs: Iterable[Run]) -> Member:
         """Merges received runs into the member's ring, except those that the rules make it ignore."""
         closed, decided = member.acceptor.ignored, member.acceptor.config.number
-        believed = [run for run in runs if self.rules.trusts(run, closed, decided)]
+        trusted = [run for run in runs if self.rules.trusts(run, closed, decided)]
         if member.acceptor.promised is not None:
             removed = member.acceptor.config.removed_peers
-            believed = [run for run in believed if not self.rules.ignores_late_grant(run, member.me, removed)]
-        change = merge(member.ring, _confined(Ring.of(believed), member.acceptor.pools))
+            trusted = [run for run in trusted if not self.rules.ignores_late_grant(run, member.me, removed)]
+        change = merge(member.ring, _clip_to_pools(Ring.of(trusted), member.acceptor.pools))
         return replace(member, ring=change.ring) if change.won else member
 
-    def _state(self, member: Member, delta: Ring) -> Step:
+    def _publish(self, member: Member, delta: Ring) -> Step:
         """Applies the member's own change to its ring, and gossips the change."""
         return replace(member, ring=merge(member.ring, delta).ring), statements(member.me, delta)
 
@@ -477,13 +489,13 @@ def _removed(member: Member) -> frozenset[Peer]:
     return member.acceptor.fenced | member.acceptor.config.former_peers
 
 
-def _confined(ring: Ring, pools: tuple[Pool, ...]) -> Ring:
+def _clip_to_pools(ring: Ring, pools: tuple[Pool, ...]) -> Ring:
     """Returns the parts of a ring that lie inside the given pools."""
-    there = indexed(pools)
-    return Ring.of(part for run in ring for part in there.clip(RING, run))
+    index = indexed(pools)
+    return Ring.of(part for run in ring for part in index.clip(RING, run))
 
 
-def _number(run: Run) -> int:
+def _grant_number(run: Run) -> int:
     """Returns a unique number for the grant of an address, assuming single-digit epochs and generations."""
     generation, epoch = run.token
     return (run.start * 10 + generation) * 10 + epoch

@@ -76,31 +76,31 @@ def _range(addresses: Range) -> str:
 def _content_text(message: SentMessage) -> str:  # noqa: C901  # one case per message
     match message.content:
         case Ownership() | Grant() | GrantAck():
-            return _space_text(message.content)
+            return _transfer_text(message.content)
         case NameRequest() | NameReply():
             return _name_text(message.content)
-        case Prepare(number, ballot, fenced, asked, vacates=spans, names=lists):
+        case Prepare(number, ballot, fenced, asked, vacates=spans, names=wants_names):
             again = f", asked again ({asked})" if asked > 1 else ""
-            kept = f", keep back {_spans(spans)}" if spans else ""
-            kept += ", list the names" if lists else ""
+            demands = f", keep back {_spans(spans)}" if spans else ""
+            demands += ", list the names" if wants_names else ""
             ask = f"promise ballot {_ballot(ballot)} of decision {number}"
-            return f"{ask} without {names(fenced)}{again}{kept}"
+            return f"{ask} without {names(fenced)}{again}{demands}"
         case Promise(
-            number, ballot, _, _, statements, vote, roster, uses, owned=kept_here, names=listed, ended=ended
+            number, ballot, _, _, statements, vote, roster, uses, owned=owned_spans, names=listed, ended=ended
         ):
             known = "; ".join(owned(statement.runs) for statement in statements) or "what you know"
             accepted = (
                 "" if vote is None else f", have accepted in {_ballot(vote.ballot)}: {_command(vote.command)}"
             )
-            on = f", have admitted {names(roster)}" if roster else ""
+            admitted = f", have admitted {names(roster)}" if roster else ""
             used = (
                 f", {', '.join(_range(address_use.range) for address_use in uses)} is in use" if uses else ""
             )
-            own = f", own {_spans(kept_here)}" if kept_here else ""
+            own = f", own {_spans(owned_spans)}" if owned_spans else ""
             own += f", have the names {', '.join(_range(name.address) for name in listed)}" if listed else ""
             own += f", have the ends of {', '.join(_range(name.address) for name in ended)}" if ended else ""
-            said = f"know {known}{on}{used}{own}{accepted}"
-            return f"I promise ballot {_ballot(ballot)} of decision {number}, {said}"
+            report = f"know {known}{admitted}{used}{own}{accepted}"
+            return f"I promise ballot {_ballot(ballot)} of decision {number}, {report}"
         case Declined(number, ballot, why):
             return f"not ballot {_ballot(ballot)} of decision {number}: {why.name.lower()}"
         case Accept(number, ballot, command):
@@ -119,7 +119,7 @@ def _content_text(message: SentMessage) -> str:  # noqa: C901  # one case per me
             return f"removed are {names(closed)}"
 
 
-def _space_text(content: Ownership | Grant | GrantAck) -> str:
+def _transfer_text(content: Ownership | Grant | GrantAck) -> str:
     match content:
         case Ownership(_, runs):
             return owned(runs)

@@ -98,7 +98,9 @@ class World:
         pools = (pool(Range(0, len(self.owners))),)
         genesis = ClusterGenesis(b"", tuple(Peer(name, 1) for name in sorted(self.seeds)), pools)
         owners = [Peer(name, 1) for name in self.owners]
-        ring = Ring.of(Run(at, at + 1, Token(0, 0), peer, peer) for at, peer in enumerate(owners))
+        ring = Ring.of(
+            Run(address, address + 1, Token(0, 0), peer, peer) for address, peer in enumerate(owners)
+        )
         config = replace(
             first_config(genesis), by_majority=self.by_majority, absent=() if self.marked else None
         )
@@ -111,16 +113,16 @@ SETTLE = "everything arrives"
 """A step in `World.beginning` that delivers all messages, in a fixed order, until nothing changes."""
 
 
-def promised(caller: str, members: str, asked: int = 1) -> tuple[str, ...]:
+def promised(proposer: str, members: str, asked: int = 1) -> tuple[str, ...]:
     """
     Returns the scripted steps in which members promise for a proposer's first ballot.
 
     Each member receives the `Prepare`, and then the proposer receives all promises. `asked` selects a later
     `Prepare` of the same ballot, counted from 1.
     """
-    again = f" ballot 0.1.{caller} of decision 1 without nobody, asked again ({asked})" if asked > 1 else ""
-    calls = (f"{member} hears from {caller}: promise{again}" for member in members)
-    return (*calls, *(f"{caller} hears from {member}: I promise" for member in members))
+    again = f" ballot 0.1.{proposer} of decision 1 without nobody, asked again ({asked})" if asked > 1 else ""
+    prepares = (f"{member} hears from {proposer}: promise{again}" for member in members)
+    return (*prepares, *(f"{proposer} hears from {member}: I promise" for member in members))
 
 
 def pool(extent: Range, excluded: tuple[Range, ...] = ()) -> Pool:

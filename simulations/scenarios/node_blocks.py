@@ -29,9 +29,11 @@ def play(stage: Stage) -> None:
     fresh = stage.join(1)
     stage.run(stage.seconds / 5)
     stage.claim("a newcomer has a block, too", stage.burst(USED, fresh) == USED)
-    gone, *left = names
+    gone, *remaining = names
     stage.lose(gone)
-    stage.remove([gone], left[0], stage.seconds / 10, force=True)
+    stage.remove([gone], remaining[0], stage.seconds / 10, force=True)
     stage.release()
     stage.run(stage.seconds / 5)
-    stage.claim("the others keep their blocks", stage.burst(USED * len(left), left) == USED * len(left))
+    stage.claim(
+        "the others keep their blocks", stage.burst(USED * len(remaining), remaining) == USED * len(remaining)
+    )

@@ -29,10 +29,10 @@ def play(stage: Stage) -> None:
     stage.release()
     stage.run(stage.seconds / 5)
     down = names[: len(names) // 2]
-    left = [name for name in names if name not in down]
+    remaining = [name for name in names if name not in down]
     stage.kill(*down)
-    count = USED * len(left)
-    stage.claim("who is left serves its subnet", stage.burst(count, left) == count)
+    count = USED * len(remaining)
+    stage.claim("who is left serves its subnet", stage.burst(count, remaining) == count)
     stage.run(stage.seconds / 5)
     stage.start(*down)
     stage.run(stage.seconds / 5)

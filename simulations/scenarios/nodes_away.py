@@ -25,22 +25,22 @@ REMOVAL_S = 60.0
 
 def play(stage: Stage) -> None:
     """Powers off a few nodes, replaces all other nodes one by one, and finally removes the failed nodes."""
-    first = stage.names
-    count = min(OFF_MAX, (len(first) - 1) // 2)
-    last = sorted(first, reverse=True)  # additional electors are chosen in name order
-    off = [*first[: min(count, SEEDS)], *last[: max(0, count - SEEDS)]]
-    staying = [name for name in first if name not in off]
+    initial = stage.names
+    count = min(OFF_MAX, (len(initial) - 1) // 2)
+    descending = sorted(initial, reverse=True)  # additional electors are chosen in name order
+    down = [*initial[: min(count, SEEDS)], *descending[: max(0, count - SEEDS)]]
+    staying = [name for name in initial if name not in down]
     stage.expect_majority()
-    stage.use_name("first", off[0])  # so this node owns all unused names
+    stage.use_name("first", down[0])  # so this node owns all unused names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)
-    stage.lose(*off)
+    stage.lose(*down)
     steps = len(staying)
     for step in range(steps):
         staying = [*staying[1:], _replace(stage, step, staying, stage.seconds * 0.8 / steps)]
     stage.claim("new nodes serve", serve(stage, staying))
     stage.run(stage.seconds / 10)
-    stage.claim("the removals end when the last node is removed", stage.remove(off, staying[0], REMOVAL_S))
+    stage.claim("the removals end when the last node is removed", stage.remove(down, staying[0], REMOVAL_S))
     stage.use_name("first", staying[-1])
 
 

@@ -30,19 +30,19 @@ def play(stage: Stage) -> None:
     names, tenth_s = stage.names, stage.seconds / 10
     stage.run(tenth_s)
     stage.slow_down(names, SLOWNESS)
-    calm_s = CALM_TIMES_IDLE * _work_s(stage, tenth_s)
+    recovered_s = CALM_TIMES_IDLE * _measure_cpu_s(stage, tenth_s)
     for number in range(POOLS):
         stage.set_pool(f"new-{number}", [f"10.{90 + number}.0.0/16"], names[-1])
     stage.run(3 * tenth_s)
-    stage.claim("the cluster is calm after new pools", _work_s(stage, tenth_s) <= calm_s)
+    stage.claim("the cluster is calm after new pools", _measure_cpu_s(stage, tenth_s) <= recovered_s)
     pods = PODS_PER_NODE * len(names)
     stage.claim(f"each of {pods} pods has an address", stage.burst(pods, names[::2]) == pods)
     stage.run(3 * tenth_s)
-    stage.claim("the cluster is calm after the rush", _work_s(stage, tenth_s) <= calm_s)
+    stage.claim("the cluster is calm after the rush", _measure_cpu_s(stage, tenth_s) <= recovered_s)
     stage.claim("no daemon was declared dead", stage.reported({"member-dead"}) == 0)
 
 
-def _work_s(stage: Stage, seconds: float) -> float:
+def _measure_cpu_s(stage: Stage, seconds: float) -> float:
     """Runs for some seconds, and returns the CPU time that the daemons used meanwhile."""
     before_s = stage.processor_s()
     stage.run(seconds)

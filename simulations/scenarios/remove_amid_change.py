@@ -11,11 +11,11 @@ MINUTES = 1.0
 
 def play(stage: Stage) -> None:
     """Starts a removal during a partition, and checks that it completes once the partition has healed."""
-    victim, late, *others = stage.names
-    stage.load(adds_per_s=2.0, hold_s=10.0, at=[late, *others])
+    victim, isolated, *others = stage.names
+    stage.load(adds_per_s=2.0, hold_s=10.0, at=[isolated, *others])
     stage.run(stage.seconds / 5)
     stage.lose(victim)
-    stage.split([late], others)
+    stage.split([isolated], others)
     stage.run(stage.seconds / 5)
     stage.claim("it waits for the one that is cut off", not stage.remove([victim], others[0], 0.0))
     fresh = stage.join(2)

@@ -17,10 +17,10 @@ def play(stage: Stage) -> None:
     stage.lose(dead)
     stage.split(left, right, [dead])
     stage.run(stage.seconds / 5)
-    told = [stage.remove([dead], side[0], 0.0) for side in (left, right)]
+    results = [stage.remove([dead], side[0], 0.0) for side in (left, right)]
     stage.run(stage.seconds / 5)
-    told += [stage.remove([dead], side[0], 0.0) for side in (left, right)]
-    stage.claim("neither side removes it while they are apart", not any(told))
+    results += [stage.remove([dead], side[0], 0.0) for side in (left, right)]
+    stage.claim("neither side removes it while they are apart", not any(results))
     stage.heal()
     wait_s = stage.seconds / 5
     done = [stage.remove([dead], side[0], wait_s) for side in (left, right)]

@@ -10,19 +10,19 @@ MINUTES = 1.0
 
 def play(stage: Stage) -> None:
     """Loses the proposer of a removal, removes both dead daemons, and finally restarts the proposer."""
-    victim, taker, *others = stage.names
+    victim, proposer, *others = stage.names
     stage.load(adds_per_s=2.0, hold_s=10.0, at=others)
     stage.run(stage.seconds / 5)
     stage.lose(victim)
     stage.run(stage.seconds / 5)
     stage.impair([others[-1]], delay_s=stage.seconds / 100)  # delays one reply until after the crash
-    stage.remove([victim], taker, 0.0)
+    stage.remove([victim], proposer, 0.0)
     stage.run(stage.seconds / 120)
-    stage.lose(taker)
+    stage.lose(proposer)
     stage.heal()
     stage.run(stage.seconds / 5)
-    done = stage.remove([victim, taker], others[0], stage.seconds / 5)
+    done = stage.remove([victim, proposer], others[0], stage.seconds / 5)
     stage.claim("another one removes both", done)
     stage.run(stage.seconds / 5)
-    stage.start(taker)
+    stage.start(proposer)
     stage.run(stage.seconds / 5)

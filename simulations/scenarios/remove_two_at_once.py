@@ -10,15 +10,15 @@ MINUTES = 1.0
 
 def play(stage: Stage) -> None:
     """Starts two overlapping removals, checks that both complete, and then restarts the removed daemons."""
-    one, other, *left = stage.names
-    stage.load(adds_per_s=2.0, hold_s=10.0, at=left)
+    one, other, *remaining = stage.names
+    stage.load(adds_per_s=2.0, hold_s=10.0, at=remaining)
     stage.run(stage.seconds / 5)
     stage.lose(one, other)
     stage.run(stage.seconds / 5)
-    stage.remove([one, other], left[0], 0.0)
-    stage.remove([other], left[-1], 0.0)
+    stage.remove([one, other], remaining[0], 0.0)
+    stage.remove([other], remaining[-1], 0.0)
     wait_s = stage.seconds / 5
-    done = stage.remove([one, other], left[0], wait_s), stage.remove([other], left[-1], wait_s)
+    done = stage.remove([one, other], remaining[0], wait_s), stage.remove([other], remaining[-1], wait_s)
     stage.claim("both are done", all(done))
     stage.run(stage.seconds / 5)
     stage.start(one, other)

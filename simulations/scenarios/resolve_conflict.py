@@ -16,17 +16,17 @@ def play(stage: Stage) -> None:
     One daemon is down while the others take over addresses from a host. That host is then restored from an
     older snapshot, and can reach only the daemon that missed the transfers.
     """
-    restored, *others, ignorant = stage.names
+    restored, *others, outdated = stage.names
     stage.run(stage.seconds / 10)
-    stage.kill(ignorant)
+    stage.kill(outdated)
     stage.snapshot(restored)
     stage.burst(stage.pool_size * 3 // 4, others)
     stage.release(others)
-    stage.split([restored, ignorant], others)
+    stage.split([restored, outdated], others)
     stage.roll_back(restored, apart=True)
-    stage.start(ignorant)
+    stage.start(outdated)
     stage.run(stage.seconds / 5)
-    stage.burst(stage.pool_size // 2, [ignorant])
+    stage.burst(stage.pool_size // 2, [outdated])
     stage.heal()
     stage.run(stage.seconds / 5)
     stage.claim("everything else is handed out meanwhile", serve(stage, stage.names))

@@ -15,10 +15,10 @@ def play(stage: Stage) -> None:
     turn_s = stage.seconds * 8 / 10 / len(names)
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)
-    for name, neighbour in zip(names, [*names[1:], names[0]], strict=True):
+    for name, next_name in zip(names, [*names[1:], names[0]], strict=True):
         stage.stop(name)
         stage.run(turn_s / 3)
-        stage.claim(f"{neighbour} serves while {name} is down", serve(stage, [neighbour]))
+        stage.claim(f"{next_name} serves while {name} is down", serve(stage, [next_name]))
         stage.start(name)
         stage.run(turn_s * 2 / 3)
     stage.claim("all serve again", serve(stage, names))

@@ -30,30 +30,30 @@ def play(stage: Stage) -> None:
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)
     for batch, tenths in zip(batches, (2, 1, 1), strict=True):
-        _change(stage, "newer", batch, stage.seconds * tenths / 10)
+        _switch_release(stage, "newer", batch, stage.seconds * tenths / 10)
     stage.claim("all serve when all are upgraded", serve(stage, stage.names))
     stage.run(stage.seconds / 10)
     for batch in reversed(batches):
-        _change(stage, "older", batch, stage.seconds / 10)
+        _switch_release(stage, "older", batch, stage.seconds / 10)
     stage.claim("all serve when all are back", serve(stage, stage.names))
     stage.run(stage.seconds / 10)
 
 
-def _change(stage: Stage, release: Release, batch: Sequence[str], turn_s: float) -> None:
+def _switch_release(stage: Stage, release: Release, batch: Sequence[str], turn_s: float) -> None:
     """
     Drains a batch of nodes, and restarts their daemons with another release.
 
     The batch is down for a quarter of `turn_s` seconds. The remaining nodes must keep allocating meanwhile,
     and the batch must allocate again after its restart. Finally, the whole cluster must converge.
     """
-    staying = [name for name in stage.names if name not in batch]
-    stage.load(adds_per_s=2.0, hold_s=10.0, at=staying)
+    remaining = [name for name in stage.names if name not in batch]
+    stage.load(adds_per_s=2.0, hold_s=10.0, at=remaining)
     # This releases the addresses of the batch's pods, as draining the nodes would.
     stage.release(batch)
     stage.stop(*batch)
     stage.install(release, *batch)
     stage.run(turn_s / 4)
-    stage.claim(f"who stays serves while others get the {release} release", serve(stage, staying))
+    stage.claim(f"who stays serves while others get the {release} release", serve(stage, remaining))
     stage.start(*batch)
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(turn_s * 3 / 4)

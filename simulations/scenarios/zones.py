@@ -20,8 +20,8 @@ def play(stage: Stage) -> None:
     tenth_s, first = stage.seconds / 10, sorted(stage.names)
     # Each zone gets consecutive node names, as if the nodes were named after their racks.
     zones = {
-        zone: first[place * len(first) // 3 : (place + 1) * len(first) // 3]
-        for place, zone in enumerate(ZONES)
+        zone: first[index * len(first) // 3 : (index + 1) * len(first) // 3]
+        for index, zone in enumerate(ZONES)
     }
     for zone, names in zones.items():
         stage.set_zone(zone, *names)
@@ -31,14 +31,14 @@ def play(stage: Stage) -> None:
         others = [name for name in stage.names if name not in names]
         stage.power_cut(*names)
         stage.run(tenth_s)
-        stage.set_zone(zone, *_go_on(stage, number, others))
+        stage.set_zone(zone, *_check_progress(stage, number, others))
         stage.start(*names)
         stage.settle()
         stage.run(tenth_s)
-    going = [name for name in stage.names if name != first[-1]]
-    stage.drain(*going)
+    leaving = [name for name in stage.names if name != first[-1]]
+    stage.drain(*leaving)
     stage.run(tenth_s)
-    stage.delete(*going)
+    stage.delete(*leaving)
     # The last node takes minutes to declare all others dead, and new nodes must not have to wait for that.
     new = stage.join(1)
     stage.run(tenth_s)
@@ -51,7 +51,7 @@ def play(stage: Stage) -> None:
         stage.use_name(name, new[-1])
 
 
-def _go_on(stage: Stage, number: int, running: Sequence[str]) -> Sequence[str]:
+def _check_progress(stage: Stage, number: int, running: Sequence[str]) -> Sequence[str]:
     """
     Checks that the running daemons create a pool, serve new sticky names and admit a new member.
 

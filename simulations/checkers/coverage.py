@@ -87,7 +87,9 @@ def _check_ring(
             if owner in removed and owner not in own:
                 texts = ", ".join(format_range(ring.family, addresses) for addresses in ranges)
                 yield f"{machine} believes that {texts} is {owner}'s, who was removed"
-            for lost in subtract(ranges, own[owner]) if owner in own else ():
+            if owner not in own:
+                continue
+            for lost in subtract(ranges, own[owner]):
                 text = format_range(ring.family, lost)
                 yield f"{machine} believes that {text} is {owner.name}'s, who does not know of it"
 

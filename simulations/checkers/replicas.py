@@ -47,7 +47,8 @@ class Replicas:
                     self._replicated[fact.addresses] = asked
             case Observed(replicated=True):
                 present = {held: key for view in fact.views.values() for held, key in view.durable}
-                for held, key in self._replicated.items() if losses <= 1 else ():
+                must_survive = self._replicated if losses <= 1 else {}
+                for held, key in must_survive.items():
                     if held not in present:
                         yield f"the durable allocation of {key} is lost. It had {', '.join(map(shown, held))}"
                 self._replicated = present

@@ -129,8 +129,9 @@ def _proposals(
             survivors=None if world.claim is Claim.APART else _names(scene.there.difference(victims)),
         )
         yield f"the removal of {names(victims)}" if victims else "a decision", wanted
-    for owner in sorted(set(world.peers) - {acceptor.me}) if world.names else ():
-        yield f"to take the unused names of {owner.name}", DecisionRequest(names_of=frozenset((owner,)))
+    if world.names:
+        for owner in sorted(set(world.peers) - {acceptor.me}):
+            yield f"to take the unused names of {owner.name}", DecisionRequest(names_of=frozenset((owner,)))
     excluding = [pool(Range(0, len(world.owners)), (Range(0, 1),))] if world.excludes else []
     for after in (*(None if extent is None else pool(extent) for extent in world.extents), *excluding):
         change = request_for(ChangePool(POOL, next(iter(acceptor.pools), None), after), acceptor.config)

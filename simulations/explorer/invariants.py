@@ -122,8 +122,10 @@ class Checker:
         """Checks that no proposal lists a name whose release a quorum has confirmed."""
         for proposer in members:
             proposal = proposer.proposal
-            for owner in members if proposal is not None and proposal.names else ():
-                if proposal is not None and (record := comes_back(owner, proposal.names, proposal.number)):
+            if proposal is None or not proposal.names:
+                continue
+            for owner in members:
+                if record := comes_back(owner, proposal.names, proposal.number):
                     return f"{record.address.start} has ended, and {proposer.me.name} lists it as in use"
         return ""
 
@@ -154,16 +156,9 @@ class Checker:
         acting = [member for member in members if member.acts]
         latest = _domain(_latest(acting)) if acting else ()
         for member in acting:
-            used = next(
-                (
-                    used
-                    for used in sorted(member.in_use)
-                    if not any(used in addresses for addresses in latest)
-                ),
-                None,
-            )
-            if used is not None:
-                return f"{used} is in use at {member.me.name}, and in no pool"
+            for used in sorted(member.in_use):
+                if not any(used in addresses for addresses in latest):
+                    return f"{used} is in use at {member.me.name}, and in no pool"
             if excluded := sorted(filter(_latest(acting).excludes, member.in_use)):
                 return f"{excluded[0]} is in use at {member.me.name}, and excluded"
             known = [Range(run.start, run.stop) for run in member.ring]

@@ -56,8 +56,10 @@ def with_names(promise: Promise, member: Member) -> Promise:
 def accepted(member: Member, request: Accept, rules: Rules) -> Member:
     """Returns an elector's state after it has stored the names in a proposal that it accepted."""
     store = _store(member, rules)
-    if request.names or request.lists_names:
-        (store.take_list if request.lists_names else store.store)(request.names, request.number)
+    if request.lists_names:
+        store.take_list(request.names, request.number)
+    elif request.names:
+        store.store(request.names, request.number)
     return replace(member, names=store.as_list())
 
 
@@ -76,7 +78,9 @@ def comes_back(owner: Member, listed: Iterable[NameRecord], number: int) -> Name
         number: The number of the proposal's decision. Only releases before that decision count.
     """
     config = owner.acceptor.config
-    for record in listed if config.number < number else ():
+    if config.number >= number:
+        return None
+    for record in listed:
         request = _request_number(record, config.number, NameAction.END)
         if RULES.is_name_stored(
             config.electors, [elector for confirmed, elector in owner.stored_by if confirmed == request]

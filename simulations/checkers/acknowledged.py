@@ -46,8 +46,8 @@ class Question:
     """
     Whether the response may be outdated when it arrives.
 
-    That is the case if the request overlapped with another request for its key and either was a release, if
-    the key moved to another machine, or if the machine lost power or its disk.
+    That is the case if another request to release the key was pending at the same time, if the key moved to
+    another machine, or if the machine lost power or its disk.
     """
 
     @property

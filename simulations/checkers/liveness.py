@@ -17,7 +17,7 @@ ANSWER_S = 30.0
 """
 Seconds within which a daemon that runs without interruption must respond to a request.
 
-This is the wait that requests specify, doubled to allow for slow disks and slow machines.
+This covers the wait that requests specify, and at least as much again for slow disks and slow machines.
 """
 EXCUSES = CLIENTS_OWN | {"exhausted"}
 """The reasons for which a request may still be rejected after the cluster has settled."""

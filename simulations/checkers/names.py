@@ -57,7 +57,7 @@ class Names:
         self._electorate = Electorate()
         self._names: dict[_Key, _Name] = {}
         self._overlapping: set[int] = set()
-        """The numbers of requests that overlapped with an allocation or release that opposes them."""
+        """The numbers of allocation and release requests that overlapped for the same name."""
         self._served_stale = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
 

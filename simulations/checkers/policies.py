@@ -227,7 +227,7 @@ class Policies:
             for pool in pools
             for addresses in pool.ranges
             if want.family in {None, addresses.family} and addresses.family in families
-            # Or the node has no block.
+            # A node that a `per_node` pool does not select has no block in it.
             if not pool.per_node or _selects(pool.node_selector, dict(node_labels))
         ]
         is_particular = request.sticky or request.name or want.within or want.index is not None

@@ -64,9 +64,7 @@ class Pools:
         self._confirmed: dict[str, tuple[Pool | None, ...]] = {}
         """The possible definitions of each pool as of its last confirmed change. None means no pool."""
         self._unconfirmed: dict[str, list[_Change]] = {}
-        """
-        The changes of each pool that may have taken effect since its last confirmed change, or still may.
-        """
+        """The changes of each pool that may have taken effect since the last confirmed one, or still may."""
         self._requested: dict[str, list[Pool | None]] = {}
         """Every definition that was ever requested for each pool."""
         self._electorate = Electorate()

@@ -35,9 +35,7 @@ class Invariant(Enum):
     AGREEMENT = "agreement"
     """Members that know the same number of decisions have the same configuration."""
     LATEST = "latest"
-    """
-    A removed member that is unaware of its removal knows only decisions with lower numbers than that one.
-    """
+    """A member that is unaware of its removal knows no decision numbered as high as that removal."""
     ADMITTED = "enrolled"
     """Every admitted member takes part in all decisions, unless an operator lists the survivors."""
     RELEASED = "released"

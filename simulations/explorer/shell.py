@@ -273,7 +273,8 @@ class Shell:
     def _promise(self, member: Member, sender: Peer, content: Prepare) -> Step:
         messages: tuple[SentMessage, ...] = ()
         if member.acceptor.has_accepted(content.number - 1, rules=self.rules):
-            member, messages = self._complete(member)  # or no member might be able to propose the next one
+            # Complete the previous decision first. Otherwise no member might propose the next one.
+            member, messages = self._complete(member)
         acceptor, declined = member.acceptor.promise(
             content, self.reachable.intersection(content.fenced), self.rules
         )

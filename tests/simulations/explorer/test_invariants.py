@@ -38,15 +38,15 @@ BROKEN = (
 
 
 @pytest.mark.parametrize(
-    ("invariant", "world", "rules", "wrong"), BROKEN, ids=[case[0].name for case in BROKEN]
+    ("invariant", "world", "rules", "message"), BROKEN, ids=[case[0].name for case in BROKEN]
 )
-def test_it_can_be_broken(invariant: Invariant, world: World, rules: Rules, wrong: str) -> None:
+def test_it_can_be_broken(invariant: Invariant, world: World, rules: Rules, message: str) -> None:
     """If a rule is left out, the report names the member and the violation."""
     graph = Graph(world, rules)
     found = breadth_first(graph, Checker(graph, [invariant]), 30, 50_000).found
 
     assert found is not None
-    assert wrong in found.wrong
+    assert message in found.wrong
 
 
 def test_who_is_removed_though_it_lives_owns_until_it_hears_of_that() -> None:

@@ -1,8 +1,8 @@
 """
 Reads DNS settings from the file in `ipam.resolvConf`, in the format of resolv.conf(5).
 
-The path is one of the host, and the daemon may run in a container. So the CNI program reads the file and
-sends it with the call.
+The path refers to the host's file system, which a daemon in a container cannot see. The CNI binary therefore
+reads the file, and sends its content with the call.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from simulations.simulator.facts import Asked, Fact, Given, Owns, Refused
 
 
 class Local:
-    """Invariant 5."""
+    """Reports requests that wait or are rejected although their daemon has a free address."""
 
     name = "local"
 
@@ -25,7 +25,6 @@ class Local:
         """The first identity that was seen on each machine."""
 
     def hear(self, fact: Fact) -> Iterator[str]:
-        """Implements `Checker.hear`."""
         if isinstance(fact, Asked | Owns):
             self._first_identities.setdefault(fact.machine, fact.life)
         asked = self._questions.hear(fact)

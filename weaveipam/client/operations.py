@@ -59,7 +59,7 @@ class Call(NamedTuple, Generic[T]):
     wait_s: float | None = None
     """The `wait` parameter of the request in seconds, or None if the daemon uses its default."""
     not_found: T | None = None
-    """The result in place of the refusal `not-found`. None: it is raised."""
+    """The result to return if the daemon responds with `not-found`. If it is None, the error is raised."""
 
     @property
     def waits_s(self) -> float:
@@ -227,7 +227,7 @@ def release(
         return call(_released, "DELETE", "cluster", "keys", key.key, wait=wait, **exactly)
     if node:
         return release_at(key, network=network, node=node, wait=wait)
-    # Silence is no error: a daemon that is cut off must be able to repeat a release.
+    # Ignore members that do not respond, because an isolated daemon must be able to repeat a release.
     return call(_first_released, "DELETE", "cluster", "keys", key, network=network, wait=wait)
 
 

@@ -112,7 +112,7 @@ async def _fetch_report(ask: Ask, query: GetReport) -> Response:
 
 
 async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
-    """A member that omits pages counts as silent."""
+    """Fetches all pages of each member's report. A member that omits a page counts as unreachable."""
     pages: dict[Peer, list[MemberReport]] = {}
     done: list[MemberResponse] = []
     silent = {}
@@ -145,7 +145,7 @@ def _next_page_query(query: GetReport, pool: str) -> GetReport:
 
 
 def _joined(pages: Sequence[MemberReport]) -> MemberReport:
-    """The first page, with the counts and problems of all."""
+    """Merges the pages of a report into the first page."""
     counts = tuple(count for page in pages for count in page.counts)
     problems = dict.fromkeys(problem for page in pages for problem in page.problems)
     return replace(pages[0], counts=counts, problems=tuple(problems), last_pool="")

@@ -49,10 +49,10 @@ class LossWatch:
 
     def ask_release(self, header: Header, now: float) -> list[SendMessage]:
         """
-        A query for the candidacy of a member, which shows its release. Send it with the ack to a ping.
+        Returns a query for a member's candidacy, which reveals its release, to send with the ack to a ping.
 
         Members announce their candidacy once, and only to electors. So an elector may have missed it, a
-        former elector may have missed an upgrade, and a standby never gets that of the only elector.
+        former elector may have missed an upgrade, and a standby never receives the only elector's.
         """
         electors = self._decisions.acceptor.state.config.electors
         known = self._decisions.candidacies.known(now).get(header.sender)

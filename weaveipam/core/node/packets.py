@@ -99,7 +99,7 @@ class Packets:
         return (*reports, *(self.sends(header.endpoint, ()) if answered else ()))
 
     def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
-        """Report the sender of a message if the message shows that its release is too old."""
+        """Reports the sender of a message if the message shows that its release is too old."""
         return self._versions.check_release(header, message, now)
 
     def sends(self, target: Endpoint, messages: Sequence[Message], *, stream: bool = False) -> Iterator[Send]:

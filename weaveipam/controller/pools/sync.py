@@ -74,8 +74,8 @@ NOT_APPLIED is among them because it refers to a change in the ConfigMap, not to
 class _Synced(NamedTuple):
     """The inputs of the last completed sync. While they are unchanged, there is nothing to do."""
 
-    generation: int
-    """The generation of the WeavePool."""
+    revision: tuple[str, int]
+    """The UID and generation of the WeavePool. A recreated object starts again at generation 1."""
     table: Table
     reserved: tuple[str, ...]
     """The ranges that WeaveReservations reserve in the pool."""
@@ -125,7 +125,7 @@ class PoolSync:
         """
         reserved = self._reservations.shares.get(pool, ())
         table = self._pools.tables.get(pool)
-        if table is not None and self._synced.get(key) == (item["metadata"]["generation"], table, reserved):
+        if table is not None and self._synced.get(key) == (_revision_of(item), table, reserved):
             return item
         # Pool to spec. The pool has the most recent change if the spec has already been applied, or if the
         # pool has changed since the spec was rejected.
@@ -160,7 +160,7 @@ class PoolSync:
             self.drains.pop(key, None)
             self._pools.note_draining(pool, "object", {})
             item = await self._record_draining(item, ())
-            self._synced[key] = _Synced(item["metadata"]["generation"], table, reserved)
+            self._synced[key] = _Synced(_revision_of(item), table, reserved)
         self._reservations.note_applied(pool, reserved)
         return await self.note_reserved(item, reserved)
 
@@ -355,6 +355,10 @@ def _omitted_import(table: Table, wanted: Table) -> Table:
 
 def _draining_ranges(item: Object) -> list[str]:
     return list((item.get("status") or {}).get("draining") or ())
+
+
+def _revision_of(item: Object) -> tuple[str, int]:
+    return item["metadata"]["uid"], item["metadata"]["generation"]
 
 
 def draining(plan: Plan, obstacle: str) -> Condition:

@@ -113,7 +113,8 @@ class SurplusCollector:
         # An imported pool must stay, because its label records which whereabouts entries were released.
         must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
         usable = assignable_in(pool)
-        if without(usable, surplus) or not (must_stay or common(self._kept_out(pool), addresses_in([pool]))):
+        must_stay = must_stay or bool(common(self._kept_out(pool), addresses_in([pool])))
+        if not must_stay or not usable or without(usable, surplus):
             return surplus
         family = min(usable)
         first = usable[family][0].start

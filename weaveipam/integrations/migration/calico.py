@@ -240,7 +240,7 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
         text = str(spec.get(key) or "")
         try:
             selector = translate(text)
-        except ValueError as error:
+        except (ValueError, RecursionError) as error:
             notes.append(f"{key} {text!r} is left out, so only requests that name the pool get one: {error}")
             selector = None
         if selector is None:

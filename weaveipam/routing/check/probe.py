@@ -72,6 +72,7 @@ class Prober:
                     address = self._allocate(view.name, version, pools[version])
                     netlink.demand(_add_to_loopback(address))
                     self._temporary[version] = address, time.monotonic() + LIFETIME_S / 2
+                    self._errors.pop(version, None)
                 except (DaemonError, OSError) as error:
                     self._errors[version] = str(error)
 

@@ -198,12 +198,12 @@ class AddressHolder:
 
     def _place_addresses(self, devices: Mapping[Choice, str], now: float) -> dict[DeviceAddress, Choice]:
         """Returns the choices by the address and device to configure. Records failures for the rest."""
-        why, dummies = "another program has put it on this node", {}
+        dummies, errors = {}, {}
         for name in sorted({name for choice, name in devices.items() if choice.is_remote}):
             try:
                 dummies[name] = keep_dummy(self._netlink, name)
             except OSError as error:
-                dummies[name], why = 0, f"the kernel refuses {name}: {error.strerror}"
+                dummies[name], errors[name] = 0, f"the kernel refuses {name}: {error.strerror}"
         self._dummies.update(dummies.values())
         taken = {(own.interface.ip, own.device) for own in self._present.own}
         places = {}
@@ -214,6 +214,7 @@ class AddressHolder:
             if place is None or choice.address in self._failures:
                 continue
             if not place.device or (choice.address, place.device) in taken:
+                why = errors.get(name, "another program has put it on this node")
                 self._failures[choice.address] = now + RETRY_S, why
             else:
                 places[place] = choice

@@ -382,10 +382,7 @@ class _UnknownNodes:
         """Returns the node without a profile that presumably announces a local address, or None."""
         if not self.nodes:
             return None
-        endpoint_sets = [
-            frozenset(service.endpoints) for service in services if service.is_local and service.endpoints
-        ]
-        required = frozenset.intersection(*endpoint_sets) if endpoint_sets else None
+        required = _required_nodes(services)
         segment = self.segment_of(announced)
         if segment not in self._ranks:
             self._ranks[segment] = segment & self._ready, segment & self._live

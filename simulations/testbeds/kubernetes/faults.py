@@ -22,7 +22,7 @@ from simulations.testbeds.kubernetes.mistakes import MISTAKES
 from simulations.testbeds.kubernetes.node import CONTAINERD, KUBELET, Node
 from simulations.testbeds.kubernetes.observe import objects
 from simulations.testbeds.kubernetes.outages import OUTAGES
-from simulations.testbeds.kubernetes.steps import Say
+from simulations.testbeds.kubernetes.steps import Say, kubectl
 
 Fault = Callable[[Cluster, Random, Say], None]
 
@@ -95,7 +95,7 @@ def _replace_node(cluster: Cluster, rng: Random, say: Say) -> None:
     node = rng.choice(cluster.nodes)
     say(f"delete {node.name} for ever, and start another node of that name with an empty disk")
     node.halt()
-    cluster.control.kubectl(["delete", "node", node.name])
+    kubectl(cluster, "delete", "node", node.name)
     cluster.replace(node)
 
 

@@ -22,9 +22,13 @@ class _Metrics(Collector):
         mirror = self._synchroniser.mirror
         yield GaugeMetricFamily("weaveipam_netbox_backlog", "Records to be written.", len(mirror.backlog()))
         yield GaugeMetricFamily(
-            "weaveipam_netbox_blocked", "Records taken or refused.", len(mirror.blocked())
+            "weaveipam_netbox_blocked",
+            "Records that NetBox rejected or that conflict.",
+            len(mirror.blocked()),
         )
-        problems = GaugeMetricFamily("weaveipam_netbox_problems", "Of the last round.", labels=["part"])
+        problems = GaugeMetricFamily(
+            "weaveipam_netbox_problems", "Problems in the last sync round.", labels=["part"]
+        )
         for part, messages in self._synchroniser.problems.items():
             problems.add_metric([part], len(messages))
         yield problems

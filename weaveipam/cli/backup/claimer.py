@@ -1,4 +1,9 @@
-"""Claims the allocations of a backup, each at the member that had it."""
+"""
+Claims the allocations of a backup, each on the member that originally had it.
+
+Ordinary keys are local to one daemon, so they must return to their node whenever it is still a member. A pool
+with `per_node` adds a constraint: each node can allocate only from its own block of the pool.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +27,17 @@ from weaveipam.integrations.migration.allocation_records import AllocationRecord
 
 class BackupClaimer(RecordClaimer):
     """
-    Claims held addresses at any member. A dry run applies the daemon's own checks to each claim.
+    Claims the addresses that are held for a restore, on any member.
+
+    A dry run applies the daemon's own checks to each claim.
 
     Args:
         members: The members of the cluster.
         pools: The cluster's pools, with their holds.
-        node_blocks: The blocks of the pools with `per_node`. A pool without any is assumed to fit.
-        chosen: The nodes of `--node`. Their keys are moved back from other members.
-        dry_run: Whether to predict the results, and claim nothing.
+        node_blocks: The blocks of the `per_node` pools. If a dry run knows no blocks for a pool, it assumes
+            that the claims fit.
+        chosen: The nodes specified with `--node`. Their keys are moved back from other members.
+        dry_run: Whether to only predict the results, without claiming anything.
     """
 
     def __init__(
@@ -42,10 +50,16 @@ class BackupClaimer(RecordClaimer):
         self._pools_with_blocks = {name for name, _, _ in node_blocks}
         self._chosen = chosen
         self._moving: list[AllocationRecord] = []
-        """The allocations to release, because they are claimed at another member."""
+        """The existing allocations to release first, because they will be claimed on another member."""
 
     def target_of(self, record: AllocationRecord) -> str:
-        """Returns the record's node, or if it is no member, the local daemon or the `per_node` owner."""
+        """
+        Returns the name of the daemon that claims a record, which is normally the record's own node.
+
+        If that node is no longer a member, an address in a `per_node` pool goes to the node that owns it, and
+        any other record goes to the local daemon. The local daemon also takes a cluster-wide name whose node
+        cannot accept claims, and a key of a `--node` that lies in the local daemon's block.
+        """
         members = self._members
         if record.unique_name:
             return (
@@ -75,7 +89,8 @@ class BackupClaimer(RecordClaimer):
             )
             return Result.failed(Reason.CONFLICT, detail)
         if not self._members.has_quorum:
-            # A move releases the key first, and only a hold keeps other clients from its addresses meanwhile.
+            # A move releases the key first. Only a hold, which needs a quorum, stops other clients from
+            # getting its addresses in the meantime.
             detail = f"moving the key from {held.node} needs a quorum of the electors. Run weaveipam check"
             return Result.failed(Reason.NOT_READY, detail)
         failure = self._check(record)
@@ -99,7 +114,7 @@ class BackupClaimer(RecordClaimer):
         return self._predict(record) if self._dry_run else None
 
     def _check_blocks(self, record: AllocationRecord, target: str) -> Result | None:
-        """Returns a failure if a pool with `per_node` cannot serve a record at its target."""
+        """Returns a failure if a `per_node` pool cannot serve a record on the `target` node."""
         for each in record.addresses:
             pool = self._divided_pool(record.network, each)
             if pool is None:
@@ -119,6 +134,7 @@ class BackupClaimer(RecordClaimer):
         return None
 
     def _predict(self, record: AllocationRecord) -> Result | None:
+        """Runs the daemon's request validation on a record's claim, and returns the failure, if any."""
         from weaveipam.core.requests.resolve import resolve  # noqa: PLC0415 - slow to import
         from weaveipam.daemon.claims import claim_request  # noqa: PLC0415 - slow to import
 
@@ -129,6 +145,7 @@ class BackupClaimer(RecordClaimer):
         return Result.failed(queries.reason, queries.detail) if isinstance(queries, Refusal) else None
 
     def _divided_pool(self, network: str, each: RecordedRange) -> Pool | None:
+        """Returns the pool that contains an address if the pool has `per_node` blocks, otherwise None."""
         found = self._find_pool(network, each) if self._index.divided else None
         return found[0] if found and block_size(found[0], each.family) else None
 
@@ -154,7 +171,12 @@ class BackupClaimer(RecordClaimer):
         return restore_claims([self._claim(record) for record in records], prefetches)
 
     def _transferable(self, pool: Pool, part: PoolRange, node: str) -> Sequence[Range]:
-        """Reserved addresses move in blocks only from a single owner, so the ranges end where owners do."""
+        """
+        Returns the reserved addresses, which include the held ones, that `node` does not own yet.
+
+        A block of reserved addresses can be transferred only from a single owner, so the ranges are split
+        wherever the owner changes.
+        """
         reserved = (RecordedRange(part.family, each, "") for each in (() if pool.per_node else part.reserved))
         return [
             piece for each in reserved for (name, _), piece in self._runs(pool.network, each) if name != node

@@ -16,18 +16,21 @@ from weaveipam.core.protocol.keys import is_of_node
 from weaveipam.integrations.migration.allocation_records import AllocationRecord, read_records
 
 REPLICAS_WAIT_S = 120.0
-"""Seconds in which the daemon must have read all replicas of one member."""
+"""How many seconds the daemon may take to read all replicas of one member."""
 
 
 def collect_backup(cluster_id: str, *, from_replicas: bool) -> Backup:
     """
     Reads the networks, pools, durable allocations and sticky names of the whole cluster.
 
+    With `from_replicas`, the allocations of unreachable members are read from the electors' replicas.
+
     Raises:
-        Failure: a member did not respond; with `from_replicas`, too few electors did.
+        Failure: a member did not respond or, with `from_replicas`, too few electors responded.
     """
     created = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
-    # Members are listed one after another, so a single pass misses an allocation that moves between two.
+    # Members are listed one after another, so a single pass can miss an allocation that moves from one member
+    # to another.
     first, _ = _list_durable(from_replicas=from_replicas)
     second, unreachable = _list_durable(from_replicas=from_replicas)
     live = merge_passes(first, second)
@@ -46,7 +49,11 @@ def collect_backup(cluster_id: str, *, from_replicas: bool) -> Backup:
 def merge_passes(
     first: Sequence[AllocationRecord], second: Sequence[AllocationRecord]
 ) -> list[AllocationRecord]:
-    """The records of the second pass, and those of the first that nothing has replaced. Sorted by key."""
+    """
+    Merges two listings, and sorts the result by key.
+
+    A record from the first pass is kept only if the second has no record with its key or its addresses.
+    """
     later = Holders(second)
     missed = (
         record for record in first if not later.of_addresses(record) and not later.of_key(record, record.node)
@@ -59,7 +66,7 @@ def merge_passes(
 
 
 def _list_durable(*, from_replicas: bool) -> tuple[list[AllocationRecord], list[str]]:
-    """The records for a backup, and the names of the members that did not respond."""
+    """Returns the records that belong in a backup, and the names of the members that did not respond."""
     records, unanswered = list_records(_durable_part)
     if unanswered and not from_replicas:
         raise Failure(
@@ -76,7 +83,7 @@ def _list_replicas(node: str) -> list[AllocationRecord]:
 
 
 def _durable_part(record: AllocationRecord) -> AllocationRecord | None:
-    """The part of an allocation that outlives its host; None if there is none."""
+    """Returns the part of an allocation that should outlive its host, or None if there is none."""
     if is_of_node(record.key, record.node):  # a node allocates its tunnel addresses again when it starts
         return None
     if record.is_shared or (record.name and not record.durable and not record.is_idle):

@@ -1,4 +1,4 @@
-"""The commands `backup` and `backup restore`."""
+"""The `weaveipam backup create` and `weaveipam backup restore` commands: their options, files and output."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ class _BackupGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """The subcommand and its arguments."""
+        """Returns the subcommand and its arguments."""
         return super().resolve_command(ctx, args if args[0] in self.commands else ["create", *args])
 
 
@@ -157,7 +157,12 @@ def _write(file: str, contents: Backup) -> None:
 
 
 def _protect_other_cluster(file: str, cluster_id: str) -> None:
-    """Keeps a scheduled job on a rebuilt, empty cluster from overwriting the backup that it needs."""
+    """
+    Raises `Failure` if `file` already contains the backup of another cluster.
+
+    Otherwise, a scheduled job on a rebuilt and still empty cluster would overwrite the backup that is needed
+    to restore it.
+    """
     path = Path(file)
     try:
         if file == STDOUT or not path.is_file():
@@ -199,6 +204,7 @@ def _row(kind: str, name: str, result: Result, record: AllocationRecord | None =
 
 
 def _show(contents: Backup, done: Restoration, *, dry_run: bool) -> None:
+    """Prints the results of a restore. Raises `Failure` if any entry could not be restored."""
     results: dict[str, Sequence[Result]] = {
         "networks": [*done.networks.values()],
         "pools": [*done.pools.results.values()],

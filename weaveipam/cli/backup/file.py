@@ -17,7 +17,7 @@ from weaveipam.integrations.migration.allocation_records import (
 from weaveipam.integrations.migration.entries import FormatError
 
 FILE_BYTES_MAX = 64 << 20
-"""The largest backup: about 400,000 allocations. A restore has to keep all of them in memory."""
+"""The size limit of a backup, which is about 400,000 allocations. A restore keeps all of them in memory."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,7 +25,7 @@ class Backup:
     """The contents of a backup file."""
 
     created: str
-    """When the backup was taken, as in RFC 3339."""
+    """When the backup was taken, as an RFC 3339 timestamp."""
     cluster_id: str
     release: str
     """The version of weaveipam that wrote the file."""
@@ -36,11 +36,13 @@ class Backup:
     from_replicas: Sequence[str] = ()
     """The members that were unreachable, and whose allocations were read from their replicas."""
     is_partial: bool = False
-    """Whether it has only what one node knew, so that other files may have the addresses in its gaps."""
+    """
+    Whether the file has only what one node knew, so that other files may cover the gaps in its addresses.
+    """
 
 
 def encode_backup(backup: Backup) -> bytes:
-    """The content of the file, in ASCII so that it survives any terminal. Raises FormatError if too large."""
+    """Encodes a backup as ASCII, which survives any terminal. Raises `FormatError` if it is too large."""
     fields = {
         "format": json.dumps(FORMAT),
         "version": json.dumps(VERSION),
@@ -64,10 +66,12 @@ def encode_backup(backup: Backup) -> bytes:
 
 def decode_backup(content: bytes) -> Backup:
     """
-    Reads and validates a whole file. A truncated file is never valid JSON, so it needs no checksum.
+    Decodes and validates a backup file.
+
+    The format needs no checksum, because a truncated file is never valid JSON.
 
     Raises:
-        FormatError: the file is truncated, malformed, too large, or of an unsupported version.
+        FormatError: the file is truncated, malformed or too large, or has an unsupported version.
     """
     if len(content) > FILE_BYTES_MAX:
         raise FormatError(

@@ -1,9 +1,10 @@
 """
-Decides which addresses a pool holds during a restore, and afterwards. No I/O.
+Computes which addresses a pool holds during and after a restore. This module performs no I/O.
 
-Every daemon stores the hold, so it is kept short by including the gaps between nearby addresses. Such a gap
-always lies between two addresses of the backup. A repeated restore recognizes it by that, so an interrupted
-restore needs no other state.
+A hold reserves addresses until the restore has claimed them, so that no other client can get them. Every
+daemon stores the hold, so nearby addresses are joined across small gaps to keep the list of ranges short.
+Such a gap always lies between two addresses of the backup. A repeated restore recognizes the gaps by this
+property, so an interrupted restore needs no other state.
 """
 
 from __future__ import annotations
@@ -23,25 +24,30 @@ GAP_MAX = round(1 / DENSITY_MIN)
 
 
 class Addresses:
-    """A set of addresses of any networks."""
+    """A set of addresses that can span several networks and IP families."""
 
     def __init__(self, ranges: Iterable[tuple[RingId, Range]] = ()) -> None:
         self._by_ring = {ring: union(parts) for ring, parts in by_ring(ranges).items()}
 
     @classmethod
     def of(cls, records: Iterable[AllocationRecord]) -> Addresses:
-        """The addresses of some allocations."""
+        """Returns the set of all addresses in the records."""
         return cls((RingId(it.network, each.family), each.range) for it in records for each in it.addresses)
 
     def within(self, network: str, family: Family, addresses: Range) -> tuple[Range, ...]:
-        """The parts that are inside a range; sorted."""
+        """Returns the parts of the set that lie within a range, sorted."""
         return meeting(self._by_ring.get(RingId(network, family), ()), addresses)
 
 
 def widened_hold(
     pool: Pool, missing: Addresses, inner: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
-    """The hold of a pool while the `missing` addresses are claimed, and its `inner` pools are created."""
+    """
+    Yields the ranges that a pool holds during a restore.
+
+    These are its current hold, the `missing` addresses that will be claimed, and the `inner` ranges of nested
+    pools that will be created.
+    """
     # Nodes avoid blocks that are entirely reserved, so gaps would change which node gets which block.
     gap_max = GAP_MAX if with_gaps and not pool.per_node else 0
     for part in pool.ranges:
@@ -54,7 +60,12 @@ def widened_hold(
 def narrowed_hold(
     pool: Pool, backup: Addresses, missing: Addresses, inner: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
-    """The hold of a pool without the addresses of a backup, except for the `missing` ones."""
+    """
+    Yields the ranges that a pool still holds after a restore.
+
+    The addresses of the `backup` and the `inner` ranges of nested pools are removed from its current hold,
+    except for the addresses that are still `missing`.
+    """
     for part in pool.ranges:
         if not (held := held_in(part)):
             continue

@@ -1,4 +1,4 @@
-"""What a restore needs to know about the members of the cluster."""
+"""Determines which members can take part in a restore, and whether they have a quorum."""
 
 from __future__ import annotations
 
@@ -15,21 +15,21 @@ from weaveipam.core.rules import RULES
 
 @dataclass(frozen=True, slots=True)
 class Members:
-    """The members at the start of a restore."""
+    """The state of the cluster's members at the start of a restore."""
 
     local: str
-    """The daemon that the command talks to."""
+    """The name of the daemon that the command is connected to."""
     names: frozenset[str]
-    """All members, including those that are down."""
+    """The names of all members, including those that are down."""
     running: frozenset[tuple[str, str]]
     """The name and incarnation of each member that responds."""
     unable: dict[str, str]
-    """The members that cannot accept claims, each with the reason."""
+    """The reason why a member cannot accept claims, by member name."""
     has_quorum: bool
 
 
 def read_members(local: str) -> Members:
-    """Probes all members. Raises Failure if the local daemon predates holds."""
+    """Probes all members with an empty restore. Raises `Failure` if the local daemon predates holds."""
     try:
         probe = ask("POST", target_of("cluster", "restore", wait_s=LIST_WAIT_S), {"claims": []}, LIST_WAIT_S)
     except Refused as refused:

@@ -1,4 +1,9 @@
-"""Finds out which node has which block of the pools with `per_node`, or will have it."""
+"""
+Determines or predicts which node has which block of a `per_node` pool.
+
+Such a pool assigns one block of addresses to each node, and a restore can claim an address only on the node
+that has its block.
+"""
 
 from __future__ import annotations
 
@@ -15,20 +20,28 @@ from weaveipam.core.state.node_blocks import block_size, ranges_of, usable_block
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
 
 Blocks: TypeAlias = dict[tuple[str, RingId, int], str]
-"""The node of each block, by pool, ring and first address."""
+"""The name of the node that has each block, keyed by pool name, ring and the block's first address."""
 
 PATIENCE_S = 5.0
-"""Seconds for the nodes to take their blocks of a new pool. A selector may keep some from ever doing so."""
+"""
+How many seconds to wait for the nodes to claim their blocks of a new pool.
+
+The wait must be limited, because a node selector can prevent some nodes from ever claiming a block.
+"""
 POLL_S = 0.1
 
 
 def is_predictable(pool: Pool) -> bool:
-    """Whether the names of the nodes alone determine their blocks of a new pool."""
+    """Returns whether the node names alone determine which node gets which block of a new pool."""
     return not (pool.pod_cidr or pool.node_selector)
 
 
 def recorded_blocks(pool: Pool, records: Iterable[AllocationRecord]) -> list[HeldBlock]:
-    """The block of each node in a backup: the one with most of its keys. No two nodes get the same block."""
+    """
+    Infers each node's block from a backup: it is the block that contains most of the node's keys.
+
+    No two nodes get the same block.
+    """
     if not pool.per_node or pool.pod_cidr:
         return []
     counts: Counter[HeldBlock] = Counter()
@@ -51,10 +64,10 @@ def recorded_blocks(pool: Pool, records: Iterable[AllocationRecord]) -> list[Hel
 
 def predict_blocks(pools: Iterable[Pool], nodes: Sequence[str]) -> Blocks:
     """
-    The blocks of new pools, as `NodeBlockClaims` chooses them.
+    Predicts the blocks of new pools, in the same way that `NodeBlockClaims` chooses them.
 
-    Nodes take their held blocks. The other nodes take the lowest usable blocks in the order of their names,
-    and the held blocks of absent nodes last.
+    A node gets the block that the restore holds for it, if there is one. The other nodes, in the order of
+    their names, get the lowest usable blocks. Blocks that are held for nodes not in `nodes` are used last.
     """
     found: Blocks = {}
     for pool in pools:
@@ -79,7 +92,11 @@ def predict_blocks(pools: Iterable[Pool], nodes: Sequence[str]) -> Blocks:
 
 
 def read_blocks(expected: int = 0, of_pools: Sequence[str] = ()) -> Blocks:
-    """The blocks of all pools. It waits a while until `of_pools` have the `expected` number of blocks."""
+    """
+    Returns the blocks of all pools.
+
+    First waits up to `PATIENCE_S` until the pools in `of_pools` have a total of `expected` blocks.
+    """
     deadline = time.monotonic() + PATIENCE_S
     while True:
         found: Blocks = {

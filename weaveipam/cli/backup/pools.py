@@ -1,4 +1,9 @@
-"""Restores the networks and pools of a backup, and holds the addresses that are still to be claimed."""
+"""
+Restores the networks and pools of a backup, and holds the addresses that are still to be claimed.
+
+A hold reserves addresses for the restore, so that no other client can get them. The `holds` module computes
+the ranges, and this module applies them to the pools.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,12 @@ from weaveipam.integrations.migration.range_index import RangeIndex
 Definition: TypeAlias = Mapping[str, Any]
 
 RESTORING_LABEL = "weaveipam.io/restoring"
-"""COMPAT(0.4.0, stored): its restore lifted a pool's limits, and left this label if it was interrupted."""
+"""
+The label on a pool whose restore was interrupted.
+
+COMPAT(0.4.0, stored): that release lifted a pool's limits during a restore, and left this label behind if it
+was interrupted.
+"""
 
 
 class PoolRestorer:
@@ -43,16 +53,16 @@ class PoolRestorer:
     """
 
     def __init__(self, *, overwrite: bool, dry_run: bool, has_quorum: bool, timeout_s: float) -> None:
-        """Reads the cluster's pools. With `overwrite`, pools that differ get the settings of the backup."""
+        """Reads the cluster's pools. With `overwrite`, pools that differ get the backup's settings."""
         self._overwrite = overwrite
         self._dry_run = dry_run
         self._has_quorum = has_quorum
         self._timeout_s = timeout_s
         self.pools = _read_pools()
-        """The cluster's pools. In a dry run, this includes the changes that were not made."""
+        """The cluster's pools. In a dry run, they include the changes that a real run would have made."""
         self._networks = {network["name"] for network in ask("GET", "/v1/networks")} - {DEFAULT_NETWORK}
         self._nested: RangeIndex[Pool] = RangeIndex()
-        """The pools of the backup that have a kind."""
+        """The backup's nested pools, which are the pools that have a `kind`."""
         self._records: Sequence[AllocationRecord] = ()
         """The allocations of the backup."""
         self._with_gaps = True
@@ -60,7 +70,7 @@ class PoolRestorer:
         self.results: dict[str, Result] = {}
         """The result for each pool of the backup, by name."""
         self.actions: dict[str, str] = {}
-        """`create` or `replace`, for each pool that has got the settings of the backup."""
+        """`create` or `replace` for each pool that has received the backup's settings, by name."""
 
     def create_networks(self, names: Sequence[str]) -> dict[str, Result]:
         """Creates the missing networks, and returns the result for each name."""
@@ -84,7 +94,7 @@ class PoolRestorer:
         wanted = [(parse_pool(definition), definition) for definition in definitions]
         for pool in (pool for pool, _ in wanted if pool.kind):
             self._nested.add(pool.ranges[0].family, pool.ranges[0].range, pool)
-        for pool in self.pools.listed:  # these come first, because they are serving clients
+        for pool in self.pools.listed:  # existing pools come first, because they are serving clients
             self._set_hold(
                 pool,
                 widened_hold(pool, missing, self._inner(pool, only_missing=True), with_gaps=self._with_gaps),
@@ -99,7 +109,7 @@ class PoolRestorer:
             progress.step()
 
     def finish(self, backup: Addresses, missing: Addresses) -> None:
-        """Ends the hold on the addresses of the backup, except those that are still `missing`."""
+        """Lifts the hold on the backup's addresses, except for those that are still `missing`."""
         if not self._dry_run:
             self.pools = _read_pools()
         for pool in self.pools.listed:
@@ -111,11 +121,16 @@ class PoolRestorer:
             )
 
     def _order(self, pool: Pool) -> tuple[bool, int, bool]:
+        """Returns a sort key that puts existing pools first, and parents before their nested pools."""
         size = max(part.range.size for part in pool.ranges)
         return pool.name not in self.pools, -size, pool.kind != "aggregate"
 
     def _inner(self, pool: Pool, *, only_missing: bool) -> list[Range]:
-        """The ranges of the backup's pools inside a pool. An allocation there would block their creation."""
+        """
+        Returns the ranges of the backup's pools that are nested in `pool`.
+
+        These ranges must be held, because an allocation in one of them would block the creation of its pool.
+        """
         whole = pool.ranges[0]
         return [
             other.ranges[0].range
@@ -125,8 +140,9 @@ class PoolRestorer:
         ]
 
     def _restore(self, wanted: Pool, definition: Definition, missing: Addresses) -> Result:
+        """Creates or replaces one pool of the backup, with a hold on its `missing` addresses."""
         name = wanted.name
-        current = self.pools[name] if name in self.pools else None  # noqa: SIM401 - it is no dict
+        current = self.pools[name] if name in self.pools else None  # noqa: SIM401 - not a dict
         method, path, body = "POST", "/v1/pools", definition
         if current is not None:
             if not (differences := _differences(current, wanted)):
@@ -164,6 +180,7 @@ class PoolRestorer:
             note(f"there is no quorum, so the addresses that pool {pool.name} holds cannot be changed")
 
     def _write(self, current: Pool | None, pool: Pool, method: str, path: str, body: Definition) -> None:
+        """Sends a pool change together with the pool's hold and held blocks, and updates `pools`."""
         hold = [format_range(*held) for held in hold_of(pool)]
         pool = with_held_blocks(pool, recorded_blocks(pool, self._records))
         body = {**body, "hold": hold}
@@ -174,7 +191,7 @@ class PoolRestorer:
         self.pools.change(with_changes(self.pools.listed, (pool,), ()), changes, changed_ranges(changes))
 
     def _send(self, change: Change, method: str, path: str, body: Definition) -> None:
-        """Makes a change, or predicts its result. Raises Refused."""
+        """Sends a change, or only validates it in a dry run. Raises `Refused` if it is rejected."""
         if not self._dry_run:
             ask_members(method, path, self._timeout_s, body)
             return
@@ -195,7 +212,7 @@ def _read_pools() -> Pools:
 
 
 def _require_unused(network: str, text: str) -> None:
-    """Raises Refused if the members would reject the removal of a range from its pool."""
+    """Raises `Refused` if the members would reject removing the range `text` from its pool."""
     for kind, entry in ask_entries(target_of("cluster", "allocations", network=network, range=text)):
         if kind == "allocations":
             raise Refused(Reason.IN_USE, f"the pool would lose {text}, which key {entry['key']} uses")
@@ -203,6 +220,7 @@ def _require_unused(network: str, text: str) -> None:
 
 
 def _failure(refused: Refused) -> Result:
+    """Converts a refusal to a failed result, or raises it again if the cluster is not ready."""
     if refused.reason == Reason.NOT_READY:  # every later change would time out too
         raise refused
     return Result.failed(refused.reason, refused.detail)

@@ -1,8 +1,9 @@
 """
-The steps of a restore.
+Runs the steps of a restore in order.
 
-The pools first hold the addresses that the cluster lacks, so that no other client gets them. Then the
-allocations are claimed, and the hold shrinks to those that have failed. Every step can be repeated.
+First, the pools put a hold on the backup's addresses that the cluster lacks, so that no other client can get
+them. The allocations are then claimed, and finally the hold shrinks to the addresses whose claims failed.
+Every step is safe to repeat.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ def restore_backup(
     backup: Backup, nodes: Collection[str], *, replace_pools: bool, dry_run: bool, timeout_s: float
 ) -> Restoration:
     """
-    Restores the networks and pools of a backup, and the allocations of some nodes (by default, of all).
+    Restores the networks and pools of a backup, and the allocations of `nodes`, or all if it is empty.
 
     Raises:
         Failure: the daemon is not ready, or has stopped responding. The addresses stay held.
@@ -76,7 +77,7 @@ def restore_backup(
 
 
 def _list_related(records: Sequence[AllocationRecord], addresses: Addresses) -> list[AllocationRecord]:
-    """The cluster's allocations that have a key or name of the records, or an address near theirs."""
+    """Returns the cluster's allocations that share a key or name with a record, or have a nearby address."""
     names = {text for record in records for text in (record.key, record.unique_name) if text}
 
     def is_related(held: AllocationRecord) -> bool:
@@ -92,10 +93,11 @@ def _list_related(records: Sequence[AllocationRecord], addresses: Addresses) -> 
 
 def _is_missing(record: AllocationRecord, holders: Holders, *, is_rebuilt: bool, may_move: bool) -> bool:
     """
-    Whether the addresses of a record need a hold.
+    Returns whether the cluster lacks a record, so that its addresses need a hold.
 
-    If its address or its key is in use otherwise, the backup's own cluster knows better than the backup. A
-    rebuilt cluster does not, because the machine in the backup still has that address.
+    The record's address or key may now belong to a different allocation. In the cluster that the backup came
+    from, that allocation is newer and takes precedence. In a rebuilt cluster it does not, because the machine
+    in the backup still uses the address.
     """
     users = holders.of_addresses(record)
     for held in users:
@@ -108,6 +110,11 @@ def _is_missing(record: AllocationRecord, holders: Holders, *, is_rebuilt: bool,
 
 
 def _node_blocks(restorer: PoolRestorer, members: Members, *, dry_run: bool) -> Blocks:
+    """
+    Returns the blocks of all `per_node` pools.
+
+    For new pools, this waits until the nodes have claimed their blocks, or predicts the blocks in a dry run.
+    """
     if not restorer.pools.divided:
         return {}
     new = [
@@ -124,6 +131,7 @@ def _node_blocks(restorer: PoolRestorer, members: Members, *, dry_run: bool) -> 
 def _note_moved_keys(
     claimed: Sequence[tuple[AllocationRecord, Result]], claimer: BackupClaimer, *, dry_run: bool
 ) -> None:
+    """Warns about node-local keys that were restored on a different node, where their clients must follow."""
     moves = [
         (record.node, target)
         for record, result in claimed

@@ -1,4 +1,4 @@
-"""Claims addresses that another address manager has allocated, and prints the result for each."""
+"""Claims the addresses that another IPAM has allocated, and prints the result for each address."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ class Outcome(StrEnum):
     """The result for an address."""
 
     TAKEN = "taken"
-    """The address was allocated to its key, or would be requested if this were not a dry run."""
+    """The address was allocated to its key. In a dry run, it would have been requested."""
     HELD = "held"
     """The key already had the address."""
     FAILED = "failed"
@@ -56,17 +56,17 @@ class ImportOptions:
     """The pool that the addresses must be in, or None for any pool."""
     durable: bool
     dry_run: bool
-    """Whether to claim nothing, and only predict the result."""
+    """Whether to only predict the results, without claiming anything."""
 
 
 def claim_all(
     found: Findings, options: ImportOptions, planned: Sequence[tuple[Family, Range]] = ()
 ) -> list[dict[str, Any]]:
     """
-    Claims the addresses that were found, and returns a row for each.
+    Claims the addresses that were found, and returns an output row for each one.
 
     Args:
-        found: The addresses that another address manager has allocated. No daemon is needed if it is empty.
+        found: The addresses that the other IPAM has allocated. If there are none, no daemon is needed.
         options: The options of the command.
         planned: In a dry run, the ranges of the pools that a real run would have created.
 
@@ -124,14 +124,14 @@ def show(
     **more: object,
 ) -> None:
     """
-    Prints the results.
+    Prints the results of an import.
 
     Args:
-        facts: Lines to print above the tables.
+        facts: Labels and values to print above the tables.
         rows: One row for each address.
-        dry_run: Whether nothing was changed.
-        pools: Rows of the pools, if the import creates pools.
-        more: Additional fields of the JSON output.
+        dry_run: Whether this was a dry run.
+        pools: One row for each pool, if the import creates pools.
+        more: Additional fields for the JSON output.
 
     Raises:
         Failure: an address or a pool could not be imported.

@@ -1,4 +1,10 @@
-"""Takes over the pools of another cluster-wide address manager, and the addresses of one node."""
+"""
+Imports the pools of a cluster-wide IPAM (Calico or whereabouts), and the addresses of one node.
+
+The other IPAM is called the source, and each address that it has allocated is an entry. The import runs once
+on every node, and claims only that node's entries. `pod_pools` keeps the entries of the other nodes reserved
+in the meantime.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +30,7 @@ LOOP = """\
   for node in $(kubectl get nodes -l kubernetes.io/os=linux -o name | cut -d/ -f2); do
     kubectl weaveipam --node "$node" import {source} - < {source}.json
   done"""
-"""Imports the addresses of all nodes on Kubernetes."""
+"""The shell loop that is suggested for running the import on every Kubernetes node."""
 
 _UNRECORDED = (
     "the pod uses this address, but the input has no entry for it. Export and import again. If the entry is "
@@ -34,32 +40,33 @@ _UNRECORDED = (
 
 @dataclass(slots=True)
 class _Results:
-    """The results of all networks."""
+    """The results of the import, accumulated over all networks."""
 
     addresses: list[dict[str, Any]]
     pools: list[dict[str, Any]] = field(default_factory=list)
     claimed: list[SourceEntry] = field(default_factory=list)
     released: int = 0
-    """Entries of this node that were skipped, because their containers have ended."""
+    """The number of this node's entries that were skipped because their containers no longer exist."""
     reserved: dict[str, list[str]] = field(default_factory=dict)
+    """The addresses that remain reserved for a later import, as ranges by pool name."""
     is_last: bool = True
-    """Whether no entry of another node is left to import."""
+    """Whether all entries of the other nodes have already been imported."""
     is_protected: bool = True
-    """Whether no new pod can get any address that failed."""
+    """Whether every address that failed to import is nevertheless unavailable to new pods."""
 
 
 def import_cluster(found: SourceCluster, options: ImportOptions, node: str | None, source: str) -> None:
     """
-    Creates the pools that are missing, claims the addresses in use on a node, and prints the results.
+    Creates the missing pools, claims the addresses in use on a node, and prints the results.
 
     Args:
-        found: The pools and addresses of the other address manager.
+        found: The pools and addresses of the source.
         options: The options of the command.
-        node: The name that this node has there; None if it is that of this daemon.
-        source: The name of the other address manager, as in the command.
+        node: This node's name in the source, or None if it is the same as the daemon's name.
+        source: The name of the source, as written in the `weaveipam import` command.
 
     Raises:
-        Failure: a pool or an address could not be taken over, or the daemon is not ready.
+        Failure: a pool or an address could not be imported, or the daemon is not ready.
     """
     name = node or ask("GET", "/v1/status")["name"]
     networks = _create_networks(found, options)
@@ -88,9 +95,10 @@ def import_cluster(found: SourceCluster, options: ImportOptions, node: str | Non
 
 def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, str]:
     """
-    Creates a network for each named address space. Returns our network for each name in the source.
+    Creates a network for each named address space, and maps the source's names to our networks.
 
-    This must precede all pools, because the CNI plugin uses the default network until the named one exists.
+    This must happen before any pool is created, because the CNI plugin uses the default network until the
+    named one exists.
     """
     names = {pool.network for pool in found.pools if pool.network}
     networks = {"": options.network or DEFAULT_NETWORK} | {name: name for name in names}
@@ -110,7 +118,7 @@ def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, 
 
 
 def _import_network(found: SourceCluster, options: ImportOptions, node: str, results: _Results) -> None:
-    """Imports into `options.network`, and adds to `results`."""
+    """Imports the pools and the node's entries into `options.network`, and adds the outcome to `results`."""
     network = options.network or DEFAULT_NETWORK
     unrecorded = [entry for entry in found.unrecorded if entry.node == node and not _is_ours(entry, network)]
     adopter = PoolAdopter(options, found.pools, found.entries, (entry.address for entry in unrecorded))
@@ -138,7 +146,7 @@ def _import_network(found: SourceCluster, options: ImportOptions, node: str, res
 
 
 def _needed(entries: Iterable[SourceEntry], excluded: Ranges) -> tuple[SourceEntry, ...]:
-    """Leaves out tunnels and the like whose address no pod can get anyway."""
+    """Drops the entries without a container, such as tunnel addresses, if the pools exclude them anyway."""
     return tuple(
         entry for entry in entries if isinstance(entry.holder, Attachment) or entry.address not in excluded
     )
@@ -148,16 +156,17 @@ def _without_released(
     entries: Sequence[SourceEntry], network: str, reserved: Ranges
 ) -> tuple[SourceEntry, ...]:
     """
-    Leaves out containers that have ended. The source still lists them, because weaveipam handled their DEL.
+    Drops the entries of containers that no longer exist.
 
-    If in doubt, the entry is imported: a leak does less harm than a duplicate IP.
+    The source still lists these containers, because their CNI DEL went to weaveipam. In case of doubt, an
+    entry is kept, because a leak does less harm than a duplicate IP.
     """
     live = {each.holder for each in entries if each.address in reserved or not _has_ended(each, network)}
     return tuple(entry for entry in entries if entry.holder in live)
 
 
 def _has_ended(entry: SourceEntry, network: str) -> bool:
-    """Whether this daemon released the entry's address, or assigned it to a newer sandbox of the same pod."""
+    """Returns whether this daemon released the entry's address, or assigned it to the pod's newer sandbox."""
     history = _read_history(entry.address, network)
     own = [record for record in history if _is_key_of(entry, record["allocation"]["key"])]
     if own:
@@ -166,7 +175,7 @@ def _has_ended(entry: SourceEntry, network: str) -> bool:
 
 
 def _is_ours(entry: SourceEntry, network: str) -> bool:
-    """Whether the pod got the address from this daemon."""
+    """Returns whether the entry's pod got its address from this daemon."""
     return any(_is_pod_of(entry, record) for record in _read_history(entry.address, network))
 
 
@@ -181,20 +190,20 @@ def _is_pod_of(entry: SourceEntry, record: Mapping[str, Any]) -> bool:
 
 
 def _read_history(address: Address, network: str) -> list[Mapping[str, Any]]:
-    """The current and past allocations of an address on this node."""
+    """Returns the current and past allocations of an address on this node."""
     target = path_of("v1", "cluster", "history", format_address(*address)) + query_of(local="true")
     return [record for record in ask("GET", target)["entries"] if record["allocation"]["network"] == network]
 
 
 def _is_unavailable(row: Mapping[str, Any], withheld: Ranges) -> bool:
-    """Whether no new pod can get the address in a row, although the import has failed to take it over."""
-    if row.get("address") is None:  # a pool, or an object that cannot be read
+    """Returns whether the address in a failed row is nevertheless unavailable to new pods."""
+    if row.get("address") is None:  # the row is about a pool, or about an unreadable object
         return False
     return row["reason"] == Reason.IN_USE or parse_address(row["address"]) in withheld
 
 
 def _list_allocations(network: str) -> Iterator[Mapping[str, Any]]:
-    """The allocations of all daemons that respond."""
+    """Yields the allocations in a network, from all daemons that respond."""
     target = path_of("v1", "cluster", "allocations") + query_of(network=network)
     return (allocation for kind, allocation in ask_entries(target) if kind == "allocations")
 
@@ -205,7 +214,7 @@ def _allocated(network: str) -> set[Address]:
 
 
 def _facts(results: _Results, elsewhere: Mapping[str, int]) -> dict[str, str]:
-    """Sentences about addresses that need attention."""
+    """Returns the summary lines about addresses that need the user's attention, by label."""
     facts: dict[str, str] = {}
     if results.released:
         facts["skipped"] = f"{results.released}, which were released after the export"
@@ -229,7 +238,11 @@ def _facts(results: _Results, elsewhere: Mapping[str, int]) -> dict[str, str]:
 
 
 def _advise(elsewhere: Mapping[str, int], options: ImportOptions, source: str, idle: str) -> None:
-    """Says how to import the other addresses. `idle` is the node if it has none, otherwise empty."""
+    """
+    Prints how to import the addresses of the other nodes.
+
+    `idle` is the name of this node if the source has no address on it, and is empty otherwise.
+    """
     if options.dry_run and "" in elsewhere:
         note("run the import on every node, each time with the pods of that node")
     elif options.dry_run:

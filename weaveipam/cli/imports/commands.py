@@ -1,4 +1,4 @@
-"""The commands that take over addresses from another address manager."""
+"""The `weaveipam import` commands, one for each IPAM or file format that can be imported."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from weaveipam.integrations.migration.entries import Findings, FormatError
 from weaveipam.integrations.migration.weave import read_weave
 
 FILE_BYTES_MAX = 256 << 20
-"""Most bytes of a file that is read whole. Weave Net's file has some hundred bytes for each address."""
+"""The size limit for a file that is read into memory. Weave Net needs a few hundred bytes per address."""
 FILES_MAX = 1 << 20
-"""Most files in a directory. host-local has one for each address of a host."""
+"""The maximum number of files in a directory. host-local writes one file for each address on the host."""
 
 _cni_network = functools.partial(click.option, "--cni-network", metavar="NAME")
 _ifname = functools.partial(
@@ -216,14 +216,14 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
     with _with_advice("metallb"):
         objects = _objects(files, dict.fromkeys(metallb.KINDS, metallb.VERSIONS))
         if not files:
-            with suppress(Failure):  # the result says that the classes are not checked
+            with suppress(Failure):  # the output then says that the classes were not checked
                 objects += _objects((), {"Service": ("v1",)})
         found = metallb.read_metallb(objects)
     create_pools(found, dry_run=dry_run)
 
 
 def _objects(files: Sequence[Any], places: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
-    """The Kubernetes objects in the files. Without files, those that `from_server` returns."""
+    """Reads Kubernetes objects from the files, or from the API server if there are no files."""
     from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - slow to import
 
     return from_files(files, _whole) if files else from_server(places, **more)
@@ -231,7 +231,7 @@ def _objects(files: Sequence[Any], places: Mapping[str, Sequence[str]], **more: 
 
 @contextmanager
 def _with_advice(source: str) -> Iterator[None]:
-    """Converts an error in the objects to a `Failure` that names the help of the command."""
+    """Converts a `FormatError` in the objects to a `Failure` that refers to the command's help."""
     try:
         yield
     except FormatError as error:
@@ -244,7 +244,7 @@ def _claim(found: Findings, options: ImportOptions) -> None:
 
 
 def _files(directory: Path) -> list[Path]:
-    """The files of a directory, sorted. Raises Failure if they cannot be those of a network."""
+    """Returns the sorted files of a directory. Raises `Failure` if it cannot be a host-local network."""
     try:
         paths = sorted(directory.iterdir())
     except OSError as error:
@@ -258,7 +258,7 @@ def _files(directory: Path) -> list[Path]:
 
 
 def _head(path: Path, size_bytes: int) -> bytes | None:
-    """The first bytes of a file; None if the file was deleted meanwhile, because its address was released."""
+    """Returns the first bytes of a file, or None if it is gone because its address was just released."""
     try:
         with path.open("rb") as file:
             return file.read(size_bytes)
@@ -269,6 +269,7 @@ def _head(path: Path, size_bytes: int) -> bytes | None:
 
 
 def _whole(file: Any) -> bytes:
+    """Reads an entire file. Warns if it is empty, and raises `Failure` if it is unreadable or too large."""
     try:
         content = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:

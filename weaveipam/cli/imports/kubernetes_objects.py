@@ -1,4 +1,4 @@
-"""Kubernetes objects for imports: from files, or from the API server."""
+"""Reads the Kubernetes objects for an import, either from files or from the API server."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from weaveipam.kube.client import PODS, ApiError, Client, Keep, Kind, NotFoundEr
 from weaveipam.kube.manifests import read_objects
 
 SLOW_BYTES = 4 << 20
-"""Reading a larger file takes seconds."""
+"""The file size above which a progress message is printed, because parsing takes several seconds."""
 
 
 def from_files(files: Sequence[Any], read: Callable[[Any], bytes]) -> list[Object]:
     """
-    The objects in files that kubectl has written.
+    Returns the objects in files of kubectl output. `read` returns the content of one file.
 
     Raises:
-        Failure: a file cannot be read, or has no objects.
+        Failure: a file cannot be read, or contains no objects.
     """
     found: list[Object] = []
     for file in files:
@@ -41,16 +41,16 @@ def from_server(
     places: Mapping[str, Sequence[str]], keep: Keep = lambda item: item, *, pods_of: str = ""
 ) -> list[Object]:
     """
-    All objects of some kinds. The access is that of `from_environment`.
+    Lists all objects of the given kinds, using the kubeconfig or the pod's service account.
 
     Args:
-        places: The API versions that each kind can have. The first one that exists counts. Without any, the
-            kind has no objects.
-        keep: Removes parts of each object, to save memory.
-        pods_of: A node. The pods of others are left out.
+        places: The possible API versions of each kind. The first version that the server has is used. If it
+            has none of them, the kind contributes no objects.
+        keep: Returns the part of an object to keep, which saves memory.
+        pods_of: A node name. If it is set, only the pods on that node are listed.
 
     Raises:
-        Failure: the API server cannot be reached, or refuses.
+        Failure: the API server is unreachable, or rejects a request.
     """
     try:
         return asyncio.run(_listed(places, keep, pods_of))
@@ -78,14 +78,14 @@ async def _listed(places: Mapping[str, Sequence[str]], keep: Keep, pods_of: str)
                     listing = await client.listing(kind, fields=fields, keep=counted)
                 except NotFoundError:
                     continue
-                # Items of a list do not have these two.
+                # The API server omits these two fields from the items of a list.
                 found += [{"apiVersion": version, "kind": name, **item} for item in listing.items]
                 break
     return found
 
 
 def _plural(kind: str) -> str:
-    """The name of a kind in URLs, for example `network-attachment-definitions`."""
+    """Returns the resource name of a kind as used in URLs, such as `network-attachment-definitions`."""
     if kind == "NetworkAttachmentDefinition":
         return "network-attachment-definitions"
     return "communities" if kind == "Community" else f"{kind.lower()}s"

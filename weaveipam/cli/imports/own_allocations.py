@@ -21,7 +21,7 @@ _JSON = re.compile(r'\s*(\[\s*[{\]]|\{\s*")')
 
 
 def is_json(content: bytes) -> bool:
-    """Whether a file starts like a JSON object or a list of objects."""
+    """Returns whether a file starts like a JSON object or a list of objects."""
     try:
         return _JSON.match(decode_text(content, lenient=True)) is not None
     except ValueError:
@@ -57,8 +57,9 @@ def _read(content: bytes) -> list[AllocationRecord]:
     if isinstance(document, dict):
         if "format" in document and "pools" in document:
             raise FormatError("this is a backup. Use weaveipam backup restore")
-        document = document.get("allocations", [document])  # as from the HTTP API, or from `allocate`
+        # A response from the HTTP API, or the single allocation that `allocate` prints.
+        document = document.get("allocations", [document])
     if not isinstance(document, list):
         raise FormatError("expected the output of weaveipam allocations -o json")
-    # Containers attach to a shared name again when they are set up, so only the name is claimed.
+    # Claim only the name of a shared allocation. Its containers attach to it again when they are set up.
     return [record.as_idle() if record.is_shared else record for record in read_records(document)]

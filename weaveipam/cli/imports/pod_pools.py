@@ -1,14 +1,15 @@
 """
-Creates the pools of another address manager, and reserves its addresses until their nodes import them.
+Creates the pools of another IPAM, and reserves its addresses until their nodes have imported them.
 
-The first node to import a set of entries reserves all of them, and labels the pool with their digest. Each
-node then ends the reservation of the addresses that it has allocated. Because of the label, a repeated import
-does not reserve addresses again that were released in the meantime.
+The other IPAM is called the source, and each address that it has allocated is an entry. The first node to run
+the import reserves all entries, and labels the pool with a digest of them. Each node then lifts the
+reservations of the addresses that it has allocated. The label stops a repeated import from reserving
+addresses again that have been released in the meantime.
 
-A pool for NetworkAttachmentDefinitions (NADs) has only a part of its subnet, and the controller changes that
-part. Its digest therefore covers the entries of the whole subnet, and is written only when all of them have
-been reserved, in whichever pool. From then on the subnet is "settled": an entry that is neither reserved nor
-allocated has been released, even if its address has left the pool.
+A pool that the controller derives from NetworkAttachmentDefinitions (NADs) covers only a part of its subnet,
+and the controller can change that part. Its digest therefore covers the entries of the whole subnet, and is
+written only once all of them have been reserved in some pool. From then on, the subnet is "settled": an entry
+that is neither reserved nor allocated must have been released, even if its address is no longer in the pool.
 """
 
 from __future__ import annotations
@@ -36,21 +37,27 @@ from weaveipam.integrations.migration.entries import Address, Attachment, Source
 from weaveipam.integrations.migration.range_index import RangeIndex, Ranges, as_range
 
 AGREED_S = 15.0
-"""Seconds in which the members must agree to a pool."""
+"""How many seconds to wait for consensus on a pool change."""
 CREATED, EXISTS = "created", "exists"
-"""Results for a pool, besides `Outcome.FAILED`. In a dry run: it would be created."""
+"""The outcomes for a pool, besides `Outcome.FAILED`. In a dry run, `CREATED` means "would be created"."""
 ATTEMPTS_MAX = 20
-"""Attempts to change the pools while imports on other nodes change them too."""
+"""The maximum number of attempts to update the pools while imports on other nodes also update them."""
 ADOPTIONS_MAX = 3
-"""Attempts to create or widen one pool. More rarely help, because all nodes make the same change."""
+"""
+The maximum number of attempts to create or widen a pool. A few suffice, as all nodes make the same change.
+"""
 
 Pool = Mapping[str, Any]
-"""A pool in a response of the daemon."""
+"""A pool as the HTTP API returns it."""
 Patch = dict[str, Any]
 
 
 class PoolAdopter:
-    """Creates and changes the pools of one network through the daemon on this host."""
+    """
+    Creates and updates the pools of one network for an import, through the local daemon.
+
+    Call `create_pools` and `reserve` before claiming this node's addresses, and `release` afterwards.
+    """
 
     def __init__(
         self,
@@ -59,7 +66,15 @@ class PoolAdopter:
         entries: Iterable[SourceEntry],
         unrecorded: Iterable[Address],
     ) -> None:
-        """Asks the daemon for its pools. `entries` are of all nodes; `unrecorded` addresses have no entry."""
+        """
+        Reads the existing pools from the daemon.
+
+        Args:
+            options: The options of the command.
+            wanted: The source's pools.
+            entries: The source's entries on all nodes.
+            unrecorded: Addresses that pods use, although the source has no entry for them.
+        """
         self._unrecorded = Ranges(map(as_range, unrecorded))
         self._options = options
         self._wanted = wanted
@@ -67,19 +82,22 @@ class PoolAdopter:
         for entry in sorted(entries, key=lambda entry: entry.address):
             self._entries.add(*as_range(entry.address), entry)
         self._busy = Ranges((pool.family, part) for pool in wanted for part in pool.busy)
+        """The addresses that the source has allocated, or may allocate next."""
         self._permanent = Ranges((pool.family, part) for pool in wanted for part in pool.reserved)
+        """The source's own reservations, which outlast the import."""
         self._edges = Ranges(
             parse_range(text) for pool in wanted for text in pool.settings.get("reserve", ())
         )
+        """The first and last addresses of Calico's pools, which stay reserved after the import."""
         self.planned: list[tuple[Family, Range]] = []
-        """The addresses of pools that a dry run did not create."""
+        """The ranges that a real run would have added to pools. Only a dry run fills this list."""
         self._subnets: RangeIndex[SourcePool] = RangeIndex()
         """The source pools whose addresses may be spread over several pools."""
         for pool in wanted:
             if pool.assignable is not None:
                 self._subnets.add(pool.family, pool.range, pool)
         self._adopted: set[tuple[Family, Range]] = set()
-        """The subnets that have all the pools they need."""
+        """The subnets for which all necessary pools exist."""
         self._refresh()
 
     def _refresh(self) -> None:
@@ -98,26 +116,27 @@ class PoolAdopter:
             self._by_range.add(*parse_range(text), pool)
 
     def _overlapping(self, wanted: SourcePool) -> list[Pool]:
-        """The pools that have addresses of a source pool, each once."""
+        """Returns the existing pools that overlap a source pool, without duplicates."""
         pools = self._by_range.overlapping(wanted.family, wanted.range)
         return list({pool["name"]: pool for pool in pools}.values())
 
     def addresses(self, *fields: str) -> Ranges:
-        """The addresses that the pools list in these fields, such as `excluded`."""
+        """Returns the addresses that the pools list in the given fields, such as `excluded`."""
         return Ranges(parse_range(text) for pool in self._pools for field in fields for text in pool[field])
 
     def create_pools(self, is_running: Callable[[SourceEntry], bool]) -> list[dict[str, Any]]:
         """
-        Creates or widens pools together with their reservations. Returns a row for each source pool.
+        Creates or widens pools together with their reservations, and returns a row for each source pool.
 
         Args:
-            is_running: Whether an entry is known to be in use, even if its reservation was removed.
+            is_running: Returns whether an entry is known to be in use, even if its reservation was removed.
 
         Raises:
-            Failure: the members reject the reservations in an existing pool.
+            Failure: the cluster rejects the reservations in an existing pool.
         """
         if any(wanted.assignable is not None for wanted in self._wanted):
-            # An existing pool starts to serve its part of a NAD's range as soon as the rest has a pool.
+            # Reserve first, because an existing pool starts to serve its part of a NAD's range as soon as the
+            # rest of the range has a pool.
             self.reserve()
         rows = []
         for wanted in self._wanted:
@@ -132,6 +151,7 @@ class PoolAdopter:
         return rows
 
     def _adopt(self, wanted: SourcePool, is_running: Callable[[SourceEntry], bool]) -> dict[str, Any]:
+        """Makes sure that a source pool's addresses are in a pool, and returns its output row."""
         pools = self._overlapping(wanted)
         has_nad = NAD_NAMESPACE_LABEL in wanted.settings.get("labels", {})
         # A derived pool outlives its last NAD while addresses are in use.
@@ -147,7 +167,11 @@ class PoolAdopter:
     def _adopt_parts(
         self, wanted: SourcePool, pools: Sequence[Pool], is_running: Callable[[SourceEntry], bool]
     ) -> dict[str, Any]:
-        """Finds a pool for each address that is in use or that a NAD can assign. `pools` overlap `wanted`."""
+        """
+        Makes sure that each address that is in use, or that a NAD can assign, is in a pool.
+
+        `pools` are the existing pools that overlap `wanted`. Returns the output row for `wanted`.
+        """
         family = wanted.family
         for_pods = [pool for pool in pools if not _is_for_services(pool)]
         busy = subtract(wanted.busy, _ranges_of(for_pods, family))
@@ -179,6 +203,7 @@ class PoolAdopter:
         return _existing_row(own or (covering or pools)[0], wanted, notes)
 
     def _create(self, wanted: SourcePool, parts: Sequence[Range], notes: Sequence[str]) -> dict[str, Any]:
+        """Creates a pool with the given parts of a source pool, and returns its output row."""
         name, family = self._choose_name(wanted.name), wanted.family
         ranges = texts(family, parts)
         settings = {"name": name, "ranges": ranges, "network": self._options.network, **wanted.settings}
@@ -200,7 +225,11 @@ class PoolAdopter:
         return _row(name, ranges, CREATED, ". ".join(notes))
 
     def _derived_labels(self, wanted: SourcePool) -> Mapping[str, str]:
-        """The labels of a pool for a part of a subnet. If no NAD is left, a derived pool supplies them."""
+        """
+        Returns the labels of a pool for part of a subnet.
+
+        If no NAD is left, the labels are copied from a derived pool.
+        """
         if "labels" in wanted.settings:
             return dict(wanted.settings["labels"])
         derived = next(filter(_is_derived, self._overlapping(wanted)))
@@ -224,7 +253,7 @@ class PoolAdopter:
         ]
         patch: Patch = {"ranges": [*pool["definition"]["ranges"], *tables]}
         ranges = [*pool["ranges"], *added]
-        # A digest of only the pool's own ranges would no longer match.
+        # A digest that covers only the pool's own ranges would no longer match after the change.
         if self._has_reserved(pool) and not self._is_settled(wanted):
             patch["labels"] = {DIGEST_LABEL: self._digest(ranges) or None}
         try:
@@ -239,7 +268,7 @@ class PoolAdopter:
         return _row(name, ranges, EXISTS, ". ".join([f"{verb} {listed(added)}", *notes]))
 
     def _choose_name(self, name: str) -> str:
-        """The source's name, shortened or numbered if necessary."""
+        """Returns an unused pool name: the source's name, shortened or numbered if necessary."""
         names = (name if number == 1 else f"{name}-{number}" for number in count(1))
         return next(each for each in map(_shorten, names) if each not in self._taken_names)
 
@@ -247,7 +276,11 @@ class PoolAdopter:
         return [entry for text in ranges for entry in self._entries.overlapping(*parse_range(text))]
 
     def _digest(self, ranges: Iterable[str]) -> str:
-        """Identifies the entries in some ranges, whichever pods the input lists. Empty if there are none."""
+        """
+        Returns a digest of the entries in the ranges, or "" if there are none.
+
+        The digest does not depend on which pods the input lists, so it is the same on every node.
+        """
         lines = set()
         for entry in self._entries_in(ranges):
             holder = entry.holder.container_id if isinstance(entry.holder, Attachment) else entry.holder
@@ -259,17 +292,17 @@ class PoolAdopter:
         return list({(each.family, each.range): each for each in found}.values())
 
     def _subnet_digest(self, pool: Pool) -> str:
-        """The digest of the entries in a pool, and in the rest of its subnets."""
+        """Returns the digest of the entries in a pool and in the rest of its subnets."""
         subnets = (format_range(each.family, each.range) for each in self._subnets_of(pool))
         return self._digest([*pool["ranges"], *subnets])
 
     def _has_reserved(self, pool: Pool) -> bool:
-        """Whether the label of a pool shows that its entries have been reserved, or it needs no label."""
+        """Returns whether a pool's label shows that its entries have been reserved, or it has no entries."""
         return _digest_of(pool) in {self._digest(pool["ranges"]), self._subnet_digest(pool)}
 
     def _is_settled(self, subnet: SourcePool) -> bool:
-        """Whether an import has reserved all entries of a subnet."""
-        # The digest of a Service pool stems from an import that failed because of that pool.
+        """Returns whether an import has reserved all entries of a subnet."""
+        # Ignore Service pools, whose digest comes from an import that failed because of that pool.
         pools = (pool for pool in self._overlapping(subnet) if not _is_for_services(pool))
         return any(_digest_of(pool) == self._subnet_digest(pool) for pool in pools)
 
@@ -279,10 +312,10 @@ class PoolAdopter:
 
     def reserve(self) -> None:
         """
-        Reserves the entries in pools that no import has reserved them in, and the unrecorded addresses.
+        Reserves the unrecorded addresses, and the entries of each pool that no import has reserved yet.
 
         Raises:
-            Failure: the members reject the change.
+            Failure: the cluster rejects the change.
         """
 
         def plan() -> dict[str, Patch]:
@@ -292,6 +325,7 @@ class PoolAdopter:
         self._update(plan)
 
     def _plan_reserve(self, pool: Pool, settled: Ranges) -> Patch:
+        """Returns the patch that `reserve` applies to a pool. `settled` has the ranges of settled subnets."""
         ranges = pool["ranges"]
         is_done = self._has_reserved(pool) or not self._digest(ranges)
         is_new, after = False, {}
@@ -311,7 +345,7 @@ class PoolAdopter:
         return _patch(pool, after) | self._plan_label(pool, is_new=is_new)
 
     def _plan_label(self, pool: Pool, *, is_new: bool) -> Patch:
-        """The patch that updates the digest of a pool. `is_new`: its entries are being reserved now."""
+        """Returns the patch for a pool's digest label. `is_new` is set if its entries are being reserved."""
         subnets = self._subnets_of(pool)
         is_complete = all((each.family, each.range) in self._adopted for each in subnets)
         digest = ""
@@ -327,17 +361,17 @@ class PoolAdopter:
         self, list_allocated: Callable[[], Collection[Address]], awaited: Collection[str]
     ) -> Collection[Address]:
         """
-        Ends the reservation of allocated entries, and of the unused addresses of their blocks.
+        Lifts the reservations of the allocated entries, and of the unused addresses in their blocks.
 
         Args:
-            list_allocated: Returns the addresses that any daemon has allocated now.
+            list_allocated: Returns the addresses that are currently allocated on any daemon.
             awaited: The nodes that can still run an import. Their blocks stay reserved until they do.
 
         Returns:
             The last result of `list_allocated`.
 
         Raises:
-            Failure: the members reject the change.
+            Failure: the cluster rejects the change.
         """
         allocated: Collection[Address] = ()
 
@@ -350,6 +384,7 @@ class PoolAdopter:
         return allocated
 
     def _plan_release(self, pool: Pool, allocated: Collection[Address], awaited: Collection[str]) -> Patch:
+        """Returns the patch that `release` applies to a pool."""
         ranges, after = pool["ranges"], {}
         for family in Family:
             before = _reserved(pool, family)
@@ -362,7 +397,8 @@ class PoolAdopter:
                     each for each in entries if each.node in awaited and each.address not in allocated
                 )
                 unused = subtract([block], _singles(entries))
-                # If only some of the unused addresses are reserved, the operator has reserved them.
+                # An import reserves all of a block's unused addresses. If only some of them are reserved, the
+                # reservations must be the operator's.
                 is_ours = not subtract(unused, meeting(unavailable, block))
                 if is_ours and not any(meeting(before, single) for single in coming):
                     freed += unused
@@ -372,9 +408,11 @@ class PoolAdopter:
 
     def _update(self, plan: Callable[[], Mapping[str, Patch]]) -> None:
         """
-        Applies patches until none is needed, because a patch can overwrite that of another node.
+        Applies the patches from `plan`, by pool name, and repeats until it returns no new ones.
 
-        No patch is applied twice: the controller rightly restores what a WeaveReservation reserves.
+        Repeating is necessary because concurrent imports can overwrite each other's patches. The same patch
+        is never applied twice, because the controller legitimately restores the reservations of a
+        WeaveReservation.
         """
         applied: list[tuple[str, Patch]] = []
         for _ in range(ATTEMPTS_MAX):
@@ -394,7 +432,7 @@ class PoolAdopter:
         raise Failure(f"the reservations of {', '.join(patches)} keep changing. Repeat the import")
 
     def imported(self) -> Ranges:
-        """The addresses where no entry awaits its import: it was reserved once, and no longer is."""
+        """Returns the addresses that no longer await an import, because their reservation was lifted."""
         done = self._settled()
         for pool in filter(self._has_reserved, self._pools):
             done += map(parse_range, pool["ranges"])
@@ -409,7 +447,7 @@ class PoolAdopter:
         )
 
     def still_reserved(self, allocated: Collection[Address]) -> dict[str, list[str]]:
-        """The entries that are reserved but not allocated, as ranges by pool name."""
+        """Returns the entries that are reserved but not allocated, as ranges by pool name."""
         found: dict[str, list[str]] = {}
         for pool in self._pools:
             left = [each for each in self._entries_in(pool["ranges"]) if each.address not in allocated]
@@ -421,7 +459,7 @@ class PoolAdopter:
 
 
 def _find_conflict(pool: Pool, wanted: SourcePool) -> str:
-    """Why an overlapping pool cannot replace a whole source pool; empty if it can."""
+    """Explains why an overlapping pool cannot stand in for a whole source pool, or returns "" if it can."""
     name, shared = pool["name"], meeting(_of_family(pool["ranges"], wanted.family), wanted.range)
     if shared == (wanted.range,):
         return ""
@@ -432,7 +470,7 @@ def _find_conflict(pool: Pool, wanted: SourcePool) -> str:
 
 
 def _is_derived(pool: Pool) -> bool:
-    """Whether the controller derives the ranges of a pool from the NADs."""
+    """Returns whether the controller derives the pool's ranges from NADs."""
     return NAD_NAMESPACE_LABEL in pool["definition"].get("labels", {}) and not _is_for_services(pool)
 
 
@@ -441,7 +479,7 @@ def _is_for_services(pool: Pool) -> bool:
 
 
 def _is_imported_for(pool: Pool, wanted: SourcePool) -> bool:
-    """Whether a pool is derived from NADs, and has a name that an import chooses for a source pool."""
+    """Returns whether a pool is derived from NADs, and is named as an import would name `wanted`."""
     number = re.search(r"-\d+$", pool["name"])
     names = (wanted.name, wanted.name + (number[0] if number else ""))
     return _is_derived(pool) and pool["name"] in map(_shorten, names)
@@ -452,12 +490,17 @@ def _shorten(name: str) -> str:
 
 
 def _link_settings(wanted: SourcePool) -> dict[str, Any]:
-    """The settings for a part of a subnet. A part that happens to be a CIDR has no broadcast address."""
+    """
+    Returns the settings for a part of a subnet.
+
+    The part uses the subnet's prefix length, and has no broadcast address of its own even if it happens to be
+    a CIDR.
+    """
     return {"prefix_length": wanted.family.prefix_length(wanted.range.size), "set_aside": False}
 
 
 def _shared(pool: Pool, family: Family, addresses: Sequence[Range]) -> str:
-    """Lists those of the sorted `addresses` that are in a pool. Empty if there are none."""
+    """Formats the part of the sorted `addresses` that is in a pool, or returns "" if there is none."""
     parts = [part for whole in _of_family(pool["ranges"], family) for part in meeting(addresses, whole)]
     return listed(texts(family, union(parts))) if parts else ""
 
@@ -473,7 +516,7 @@ def _existing_row(pool: Pool, wanted: SourcePool, notes: Sequence[str]) -> dict[
 
 
 def _patch(pool: Pool, reserved: Mapping[Family, tuple[Range, ...]]) -> Patch:
-    """The patch that sets a pool's reservations; empty if it has them already."""
+    """Returns the patch that sets a pool's reservations, which is empty if they already match."""
     if all(reserved[family] == _reserved(pool, family) for family in Family):
         return {}
     return {"reserve": [text for family in Family for text in texts(family, reserved[family])] or None}
@@ -484,20 +527,24 @@ def _digest_of(pool: Pool) -> str:
 
 
 def _reserved(pool: Pool, family: Family) -> tuple[Range, ...]:
+    """Returns a pool's reserved addresses in one family, except those that it withholds anyway."""
     parts = [part for part in pool["definition"]["ranges"] if isinstance(part, dict)]
     listed = _of_family((text for part in parts for text in part.get("reserve", ())), family)
     return subtract(listed, _withheld(pool, family))
 
 
 def _withheld(pool: Pool, family: Family) -> tuple[Range, ...]:
+    """Returns a pool's excluded addresses and gateways in one family."""
     return _of_family([*pool["excluded"], *pool["gateways"]], family)
 
 
 def _singles(entries: Iterable[SourceEntry]) -> list[Range]:
+    """Returns the address of each entry as a range of size one."""
     return [as_range(entry.address)[1] for entry in entries]
 
 
 def _inside(addresses: Ranges, ranges: Iterable[str], family: Family) -> list[Range]:
+    """Returns the parts of `addresses` that lie within `ranges` and belong to one family."""
     return [part for whole in _of_family(ranges, family) for part in addresses.inside(family, whole)]
 
 

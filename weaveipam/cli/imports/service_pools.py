@@ -1,4 +1,4 @@
-"""Creates the pools for Services that another load balancer has, and lists settings without an equivalent."""
+"""Creates Service pools from another load balancer's pools, and lists settings without an equivalent."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ _SETTINGS = {
     "announcer_selector": "announcer_selector",
     "announcer_interfaces": "announcer_interfaces",
 }
-"""Keys that an import sets, with their attributes in `Pool`."""
+"""The pool settings that an import sets, each mapped to its attribute of `Pool`."""
 
 
 class _Present:
-    """The pools that exist, and those that a dry run would have created."""
+    """The existing pools, including those that a dry run would have created."""
 
     def __init__(self) -> None:
         self.by_name: dict[str, Pool] = {}
@@ -51,7 +51,7 @@ class _Present:
 
 def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
     """
-    Creates the pools that are missing, and prints the results. It changes no existing pool.
+    Creates the missing pools, and prints the results. Existing pools are never changed.
 
     Raises:
         Failure: a pool could not be created, or the daemon is not ready.
@@ -60,7 +60,7 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
         require_current_pools(AGREED_S)
     present = _Present()
     for found in ask("GET", "/v1/pools"):
-        with suppress(ValueError):  # the daemon still refuses a pool that overlaps this one
+        with suppress(ValueError):  # if this pool is skipped, the daemon still rejects any overlap with it
             present.add(parse_pool(found["definition"]))
     rows = []
     for table in conversion.pools:
@@ -84,7 +84,7 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
 
 
 def _create(table: Mapping[str, Any], present: _Present, *, dry_run: bool) -> tuple[str, str]:
-    """Creates one pool, and adds it to `present`. Returns the outcome and a sentence."""
+    """Creates one pool, and adds it to `present`. Returns the outcome and an explanation."""
     try:
         wanted = parse_pool(table)
     except ValueError as error:
@@ -103,14 +103,14 @@ def _create(table: Mapping[str, Any], present: _Present, *, dry_run: bool) -> tu
 
 
 def _summary(table: Mapping[str, Any]) -> str:
-    """The settings of a new pool."""
+    """Summarizes the settings of a new pool in one line."""
     shown = {key: table[key] for key in _SETTINGS if key in table}
     parts = [f"{key}: {' '.join(text) if isinstance(text, list) else text}" for key, text in shown.items()]
     return "; ".join([*parts, *(["without .0 and .255"] if "exclude" in table else [])])
 
 
 def _compare(pool: Pool, wanted: Pool) -> tuple[str, str]:
-    """The outcome and a sentence for a pool whose name is in use."""
+    """Compares a wanted pool with the existing pool of that name. Returns the outcome and an explanation."""
     if not pool.services:
         return Outcome.FAILED, "a pool for pods has this name. Rename the pool in the file, and import again"
     advice = f"To change it: weaveipam pool change {pool.name}"
@@ -123,6 +123,6 @@ def _compare(pool: Pool, wanted: Pool) -> tuple[str, str]:
 
 
 def _places(pool: Pool, family: Family, *, excluded: bool = False) -> tuple[Range, ...]:
-    """The addresses of a pool, or its excluded ones."""
+    """Returns a pool's addresses in one family, or only its excluded addresses if `excluded` is set."""
     parts = [part for part in pool.ranges if part.family is family]
     return union(found for part in parts for found in (part.excluded if excluded else [part.range]))

@@ -1,5 +1,5 @@
 """
-Lists and restores allocation records, for backups and for imports of `allocations -o json`.
+Lists and claims allocation records, for backups, restores and imports.
 
 `listing` reads the records from a cluster, and `claimer` allocates their addresses again.
 """

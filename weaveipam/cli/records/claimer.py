@@ -1,4 +1,10 @@
-"""Checks and claims allocation records, for `weaveipam import` and `weaveipam backup restore`."""
+"""
+Checks and claims allocation records, for `weaveipam import` and `weaveipam backup restore`.
+
+A record describes an allocation that should exist, and to claim it is to request exactly its addresses. Each
+record is first compared with the cluster's allocations and pools. Only the missing ones are claimed, so the
+commands are safe to repeat, and a dry run can predict their results.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +31,7 @@ TEMPORARY_KEY_TTL_S = 60
 
 
 class Claim(NamedTuple):
-    """A request for an allocation."""
+    """A request for an allocation, and the node that should receive it."""
 
     node: str
     body: dict[str, Any]
@@ -35,13 +41,15 @@ class Claim(NamedTuple):
 
 class RecordClaimer:
     """
-    Claims the records that the cluster lacks, at the daemon that the command is connected to.
+    Claims the records that the cluster lacks, on the daemon that the command is connected to.
+
+    `BackupClaimer` extends this class to claim records on other daemons.
 
     Args:
-        node: The name of that daemon.
+        node: The name of the connected daemon.
         pools: The cluster's pools.
-        reachable: The name and incarnation of each member that is reachable.
-        dry_run: Whether to predict the results, and claim nothing.
+        reachable: The name and incarnation of each reachable member.
+        dry_run: Whether to only predict the results, without claiming anything.
         only_pool: The pool that all addresses must be in, or None for any pool.
     """
 
@@ -133,7 +141,7 @@ class RecordClaimer:
                     results |= dict.fromkeys(self._claim_all_but_one(record), result)
         return results
 
-    def target_of(self, record: AllocationRecord) -> str:  # noqa: ARG002 - a restore chooses by the record
+    def target_of(self, record: AllocationRecord) -> str:  # noqa: ARG002 - used by BackupClaimer
         """Returns the name of the daemon that claims a record."""
         return self.node
 
@@ -170,7 +178,7 @@ class RecordClaimer:
         return record.addresses
 
     def _send_addresses(self, records: Sequence[AllocationRecord]) -> list[Result]:
-        """Sends claims without a name, so that the daemon rejects an address that is preallocated to one."""
+        """Sends claims without a name, so that the daemon rejects addresses preallocated to a name."""
         from weaveipam.cli.records.concurrent_claims import send_claims  # noqa: PLC0415 - slow to import
 
         fields = {"key", "network", "addresses", "durable", "labels"}
@@ -192,7 +200,7 @@ class RecordClaimer:
     def _prefetches(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
     ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Yields a node and a request for each block that the node should obtain before it claims in it."""
+        """Yields a node and a request for each block that the node should obtain before its claims."""
         wanted: dict[tuple[str, Family, Range], dict[str, list[int]]] = {}
         parts: dict[tuple[str, Family, Range], tuple[Pool, PoolRange]] = {}
         used = [(RingId(it.network, each.family), each.range) for it in existing for each in it.addresses]
@@ -218,12 +226,12 @@ class RecordClaimer:
                     request = {"key": "prefetch", "network": pool.network, "pool": pool.name}
                     yield node, request | block_fields(part.family, block)
 
-    def _transferable(self, pool: Pool, part: PoolRange, node: str) -> Sequence[Range]:  # noqa: ARG002 - as above
+    def _transferable(self, pool: Pool, part: PoolRange, node: str) -> Sequence[Range]:  # noqa: ARG002 - used by BackupClaimer
         """Returns the parts of a pool range in which a node can obtain blocks, sorted and disjoint."""
         return subtract([part.range], [*part.excluded, *part.reserved])
 
     def _with_unique_keys(self, records: Sequence[AllocationRecord]) -> Iterator[AllocationRecord]:
-        """Renames local keys that would collide at one daemon, as `weaveipam leave` does."""
+        """Renames node-local keys that would collide on one daemon, as `weaveipam leave` does."""
         places = [(record.network, record.key, self.target_of(record)) for record in records]
         keepers: dict[tuple[str, str, str], str] = {}
         by_priority = sorted(
@@ -258,12 +266,12 @@ class RecordClaimer:
         other = holders.of_key(record, target) or holders.of_key(original, record.node)
         return _key_conflict(other) if other else None
 
-    def _compare_place(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:  # noqa: ARG002 - as above
-        """Returns the result for a record that exists as `held`, or None to claim it at another daemon."""
+    def _compare_place(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:  # noqa: ARG002 - used by BackupClaimer
+        """Returns the result for a record that exists as `held`, or None to claim it on another daemon."""
         return Result.present()
 
     def _check(self, record: AllocationRecord) -> Result | None:
-        """Returns the failure if a missing record cannot be claimed, and otherwise None."""
+        """Returns a failure if a missing record cannot be claimed, otherwise None."""
         return (
             self._check_pools(record)
             or self._check_enabled(record, Reason.CONFLICT)
@@ -289,7 +297,7 @@ class RecordClaimer:
         return None
 
     def _check_gateways(self, record: AllocationRecord) -> Result | None:
-        """Returns a failure if a container has the address of a gateway. Other keys may claim it."""
+        """Returns a failure if a container has a gateway address. Other kinds of key may claim a gateway."""
         if not record.key.startswith(CNI):
             return None
         for each, pool in self._pools_of(record):
@@ -299,7 +307,7 @@ class RecordClaimer:
         return None
 
     def _check_enabled(self, record: AllocationRecord, reason: Reason) -> Result | None:
-        """Returns a failure if a pool is disabled. Scripts rely on the `reason`, which differs by import."""
+        """Returns a failure if a pool is disabled. `reason` varies by import, and scripts rely on it."""
         for _, pool in self._pools_of(record):
             if pool.disabled:
                 detail = f"pool {pool.name} is disabled. To enable it: weaveipam pool enable {pool.name}"
@@ -307,7 +315,7 @@ class RecordClaimer:
         return None
 
     def _check_owners(self, record: AllocationRecord) -> Result | None:
-        """Returns a failure if an unreachable member owns an address, because it cannot transfer it."""
+        """Returns a failure if an address belongs to an unreachable member, which cannot transfer it."""
         for each in record.addresses:
             for (name, incarnation), _ in self._runs(record.network, each):
                 if (name, incarnation) in self._reachable:
@@ -329,7 +337,7 @@ class RecordClaimer:
                 yield each, found[0]
 
     def _find_pool(self, network: str, wanted: RecordedRange) -> tuple[Pool, PoolRange] | None:
-        """Returns the innermost pool that contains an address or block, even if the record names another."""
+        """Returns the innermost pool that contains an address or block, even if the record has another."""
         candidates = [
             (pool, part)
             for pool, part in self._pools.overlapping(wanted.family, wanted.range)
@@ -400,7 +408,7 @@ def _key_conflict(held: AllocationRecord) -> Result:
 
 
 def keys_of(record: AllocationRecord) -> tuple[str, str]:
-    """Returns a record's key, and its replacement at a daemon where that key is already in use."""
+    """Returns a record's key, and the key that replaces it on a daemon where the first is already in use."""
     from weaveipam.core.state.replicas import renamed_key  # noqa: PLC0415 - slow to import
 
     return record.key, renamed_key(record.key, record.node)

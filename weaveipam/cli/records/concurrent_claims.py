@@ -1,4 +1,9 @@
-"""Sends many claims to a daemon concurrently, so that they share disk syncs and round trips."""
+"""
+Sends many claims to a daemon concurrently, so that they share disk syncs and round trips.
+
+An import sends one request per claim, and a restore sends batches. Both can first send prefetches: dry-run
+requests that make a daemon obtain a whole block of addresses in one transfer.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +27,14 @@ S = TypeVar("S")
 T = TypeVar("T")
 
 CLAIM_WAIT_S = 15.0
-"""Seconds that a claim may wait for the owner of its addresses, and for the electors."""
+"""How many seconds a claim may wait for the owner of its addresses, and for the electors."""
 PREFETCH_WAIT_S = 2.0
 TIMEOUTS_MAX = 64
-"""Consecutive claims that may time out before the command gives up."""
+"""How many consecutive claims may time out before the command gives up."""
 BATCH_CLAIMS, BATCH_BYTES = 128, 1 << 19
-"""A batch of a restore ends with this many claims, or after this much JSON."""
+"""A restore starts a new batch once the current one has this many claims, or this many bytes of JSON."""
 BATCHES_AT_ONCE = 4
-"""They leave half of a daemon's 1,024 pending requests to its other clients."""
+"""The number of concurrent batches. It leaves half of a daemon's 1,024 pending requests to other clients."""
 BATCH_WAIT_S = 2 * CLAIM_WAIT_S
 _CLAIM = target_of("allocations", wait_s=CLAIM_WAIT_S)
 _PREFETCH = target_of("allocations", wait_s=PREFETCH_WAIT_S, dry_run="true")
@@ -37,11 +42,11 @@ _PREFETCH = target_of("allocations", wait_s=PREFETCH_WAIT_S, dry_run="true")
 
 def send_claims(claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]) -> list[Result]:
     """
-    Sends the claims, and returns their results in the same order.
+    Sends each claim to the connected daemon, and returns the results in the same order.
 
     Args:
-        claims: The claims.
-        prefetches: Requests that are first sent as dry runs, which moves their addresses to the daemon.
+        claims: The claims to send.
+        prefetches: Requests that are first sent as dry runs, which transfers their addresses to the daemon.
 
     Raises:
         Failure: the daemon stopped responding, or the claims keep timing out.
@@ -50,12 +55,18 @@ def send_claims(claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]
 
 
 def restore_claims(claims: Sequence[Claim], prefetches: Sequence[tuple[str, dict[str, Any]]]) -> list[Result]:
-    """As `send_claims`, for held addresses. Each claim and prefetch goes to its node, in batches."""
+    """
+    Claims addresses that are held for a restore, and returns the results in the same order.
+
+    Each claim and prefetch is sent to its own node, in batches. Raises the same errors as `send_claims`.
+    """
     first = [Claim(node, body, release=False) for node, body in prefetches]
     return _run(len(claims), lambda sender: sender.restore(claims, first))
 
 
 def _run(count: int, send: Callable[[_Sender], Awaitable[list[Result]]]) -> list[Result]:
+    """Runs `send` in an event loop, with a sender that expects `count` claims."""
+
     async def run() -> list[Result]:
         transport = AsyncTransport(client().endpoint)
         try:
@@ -71,12 +82,14 @@ def _run(count: int, send: Callable[[_Sender], Awaitable[list[Result]]]) -> list
 
 
 class _Sender:
+    """Sends claims over one transport, reports the progress, and gives up after repeated timeouts."""
+
     def __init__(self, transport: AsyncTransport, count: int) -> None:
         self._transport = transport
         self._progress = StepCounter(f"of {count} allocations")
         self._timeouts = 0
         self._silent: set[str] = set()
-        """The members that have not responded to a batch. They get no more."""
+        """The members that did not respond to a batch. No further batches are sent to them."""
 
     async def send(self, claims: Sequence[Claim], prefetches: Sequence[Mapping[str, Any]]) -> list[Result]:
         await _map_concurrently(self._prefetch, prefetches, CONNECTIONS_MAX)
@@ -112,6 +125,7 @@ class _Sender:
         return [results[index] for index in range(len(claims))]
 
     async def _send_batch(self, claims: Sequence[Claim], *, dry_run: bool) -> list[Result]:
+        """Sends claims with the same node and `release` flag in one request, and returns their results."""
         node, _, release = claims[0]
         if node not in self._silent:
             flags = {"dry_run": json.dumps(dry_run), "release": json.dumps(release)}
@@ -128,7 +142,7 @@ class _Sender:
         return [Result.failed(Reason.NOT_READY, f"{node} did not respond")] * len(claims)
 
     def _count(self, result: Result) -> Result:
-        """Returns the result of a claim. Raises Failure after too many timeouts."""
+        """Counts a claim's result and returns it. Raises `Failure` after too many consecutive timeouts."""
         self._progress.step()
         self._timeouts = self._timeouts + 1 if result.reason == Reason.NOT_READY else 0
         if self._timeouts >= TIMEOUTS_MAX:
@@ -138,7 +152,11 @@ class _Sender:
 
 
 def _batches(claims: Sequence[Claim]) -> Iterator[list[int]]:
-    """The indexes of the claims that can share a request. The nodes take turns, so they work in parallel."""
+    """
+    Groups the claims into batches that can share a request, and returns the indexes of each batch.
+
+    The batches of different nodes are interleaved, so that the nodes work in parallel.
+    """
     batches: dict[tuple[str, bool], list[list[int]]] = {}
     sizes: dict[tuple[str, bool], int] = {}
     for index, (node, body, release) in enumerate(claims):
@@ -152,7 +170,7 @@ def _batches(claims: Sequence[Claim]) -> Iterator[list[int]]:
 
 
 async def _map_concurrently(function: Callable[[S], Awaitable[T]], items: Sequence[S], count: int) -> list[T]:
-    """Applies a function to all items, `count` at a time. The first error stops the rest."""
+    """Applies `function` to all items, `count` at a time. The first error cancels the remaining calls."""
     queue = enumerate(items)
     results: dict[int, T] = {}
 

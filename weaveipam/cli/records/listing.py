@@ -12,11 +12,11 @@ from weaveipam.integrations.migration.allocation_records import AllocationRecord
 from weaveipam.integrations.migration.range_index import RangeIndex
 
 LIST_WAIT_S = 10.0
-"""Seconds that a member has to send a page of its allocations."""
+"""How many seconds a member may take to send one page of its allocations."""
 
 
 def ready_status() -> Any:
-    """The daemon's status. Raises Failure unless the daemon is ready."""
+    """Returns the daemon's status. Raises `Failure` if the daemon is not ready."""
     status = ask("GET", "/v1/status")
     if not status["ready"]:
         raise Failure(f"the daemon is not ready: {status['why_not_ready'] or status['state']}")
@@ -24,7 +24,11 @@ def ready_status() -> Any:
 
 
 def list_records(keep: Callable[[AllocationRecord], object]) -> tuple[list[AllocationRecord], list[Any]]:
-    """The allocations to `keep`, and the members that did not respond. Other allocations take no memory."""
+    """
+    Returns the cluster's allocations that `keep` accepts, and the members that did not respond.
+
+    The response is streamed, so the other allocations use no memory.
+    """
     records, unanswered = [], []
     for kind, entry in ask_entries(target_of("cluster", "allocations", wait_s=LIST_WAIT_S)):
         if kind == "allocations" and keep(record := read_record(entry)):
@@ -35,7 +39,7 @@ def list_records(keep: Callable[[AllocationRecord], object]) -> tuple[list[Alloc
 
 
 def list_reachable(keep: Callable[[AllocationRecord], object] = bool) -> list[AllocationRecord]:
-    """The allocations of the members that respond. Names the other members on standard error."""
+    """Returns the reachable members' allocations that `keep` accepts, and warns about the other members."""
     records, unanswered = list_records(keep)
     if unanswered:
         note(f"no response from {names_of(unanswered)}. Addresses that they own cannot be claimed")
@@ -43,7 +47,7 @@ def list_reachable(keep: Callable[[AllocationRecord], object] = bool) -> list[Al
 
 
 class Holders:
-    """Finds allocations by address and by key."""
+    """An index of allocations by address, by key and by cluster-wide name."""
 
     def __init__(self, records: Iterable[AllocationRecord]) -> None:
         self._by_range: dict[str, RangeIndex[AllocationRecord]] = {}
@@ -53,7 +57,7 @@ class Holders:
             self.add(record)
 
     def add(self, record: AllocationRecord) -> None:
-        """Adds an allocation."""
+        """Adds an allocation to the index."""
         if record.network not in self._by_range:
             self._by_range[record.network] = RangeIndex()
         for each in record.addresses:
@@ -63,13 +67,13 @@ class Holders:
             self._by_name[record.network, record.unique_name] = record
 
     def of_addresses(self, record: AllocationRecord) -> list[AllocationRecord]:
-        """The allocations that have any address of a record."""
+        """Returns the allocations that overlap any address of `record`."""
         index = self._by_range.get(record.network)
         if index is None:
             return []
         return [held for each in record.addresses for held in index.overlapping(each.family, each.range)]
 
     def of_key(self, record: AllocationRecord, node: str) -> AllocationRecord | None:
-        """The allocation that has the record's name anywhere, or else its key at a node."""
+        """Returns the allocation with the record's cluster-wide name, or else with its key on `node`."""
         named = self._by_name.get((record.network, record.unique_name))
         return named or self._by_key.get((record.network, node, record.key))

@@ -1,8 +1,8 @@
 """
 Chooses the blocks that a daemon obtains from other daemons before it claims many addresses.
 
-Claiming an address that another daemon owns costs one transfer, with a disk sync at both ends. A block needs
-only one transfer too, and keeps the ring and the routes short.
+Claiming an address that another daemon owns costs one transfer, with a disk sync at both ends. A whole block
+also costs only one transfer, and it keeps the ring and the routing tables small.
 """
 
 from __future__ import annotations
@@ -14,23 +14,23 @@ from itertools import groupby
 from ring.address import Range, meeting
 
 BLOCK_BITS = range(12, 2, -1)
-"""Blocks have 4,096 to 8 addresses."""
+"""The block sizes to try, as powers of two: from 4,096 addresses down to 8."""
 DENSITY_MIN = 1 / 16
-"""The share of a block that must be wanted, so that other daemons keep most of a sparsely used pool."""
+"""The fraction of a block that must be wanted, so that other daemons keep most of a sparsely used pool."""
 WANTED_MIN = 3
-"""With fewer wanted addresses, a block saves almost nothing."""
+"""The minimum number of wanted addresses in a block. With fewer, a prefetch saves almost nothing."""
 
 
 def dense_blocks(
     wanted: Iterable[int], free: Sequence[Range], claimed: Sequence[int] = ()
 ) -> Iterator[Range]:
     """
-    Disjoint aligned blocks that contain many wanted addresses, largest first.
+    Yields disjoint, aligned blocks that contain many wanted addresses, largest first.
 
     Args:
-        wanted: The addresses to claim.
-        free: The ranges in which blocks may lie; sorted and disjoint.
-        claimed: The addresses that any daemon will claim; sorted. No block contains those of other daemons.
+        wanted: The addresses that this daemon will claim.
+        free: The ranges that the blocks must lie in, sorted and disjoint.
+        claimed: The addresses that any daemon will claim, sorted. Blocks avoid those of other daemons.
     """
     remaining = sorted(wanted)
     for bits in BLOCK_BITS:

@@ -1,4 +1,4 @@
-"""The result of restoring one entry."""
+"""The result of restoring or importing one entry: a network, a pool or an allocation."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class Outcome(StrEnum):
-    """What happened to an entry. In a dry run: what would happen."""
+    """What happened to an entry, or what would happen to it in a dry run."""
 
     RESTORED = "restored"
     PRESENT = "present"
@@ -19,20 +19,20 @@ class Result(NamedTuple):
 
     outcome: Outcome
     reason: str = ""
-    """The `type` of a problem document."""
+    """The error type, as in the `type` field of a problem document. Empty unless the entry failed."""
     detail: str = ""
 
     @classmethod
     def restored(cls) -> Result:
-        """The entry was missing, and has been created."""
+        """Returns the result for an entry that was missing and has been created."""
         return cls(Outcome.RESTORED)
 
     @classmethod
     def present(cls) -> Result:
-        """The cluster already had the entry."""
+        """Returns the result for an entry that the cluster already had."""
         return cls(Outcome.PRESENT)
 
     @classmethod
     def failed(cls, reason: str, detail: str) -> Result:
-        """The entry cannot be created."""
+        """Returns the result for an entry that cannot be created."""
         return cls(Outcome.FAILED, str(reason), detail)

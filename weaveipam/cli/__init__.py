@@ -1,4 +1,9 @@
-"""The commands and their output. `program` lists the module of each command."""
+"""
+The `weaveipam` command-line interface.
+
+`program` defines the root command and maps each subcommand to its module. `common` has the shared errors and
+sends requests to the daemon, and `output` prints the results.
+"""
 
 from __future__ import annotations
 
@@ -18,27 +23,27 @@ A separate marker file would not work, because it stays in place when pip overwr
 
 
 def main() -> None:
-    """The program `weaveipam`; ends with an exit status of docs/reference/cli.md."""
+    """Runs the `weaveipam` command, and exits with one of the statuses in docs/reference/cli.md."""
     foreign = foreign_package(Path(__file__).parents[2])
     if foreign is not None:
         sys.exit(foreign)
-    from weaveipam.cli.program import program  # noqa: PLC0415 - only after the check
+    from weaveipam.cli.program import program  # noqa: PLC0415 - must follow the check
 
     if isinstance(sys.stdout, io.TextIOWrapper):
-        # A key can contain characters that the locale lacks.
+        # An allocation key can contain characters that the locale cannot encode.
         sys.stdout.reconfigure(errors="backslashreplace")
     program.main(prog_name="weaveipam")
 
 
 def foreign_package(home: Path) -> str | None:
     """
-    The error message if a package that weaveipam would import belongs to another project, or None.
+    Returns an error message if another project has replaced one of our packages, otherwise None.
 
-    PyPI has unrelated packages with these names, and pip lets one distribution overwrite the files of
-    another. This check imports none of them.
+    PyPI has unrelated packages with the names in `CLASHING_PACKAGES`, and pip lets one distribution overwrite
+    the files of another. This check does not import any of the packages.
 
     Args:
-        home: The directory that contains the package `weaveipam`.
+        home: The directory that contains the `weaveipam` package.
     """
     for name in CLASHING_PACKAGES:
         spec = importlib.util.find_spec(name)

@@ -1,4 +1,4 @@
-"""The command that runs the daemon."""
+"""The `weaveipam agent` command, which runs the daemon."""
 
 from __future__ import annotations
 
@@ -37,7 +37,8 @@ def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
     The daemon logs to standard error. On SIGTERM, it shuts down gracefully. On SIGHUP, it reloads its
     configuration, as with weaveipam reload.
     """
-    # Read once: a reload must not take a closed terminal or a renamed host for a change of the configuration.
+    # Determine the host name and the terminal only once, so that a reload does not mistake a renamed host or
+    # a closed terminal for a configuration change.
     values = {**flags, "socket": socket_flag()}
     read = partial(
         load,
@@ -55,7 +56,7 @@ def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
         print("OK")
         return
     with lean_imports():
-        from weaveipam.daemon.main import WrongPoolsError, run  # noqa: PLC0415 - not needed for a check
+        from weaveipam.daemon.main import WrongPoolsError, run  # noqa: PLC0415 - not needed for --check-config
 
     with failing_on(WeaveipamError):
         try:
@@ -65,6 +66,7 @@ def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
 
 
 def _problems_of_keys(config: Config) -> list[str]:
+    """Returns the errors in the configured keyring file, if there is one."""
     try:
         if config.keyring is not None:
             KeyringFile(config.keyring).read()

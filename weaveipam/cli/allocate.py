@@ -1,4 +1,4 @@
-"""The commands that allocate and release addresses."""
+"""The `allocate`, `claim` and `release` commands."""
 
 from __future__ import annotations
 
@@ -184,6 +184,7 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
 
 
 def _require_answers(document: Any) -> None:
+    """Raises `Failure` if a cluster-wide request got no response from some member."""
     if silent := document["unanswered"]:
         raise Failure(
             f"no response from {names_of(silent)}. Repeat the command when it is reachable",
@@ -192,7 +193,12 @@ def _require_answers(document: Any) -> None:
 
 
 def _release_cluster_key(key: str, network: str | None) -> Any:
-    """The released allocations of a cluster-wide key. Raises Failure if its holder may be unreachable."""
+    """
+    Releases a cluster-wide key, and returns the released allocations.
+
+    Raises:
+        Failure: nothing was released, and a member that may hold the key did not respond.
+    """
     document = ask("DELETE", path_of("v1", "cluster", "keys", key) + query_of(network=network))
     if not document["released"]:
         _require_answers(document)
@@ -200,7 +206,13 @@ def _release_cluster_key(key: str, network: str | None) -> Any:
 
 
 def _release_here(names: Sequence[str], key: str | None, address: str | None, network: str | None) -> Any:
-    """Releases at this daemon, or else a cluster-wide key. Otherwise names the daemons that have it."""
+    """
+    Releases a key or an address on the local daemon, and returns the daemon's response.
+
+    If the daemon does not have the key, it is tried as a cluster-wide key. If there is still nothing to
+    release, this prints which other daemons have the allocation. `names` are the segments of the request path
+    after `/v1`.
+    """
     try:
         document = ask("DELETE", path_of("v1", *names) + query_of(address=address, network=network))
     except Refused as refused:
@@ -215,17 +227,17 @@ def _release_here(names: Sequence[str], key: str | None, address: str | None, ne
 
 
 def _name_holders(key: str | None, address: str | None, network: str | None) -> None:
-    """Says on standard error which daemons have the key or the address, if any."""
+    """Prints the command that releases the key or address, for each daemon that has it."""
     subject = key or address or ""
     path = path_of("v1", "cluster", "lookup", subject)
     try:
         document = ask_cluster("GET", path, network=network)
     except (Refused, Unreachable):
-        return  # no pool has the address, or the daemon cannot ask now
+        return  # no pool contains the address, or the daemon cannot query the cluster right now
     for found in document["found"]:
         if key not in {None, found["key"], user_of(found)}:
-            continue  # the key looks like an address, which another key has
-        # Pods have several keys, one for each interface.
+            continue  # the key looks like an address, and that address belongs to a different key
+        # Suggest the key that was found, because a pod has a separate key for each interface.
         what = ["--address", subject] if key is None else ["--key", found["key"]]
         place = ["--node", found["node"]]
         if network is not None or found["network"] != DEFAULT_NETWORK:

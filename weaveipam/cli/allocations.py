@@ -1,4 +1,4 @@
-"""The commands that show allocations: allocations and lookup."""
+"""The `allocations` and `lookup` commands, and the allocation tables that other commands also print."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ LIST_COLUMNS = (
     "range pod_or_key node? since pool key+ network+ prefix_length+ gateway+ durable+ ttl+ expires_at+ "
     "labels+"
 )
-"""The columns for allocations of several users."""
+"""The columns for a list of allocations that can belong to different pods or keys."""
 FREE_COLUMNS = "range key? pool owner owner_incarnation+"
 """The columns for an address that is not in use."""
 SET_APART = {
     "gateways": "as the gateway of its pool",
     "excluded": "no, and its pool never allocates it",
 }
-"""The answer to "in use" for the addresses in these fields of a pool, if no key has them."""
+"""The "in use" text for an unallocated gateway or excluded address, by the pool field that lists it."""
 NOT_KNOWN = "unknown, because a member that may have it is not responding"
 
 
@@ -106,7 +106,7 @@ def lookup(subject: str, network: str | None) -> None:
 
 
 def _set_apart(name: str, address: tuple[Family, int]) -> str | None:
-    """The text in `SET_APART` for an address of a pool; None if clients can get it."""
+    """Returns the `SET_APART` text for an address in the pool `name`, or None if it can be allocated."""
     pools = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
     for field, use in SET_APART.items():
         ranges = [parse_range(text) for pool in pools for text in pool[field]]
@@ -116,7 +116,7 @@ def _set_apart(name: str, address: tuple[Family, int]) -> str | None:
 
 
 def _not_found(subject: str) -> str:
-    """Describes a key or pod that was not found, with the command that may help."""
+    """Describes a key or pod that was not found, and suggests a command to try instead."""
     address = _address_in(subject)
     if address is not None:
         return f"a key {subject}. To look up the address: weaveipam lookup {address}"
@@ -126,7 +126,7 @@ def _not_found(subject: str) -> str:
 
 
 def _address_in(subject: str) -> str | None:
-    """The address in texts such as `10.32.0.7/16` and `[fd00::7]`, which are no addresses."""
+    """Extracts the address from text such as `10.32.0.7/16` or `[fd00::7]`. Returns None if there is none."""
     try:
         return format_address(*parse_address(subject.partition("/")[0].strip("[]")))
     except ValueError:
@@ -134,19 +134,19 @@ def _address_in(subject: str) -> str | None:
 
 
 def allocation_table(allocations: Iterable[Mapping[str, Any]]) -> Table:
-    """A table with one row for each address."""
+    """Returns a table of allocations, with one row for each address."""
     return Table(ALLOCATION_COLUMNS, list(allocation_rows(allocations)))
 
 
 def allocation_rows(allocations: Iterable[Mapping[str, Any]]) -> Iterator[dict[str, Any]]:
-    """The allocation of each address, with the fields of the address."""
+    """Yields one row for each address, which combines its fields with those of its allocation."""
     for allocation in allocations:
         for address in allocation["addresses"]:
             yield {**allocation, "pod_or_key": user_of(allocation), **address}
 
 
 def user_of(allocation: Mapping[str, Any]) -> str:
-    """The pod that has an allocation, as `NAMESPACE/POD`, the name of Docker's container, or the key."""
+    """Returns what uses an allocation: a pod as `NAMESPACE/POD`, a Docker container, or else the key."""
     labels = allocation["labels"]
     if "namespace" in labels and "pod" in labels:
         return f"{labels['namespace']}/{labels['pod']}"

@@ -1,4 +1,4 @@
-"""The command that shows which nodes announce the addresses of Services."""
+"""The `weaveipam announcements` command, which shows the node that announces each Service address."""
 
 from __future__ import annotations
 

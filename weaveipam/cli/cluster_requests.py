@@ -1,4 +1,9 @@
-"""Requests below `/v1/cluster`, and the words for members that do not answer them."""
+"""
+Sends cluster-wide requests, and describes the members that did not respond to them.
+
+For a request under `/v1/cluster`, the daemon queries the other members. Its response lists the members that
+did not reply in the `unanswered` field.
+"""
 
 from __future__ import annotations
 
@@ -11,14 +16,14 @@ from weaveipam.client.sync_transport import query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 NAMED_MAX = 10
-"""Most members that a sentence names."""
+"""The maximum number of names that a message lists."""
 
 
 def ask_cluster(method: str, path: str, **parameters: str | None) -> Any:
     """
-    The daemon's answer to a request below `/v1/cluster`. Raises as `ask` does.
+    Sends a request under `/v1/cluster`, and returns the response. Raises the same errors as `ask`.
 
-    Names the members that did not answer on standard error.
+    If some members did not respond, prints a warning with their names on standard error.
     """
     document = ask(method, path + query_of(**parameters))
     if document["unanswered"]:
@@ -28,17 +33,18 @@ def ask_cluster(method: str, path: str, **parameters: str | None) -> Any:
 
 
 def require_current_pools(timeout_s: float) -> None:
-    """Lets a quorum confirm that the daemon has missed no change of pools. Raises as `ask` does."""
-    ask_members("POST", "/v1/networks", timeout_s, {"name": DEFAULT_NETWORK})  # it always exists
+    """Has a quorum confirm that the daemon's pools are up to date. Raises the same errors as `ask`."""
+    # The default network always exists, so this request changes nothing.
+    ask_members("POST", "/v1/networks", timeout_s, {"name": DEFAULT_NETWORK})
 
 
 def names_of(unanswered: Sequence[Mapping[str, Any]]) -> str:
-    """The names of members that did not answer, with their state or the reason."""
+    """Formats a list of unresponsive members, each with its state in parentheses."""
     return short_names([f"{name_of(member)} ({state_of(member)})" for member in unanswered])
 
 
 def state_of(member: Mapping[str, Any]) -> str:
-    """The state of a member that did not answer, and since when, or why it could not."""
+    """Describes an unresponsive member: its state and for how long, or why it rejected the request."""
     since_s = member["seconds_in_state"]
     if member.get("closed"):
         return "being removed"
@@ -46,17 +52,17 @@ def state_of(member: Mapping[str, Any]) -> str:
         return "an earlier identity"
     if since_s is None:
         return str(member["why"])
-    # 0: this daemon was started later, and has never seen it.
+    # Zero means that the daemon has not seen the member since it started, so the duration is unknown.
     return f"{member['state']} for {short_time(since_s)}" if since_s else str(member["state"])
 
 
 def short_names(names: Sequence[str]) -> str:
-    """Lists the first names, and counts the others."""
+    """Joins the first `NAMED_MAX` names with commas, and appends the number of omitted names."""
     more = [f"{len(names) - NAMED_MAX} more"] if len(names) > NAMED_MAX else []
     return ", ".join([*names[:NAMED_MAX], *more])
 
 
 def short_time(seconds: float) -> str:
-    """A time in its largest unit, such as `90s`, `15m`, `7h` or `12d`, rounded down."""
+    """Formats a duration such as `90s`, `15m` or `12d`, rounded down to the largest unit that fits twice."""
     unit = next((unit for unit in "dhm" if seconds >= 2 * SECONDS[unit]), "s")
     return f"{int(seconds // SECONDS[unit])}{unit}"

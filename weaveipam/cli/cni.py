@@ -1,4 +1,9 @@
-"""The commands that install and remove the CNI program."""
+"""
+The `weaveipam cni` commands, which install and uninstall the CNI plugin.
+
+A conflist is the network configuration file that the container runtime reads. `weaveipam routes` also uses
+this module, to install the conflist and to check that the runtime uses it.
+"""
 
 from __future__ import annotations
 
@@ -93,7 +98,7 @@ def install(  # noqa: PLR0913 - one for each option
     the settings that you do not specify. If there are several configurations, container runtimes use the
     first in alphabetical order, and the command prints which one that is.
     """
-    from cni import install as files  # noqa: PLC0415 - help is quick
+    from cni import install as files  # noqa: PLC0415 - keeps --help fast
 
     api = socket_flag() or os.environ.get("WEAVEIPAM_SOCKET")
     socket = Path(api or DEFAULT_SOCKET).absolute().with_name(CNI_SOCKET_NAME)
@@ -147,10 +152,15 @@ def uninstall(*, bin_dir: Path, conf_dir: Path, force: bool) -> None:
 
 def offers_1_1(cni_version: str, network: str, option: str) -> bool:
     """
-    Whether the conflist is to offer CNI 1.1.0. `option` is the one that chooses the kind of `network`.
+    Returns whether the conflist should offer CNI 1.1.0.
+
+    Args:
+        cni_version: The highest CNI version that the user has requested.
+        network: The type of pod network.
+        option: The command-line option that sets `network`, for the error message.
 
     Raises:
-        click.UsageError: this kind of network cannot.
+        click.UsageError: CNI 1.1.0 was requested, but this type of network does not support it.
     """
     if cni_version == "1.1.0" and network != "veth":
         raise click.UsageError(f"CNI version 1.1.0 needs {option} veth, not {network}")
@@ -159,30 +169,35 @@ def offers_1_1(cni_version: str, network: str, option: str) -> bool:
 
 def place_routed(conf_dir: Path, api: Path, mtu: int, network: str, *, with_1_1: bool) -> Path | None:
     """
-    Writes the example conflist for pods that are connected by routes, unless it exists.
+    Writes the example conflist for a routed pod network, unless the file was edited manually.
 
     Args:
-        conf_dir: Where the runtime looks for networks.
-        api: The daemon's socket.
-        mtu: MTU of pods in bytes.
+        conf_dir: The container runtime's CNI configuration directory.
+        api: The path of the daemon's API socket.
+        mtu: The MTU of pod interfaces, in bytes.
         network: `routed` or `veth`.
-        with_1_1: Whether it offers CNI 1.1.0.
+        with_1_1: Whether the conflist offers CNI 1.1.0.
 
     Returns:
-        The path of the conflist; None if it was changed by hand, and kept.
+        The path of the conflist, or None if a manually edited file was kept.
 
     Raises:
         OSError: the file cannot be written.
     """
-    from cni.install import Example, NetworkKind, install_conflist  # noqa: PLC0415 - help is quick
+    from cni.install import Example, NetworkKind, install_conflist  # noqa: PLC0415 - keeps --help fast
 
     socket = api.absolute().with_name(CNI_SOCKET_NAME)
     return install_conflist(conf_dir, Example(socket, (), NetworkKind(network), mtu, with_1_1))
 
 
 def why_unused(conf_dir: Path) -> str | None:
-    """Why the runtime does not use our configuration, and what to do; None if it does, or it is missing."""
-    from cni.install import config_files, conflist_path  # noqa: PLC0415 - help is quick
+    """
+    Explains why the container runtime ignores our conflist, and how to fix that.
+
+    Returns None if the runtime uses weaveipam, if our conflist is not installed, or if the files cannot be
+    read.
+    """
+    from cni.install import config_files, conflist_path  # noqa: PLC0415 - keeps --help fast
 
     try:
         files, ours = config_files(conf_dir), conflist_path(conf_dir)
@@ -191,7 +206,7 @@ def why_unused(conf_dir: Path) -> str | None:
         text = files[0].read_bytes()
     except OSError:
         return None
-    if b"weaveipam" in text or b"multus" in text:  # Multus calls the next configuration
+    if b"weaveipam" in text or b"multus" in text:  # Multus delegates to the next configuration
         return None
     return (
         f"the container runtime uses the first CNI configuration file, which is {files[0].name} and not "
@@ -203,7 +218,7 @@ def why_unused(conf_dir: Path) -> str | None:
 
 @contextmanager
 def _explained(directory: Path, option: str) -> Iterator[None]:
-    """Turns errors about a directory into messages that say what to do."""
+    """Converts errors to a `Failure` with a remedy. `option` is the flag that sets `directory`."""
     try:
         yield
     except WeaveipamError as error:
@@ -218,7 +233,11 @@ def _explained(directory: Path, option: str) -> Iterator[None]:
 
 
 def _warn_of_others(config: Path, files: Sequence[Path]) -> None:
-    """Says which configuration the runtime uses if there are several. `files` are in the runtime's order."""
+    """
+    Warns which configuration the runtime uses if `config` is not the only one.
+
+    `files` are all the configuration files, in the order in which the runtime considers them.
+    """
     others = [file for file in files if file.name != config.name]
     if not others:
         return

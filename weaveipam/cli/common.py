@@ -1,4 +1,9 @@
-"""Common options, errors, and requests to the daemon, for all commands."""
+"""
+Helpers that all commands share: errors and exit statuses, common options, and requests to the daemon.
+
+Commands send requests with `ask`, which uses the local socket, a remote daemon (`--host`) or a support bundle
+(`--bundle`), depending on the command line. They report errors by raising a `Failure`.
+"""
 
 from __future__ import annotations
 
@@ -34,20 +39,20 @@ C = TypeVar("C", bound=click.Command)
 T = TypeVar("T")
 
 EXIT_FAILED = 1
-"""The request was refused, or failed."""
+"""The exit status if a request was rejected or failed."""
 EXIT_USAGE = 2
 EXIT_UNREACHABLE = 3
 EXIT_PROBLEMS = 4
-"""A check found problems."""
+"""The exit status if a check found problems."""
 
 SECONDS = {"": 1, "s": 1, "m": 60, "h": 3600, "d": 86400}
-"""Seconds in each unit of time."""
+"""The number of seconds in each unit, by its suffix in a duration."""
 STALLED_POLL_S = 0.5
-"""Seconds between two requests for the reason why a change is not decided yet."""
+"""Seconds between polls for the reason why a decision is stalled."""
 
 
 class Failure(click.ClickException):
-    """Ends the program with one line on standard error for each sentence."""
+    """An error that terminates the command. Each argument is printed as one line on standard error."""
 
     exit_code = EXIT_FAILED
 
@@ -55,19 +60,23 @@ class Failure(click.ClickException):
         super().__init__("\n".join(" ".join(sentence.split()) for sentence in sentences))
 
     def show(self, file: IO[Any] | None = None) -> None:
-        """Prints the message, each line after the program's name."""
+        """Prints the message, and prefixes each line with the program's name."""
         for line in self.message.splitlines():
             print(f"weaveipam: {line}", file=file or sys.stderr)
 
 
 class WrongConfiguration(Failure):
-    """The configuration has errors: one line for each."""
+    """The configuration is invalid. The message has one line for each error."""
 
     exit_code = EXIT_USAGE
 
 
 class Refused(Failure):
-    """The daemon refused. `reason` and `detail` are the `type` and `detail` of its problem document."""
+    """
+    The daemon rejected a request.
+
+    `reason` and `detail` are the `type` and `detail` fields of the problem document in its response.
+    """
 
     def __init__(self, reason: str, detail: str, errors: Sequence[str] = ()) -> None:
         super().__init__(*(errors or [f"{reason}: {detail}"]))
@@ -76,7 +85,7 @@ class Refused(Failure):
 
 
 class Unreachable(Failure):
-    """No daemon answers."""
+    """The daemon is unreachable."""
 
     exit_code = EXIT_UNREACHABLE
 
@@ -88,17 +97,17 @@ def common(*examples: str, remote: bool = True) -> Callable[[C], C]:
     """
     Returns a decorator that adds the common options, such as `--socket` and `--output`, to a command.
 
-    Users can write the options before or after the subcommand. The rightmost value counts.
+    Users can put these options before or after the subcommand. If an option is repeated, the last value wins.
 
     Args:
-        examples: Command lines for the help.
-        remote: Whether the command works for daemons on other hosts, with `--host`.
+        examples: Example command lines, which are appended to the help text.
+        remote: Whether the command can connect to a daemon on another host with `--host`.
     """
 
     def complete(command: C) -> C:
         command.params += common_options(remote=remote)
         if examples:
-            # The backspace keeps click from joining the lines.
+            # The backspace character stops click from rewrapping the lines.
             command.epilog = "\b\nExamples:\n" + "\n".join(f"  {example}" for example in examples)
         return command
 
@@ -107,10 +116,10 @@ def common(*examples: str, remote: bool = True) -> Callable[[C], C]:
 
 def duration(text: str) -> int:
     """
-    Converts a time such as `90s`, `15m`, `1h`, `2d` or `90` to whole seconds, at least 1.
+    Converts a duration such as `90s`, `15m`, `1h`, `2d` or `90` to seconds.
 
     Raises:
-        click.BadParameter: this is not a time.
+        click.BadParameter: the text is not a duration of at least one second.
     """
     found = re.fullmatch(r"([0-9]{1,9})([smhd]?)", text)
     seconds = int(found[1]) * SECONDS[found[2]] if found else 0
@@ -121,7 +130,9 @@ def duration(text: str) -> int:
 
 def filled(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:
     """
-    Returns the value of an option or argument. An empty one often comes from a variable that is not set.
+    Rejects an empty option or argument, which often comes from an unset shell variable.
+
+    This is a click callback, so it returns any other value unchanged.
 
     Raises:
         click.BadParameter: the value is empty.
@@ -132,13 +143,13 @@ def filled(_context: click.Context, _parameter: click.Parameter, value: str | No
 
 
 def note(text: str) -> None:
-    """Prints a message on standard error, after the program's name."""
+    """Prints a message on standard error, prefixed with the program's name."""
     print(f"weaveipam: {text}", file=sys.stderr, flush=True)
 
 
 @contextmanager
 def failing_on(*errors: type[Exception]) -> Iterator[None]:
-    """Converts these errors to a `Failure` with the same message."""
+    """Converts the given exception types to a `Failure` with the same message."""
     try:
         yield
     except errors as error:
@@ -146,28 +157,28 @@ def failing_on(*errors: type[Exception]) -> Iterator[None]:
 
 
 def socket_flag() -> str | None:
-    """The value of `--socket`."""
+    """Returns the value of `--socket`, or None if it was not specified."""
     return _flag(SOCKET)
 
 
 def output_format() -> str:
-    """The format for the answer: one of FORMATS, or `jsonpath=` and a template."""
+    """Returns the output format: one of `FORMATS`, or `jsonpath=` followed by a template."""
     return format_flag() or FORMATS[0]
 
 
 def format_flag() -> str | None:
-    """The value of `--output`."""
+    """Returns the value of `--output`, or None if it was not specified."""
     return _flag(FORMAT)
 
 
 def client() -> Transport:
     """
-    The client for the daemon that the options name.
+    Returns a client for the daemon that `--host` or `--socket` selects.
 
     Raises:
-        Failure: the file with the token or the authorities cannot be read.
+        Failure: the token file or the CA file cannot be read.
     """
-    # Imported here because it is slow, and help must be quick.
+    # These imports are slow, so they are deferred to keep --help fast.
     from weaveipam.client.endpoint import Endpoint  # noqa: PLC0415 - see above
     from weaveipam.client.sync_transport import Transport  # noqa: PLC0415 - see above
 
@@ -184,30 +195,30 @@ def client() -> Transport:
 
 
 def require_daemon() -> None:
-    """Raises Failure if `--bundle` takes the place of a running daemon."""
+    """Raises `Failure` if `--bundle` was specified, for commands that need a running daemon."""
     if _flag(BUNDLE) is not None:
         raise Failure("this command needs a running daemon. Run it without --bundle")
 
 
 def reads_bundle() -> bool:
-    """Whether answers come from a support bundle instead of a running daemon."""
+    """Returns whether responses come from a support bundle instead of a running daemon."""
     return _flag(BUNDLE) is not None
 
 
 def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> Any:
     """
-    Sends a request to the daemon, and returns the decoded JSON of its answer.
+    Sends a request to the daemon, and returns the decoded JSON response.
 
     Args:
         method: The HTTP method.
-        target: Path and query.
-        body: Sent as JSON.
-        waits_s: How long the daemon may wait before it answers, as the request says.
+        target: The path and the query string.
+        body: The request body, which is sent as JSON.
+        waits_s: How many seconds the request allows the daemon to wait before it responds.
 
     Raises:
-        Refused: the daemon refused the request.
-        Unreachable: no daemon answers.
-        Failure: `--bundle` names an archive without the answer.
+        Refused: the daemon rejected the request.
+        Unreachable: the daemon did not respond.
+        Failure: the archive specified with `--bundle` has no response to this request.
     """
     bundle = _flag(BUNDLE)
     if bundle is not None:
@@ -217,7 +228,11 @@ def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> 
 
 
 def ask_entries(target: str) -> Iterator[tuple[str, Any]]:
-    """The entries of an answer of any length, each with the name of its list. Raises as `ask` does."""
+    """
+    Streams the response to a GET request, which is a JSON object with lists of any length.
+
+    Yields each list entry as a pair of the list's name and the entry. Raises the same errors as `ask`.
+    """
     bundle = _flag(BUNDLE)
     if bundle is not None:
         lists = _ask_bundle(bundle, "GET", target)
@@ -229,7 +244,7 @@ def ask_entries(target: str) -> Iterator[tuple[str, Any]]:
 
 @contextmanager
 def _failures() -> Iterator[None]:
-    """Converts errors of the client to messages for users."""
+    """Converts the client's exceptions to `Refused` and `Unreachable`."""
     try:
         yield
     except RefusedError as error:
@@ -245,7 +260,7 @@ def _failures() -> Iterator[None]:
 
 
 def _ask_bundle(file: str, method: str, target: str) -> Any:
-    """The answer in a support bundle."""
+    """Returns the response that a support bundle has recorded for a request."""
     from weaveipam.client.bundle import BundleError, read_bundle  # noqa: PLC0415 - slow to import
 
     with failing_on(BundleError):
@@ -256,9 +271,10 @@ def ask_members(
     method: str, path: str, timeout_s: float, body: object = None, **parameters: str | None
 ) -> Any:
     """
-    The daemon's answer to a request that waits for a decision. Raises as `ask` does.
+    Sends a request that needs consensus, and returns the response. Raises the same errors as `ask`.
 
-    Says on standard error if the decision waits for a dead member.
+    The daemon waits up to `timeout_s` for the decision. If the decision stalls on a dead member in the
+    meantime, the reason is printed on standard error.
     """
     from weaveipam.client.sync_transport import query_of  # noqa: PLC0415 - slow to import
 
@@ -271,11 +287,11 @@ def ask_members(
 
 
 def _report_stalls(daemon: Transport, timeout_s: float, answered: threading.Event) -> None:
-    """Prints each new reason for which changes wait, until the request is answered."""
+    """Prints each new reason why decisions are stalled, until `answered` is set."""
     will_continue = f"the command will continue automatically if the response arrives within {timeout_s:g} s"
     told: set[str] = set()
     while not answered.wait(STALLED_POLL_S):
-        with suppress(DaemonError):  # the request itself reports these
+        with suppress(DaemonError):  # the main request reports connection errors
             why = daemon.ask("GET", "/v1/decisions")["stalled"]
             if why and why not in told and not answered.is_set():
                 note(why)
@@ -285,7 +301,7 @@ def _report_stalls(daemon: Transport, timeout_s: float, answered: threading.Even
 
 
 def configured(read: Callable[[], T]) -> T:
-    """Returns the configuration that `read` returns. Raises `WrongConfiguration` if it has errors."""
+    """Calls `read` to load a configuration, and converts its errors to `WrongConfiguration`."""
     try:
         return read()
     except WeaveipamError as error:
@@ -293,5 +309,6 @@ def configured(read: Callable[[], T]) -> T:
 
 
 def _flag(key: str) -> str | None:
+    """Returns the value of a common option, which `flags` has stored in the click context."""
     value = click.get_current_context().meta.get(key)
     return value if isinstance(value, str) else None

@@ -1,4 +1,4 @@
-"""Completion in the shell: the command that prints the script, and names from the daemon."""
+"""Shell completion: the `completion` command, and callbacks that fetch candidate names from the daemon."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from click.shell_completion import BashComplete, FishComplete, ShellComplete, Zs
 from weaveipam.cli.common import ask, common
 
 Complete: TypeAlias = Callable[[click.Context, click.Parameter, str], list[str]]
-"""The type of `shell_complete` of an option or argument."""
+"""The type of the `shell_complete` callback of an option or argument."""
 
 SHOWN_MAX = 100
-"""Most names that a shell gets."""
+"""The maximum number of candidates that are offered to the shell."""
 _SHELLS: dict[str, type[ShellComplete]] = {"bash": BashComplete, "zsh": ZshComplete, "fish": FishComplete}
 
 
@@ -30,18 +30,19 @@ _SHELLS: dict[str, type[ShellComplete]] = {"bash": BashComplete, "zsh": ZshCompl
 def completion(shell: str) -> None:
     """Print a shell completion script."""
     script = _SHELLS[shell](click.get_current_context().command, {}, "weaveipam", "_WEAVEIPAM_COMPLETE")
-    # Not source(): it would start the shell to find out its version.
+    # Avoid `source()`, which would start the shell to check its version.
     print(script.source_template % script.source_vars())
 
 
 def _complete(
     target: str, field: str, context: click.Context, _param: click.Parameter, begun: str
 ) -> list[str]:
+    """Requests the list at `target`, and returns the values of `field` that start with `begun`."""
     try:
-        with context.scope(cleanup=False):  # has --socket and --host
+        with context.scope(cleanup=False):  # gives `ask` access to --socket and --host
             document = ask("GET", target)
     except click.ClickException:
-        return []  # a message would be between the user's words
+        return []  # an error message would garble the line that the user is typing
     names = dict.fromkeys(entry[field] for entry in document)
     return [name for name in names if name.startswith(begun)][:SHOWN_MAX]
 

@@ -1,4 +1,4 @@
-"""The commands that show and reload the daemon's configuration."""
+"""The `config` and `reload` commands, which show and reload the daemon's configuration."""
 
 from __future__ import annotations
 
@@ -77,13 +77,13 @@ def reload(*, timeout: float, dry_run: bool) -> None:
 
 
 def _changes(document: dict[str, Any]) -> list[dict[str, Any]]:
-    """One row for each key that would change: first the options, then the pools."""
+    """Returns one row for each setting that a reload would change: first the options, then the pools."""
     pools = ({"pool": pool["name"], **change} for pool in document["pools"] for change in pool["changes"])
     return [*document["options"], *pools]
 
 
 def _origins(document: dict[str, Any]) -> dict[str, tuple[Any, str]]:
-    """The value and the source of each option."""
+    """Maps the name of each option to its value and a description of where the value comes from."""
     from weaveipam.config.config import OPTIONS  # noqa: PLC0415 - slow to import
 
     origins = {}
@@ -96,6 +96,7 @@ def _origins(document: dict[str, Any]) -> dict[str, tuple[Any, str]]:
 
 
 def _note(document: dict[str, Any]) -> str:
+    """Returns the comment that introduces the pools in the TOML output."""
     if document["formed"]:
         return "The pools of the cluster."
     return "There is no cluster yet. These pools are configured here."

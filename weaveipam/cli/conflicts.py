@@ -1,4 +1,4 @@
-"""The commands for addresses that are in use twice, foreign or lent."""
+"""The `weaveipam conflicts` command, which lists duplicate IPs and addresses in use on a non-owner."""
 
 from __future__ import annotations
 
@@ -70,9 +70,11 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
 
 
 def _range(conflict: Mapping[str, Any]) -> str:
+    """Returns the range to display. Internal addresses that represent a name are shown as "a name"."""
     return "a name" if are_names([conflict["range"]]) else str(conflict["range"])
 
 
 def _twice(entry: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the table row for a duplicate IP."""
     by, and_by = (f"{holder['key']} at {holder['holder']}" for holder in entry["holders"])
     return {**entry, "in_use_twice": _range(entry), "by": by, "and_by": and_by}

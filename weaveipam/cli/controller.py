@@ -1,4 +1,4 @@
-"""The command that runs the controller of a Kubernetes cluster."""
+"""The `weaveipam controller` command, which runs the Kubernetes controller."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def controller(  # noqa: PLR0913 - one for each option
     A daemon is removed once its Node is deleted or tainted with node.kubernetes.io/out-of-service, and the
     daemon has been unresponsive for --grace. Therefore, delete a Node only after its host is powered off.
     """
-    # Imported here because they are slow, and help must be quick.
+    # These imports are slow, so they are deferred to keep --help fast.
     from weaveipam.client.endpoint import Endpoint  # noqa: PLC0415 - see above
     from weaveipam.controller.main import Settings, run  # noqa: PLC0415 - see above
     from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above

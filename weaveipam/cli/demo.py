@@ -1,4 +1,4 @@
-"""The command that runs the demonstration."""
+"""The `weaveipam demo` command, which runs a small cluster on this machine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command that serves Docker beside a daemon."""
+"""The `weaveipam docker` command, which runs the Docker IPAM driver alongside a daemon."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def docker(*, log_format: str | None, **options: Any) -> None:
     The driver requires a daemon on the same host. Start it before dockerd, and then create networks with
     --ipam-driver weaveipam --ipam-opt pool=NAME. It logs to standard error.
     """
-    # Imported here because they are slow, and help must be quick.
+    # These imports are slow, so they are deferred to keep --help fast.
     import asyncio  # noqa: PLC0415 - see above
 
     from weaveipam.daemon.notify import Notifier  # noqa: PLC0415 - see above

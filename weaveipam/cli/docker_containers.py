@@ -1,4 +1,9 @@
-"""Lists the containers on a host that have addresses from weaveipam, while its daemon is down."""
+"""
+Lists the Docker containers on this host that have addresses from weaveipam.
+
+`weaveipam uninstall` needs this list after the daemon has stopped. The list therefore comes from dockerd or,
+if dockerd is down too, from the daemon's database.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,11 @@ from weaveipam.integrations.docker.keys import PREFIX
 
 
 async def running_containers(run: Path) -> list[str] | None:
-    """Their names, sorted. `run` is the host's /run. None: dockerd does not answer."""
+    """
+    Asks dockerd for the containers on weaveipam networks, and returns their sorted names.
+
+    `run` is the path of the host's /run directory. Returns None if dockerd does not respond.
+    """
     try:
         async with aclosing(Engine(run / "docker.sock", run / "docker.pid")) as engine:
             await asyncio.wait_for(engine.connect(), TIMEOUT_S)
@@ -27,7 +36,12 @@ async def running_containers(run: Path) -> list[str] | None:
 
 
 def stored_containers(store: Path) -> list[str]:
-    """The names or MAC addresses in a daemon's store, sorted; none if it cannot be read."""
+    """
+    Returns the containers that have an allocation in a daemon's database, sorted.
+
+    Each container is identified by its name if that is known, otherwise by its MAC address. The list is empty
+    if the database is missing or unreadable.
+    """
     try:
         if not store.exists():
             return []

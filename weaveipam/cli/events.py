@@ -1,4 +1,4 @@
-"""The command that shows the events of a daemon."""
+"""The `weaveipam events` command, which lists or follows a daemon's recent events."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from weaveipam.client.sync_transport import query_of
 
 COLUMNS = "at level+ event+ text"
 WAIT_S = 60.0
-"""Seconds for which one request waits for an event."""
+"""How many seconds each long-polling request waits for a new event."""
 PAUSE_S = 1.0
-"""Seconds between two attempts to reach a daemon that has ended."""
+"""Seconds between attempts to reconnect to the daemon."""
 
 
 @common(
@@ -45,7 +45,7 @@ def events(*, follow: bool) -> None:
 
 
 def _follow() -> None:
-    """Prints events until the program is interrupted."""
+    """Prints events as they occur, until the user interrupts the command."""
     document = ask("GET", "/v1/events")
     trouble = ""
     while True:
@@ -62,14 +62,14 @@ def _follow() -> None:
 
 
 def _show(event: Mapping[str, Any]) -> None:
-    """Prints one event. Tables have no heads, and JSON has one line."""
+    """Prints one event, as a table row without a header or as a single line of JSON."""
     match output_format():
         case "table":
             print(f"{event['at']}  {printable(event['text'])}", flush=True)
         case "wide":
             more = f"{event['level']:7}  {event['event']:20}"
             print(f"{event['at']}  {more}  {printable(event['text'])}", flush=True)
-        case "json" | "yaml":  # one JSON document is YAML too
+        case "json" | "yaml":  # a JSON document is also valid YAML
             print(json.dumps(event, sort_keys=True), flush=True)
         case _:
             emit(event, Table(COLUMNS, [event]))

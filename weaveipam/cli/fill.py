@@ -1,4 +1,8 @@
-"""The command that writes allocated addresses into resource files."""
+"""
+The `weaveipam fill` command, which allocates addresses for Nephio IPClaims in manifest files.
+
+This module handles the options and the output. `weaveipam.integrations.nephio.fill` does the work.
+"""
 
 from __future__ import annotations
 
@@ -60,7 +64,7 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
     sets the status of each claim. The rest of each file is preserved. FILE can be a directory. With -, the
     command reads standard input and writes the result to standard output.
     """
-    # Imported here because they are slow, and help must be quick.
+    # These imports are slow, so they are deferred to keep --help fast.
     import asyncio  # noqa: PLC0415 - see above
 
     from weaveipam.integrations.nephio.fill.main import FillSettings, run  # noqa: PLC0415 - see above
@@ -79,7 +83,7 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
     if settings.from_k8s_ipam:
         read_config_maps(checkout)
     if checkout.resources:
-        ask("GET", "/v1/status")  # ends with the usual status if there is no daemon
+        ask("GET", "/v1/status")  # exits with the usual status if the daemon is unreachable
         asyncio.run(run(checkout, client().endpoint.path, settings))
     elif not checkout.problems:
         checkout.notes.append("the files contain no NetworkInstance, IPPrefix or IPClaim")
@@ -88,6 +92,7 @@ def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:
 
 
 def _print(checkout: Checkout, *, dry_run: bool, fills: bool) -> None:
+    """Prints the result: a diff for a dry run, the filled manifests for piped input, or else a table."""
     if dry_run and format_flag() is None:
         click.echo(b"".join(file.diff() for file in checkout.documents), nl=False)
     elif fills and checkout.piped is not None:
@@ -113,7 +118,7 @@ def _row(resource: Resource) -> dict[str, Any]:
 
 
 def _report_problems(checkout: Checkout) -> None:
-    """Prints the notes, and raises Failure if there are problems."""
+    """Prints the notes on standard error, and raises `Failure` if there are problems."""
     notes, problems = list(checkout.notes), []
     for resource in checkout.resources:
         subject = f"{resource.where}: {resource.kind} {resource.about('namespace')}/{resource.about('name')}"

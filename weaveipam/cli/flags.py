@@ -1,7 +1,8 @@
 """
-Options that several commands have.
+Command-line options that several commands share, and helpers that build options from settings.
 
-Users can write the `common_options` before or after the subcommand, so the context stores their values.
+Users can put the `common_options` before or after the subcommand. Their values are therefore stored in the
+click context instead of being passed to the command, and the `common` module reads them from there.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 FORMATS = ("table", "wide", "json", "yaml", "name")
 JSONPATH = "jsonpath="
-"""Begins a format that is a template."""
+"""The prefix of an output format that contains a JSONPath template."""
 
 SOCKET = "weaveipam.socket"
 HOST = "weaveipam.host"
@@ -31,18 +32,18 @@ TOKEN_FILE = "weaveipam.token-file"  # noqa: S105 - not a token
 CA_FILE = "weaveipam.ca-file"
 FORMAT = "weaveipam.output"
 BUNDLE = "weaveipam.bundle"
-"""The keys of the values in the context."""
+"""The keys under which the common options are stored in `click.Context.meta`."""
 
 
 class Decorator(Protocol):
-    """Adds options to the function of a command."""
+    """A decorator that adds options to a command's function."""
 
     def __call__(self, function: F, /) -> F:
-        """Returns the same function."""
+        """Adds the options to `function`, and returns it."""
 
 
 def combined(*options: Decorator) -> Decorator:
-    """One decorator for several options, in this order."""
+    """Combines several option decorators into one. The help lists the options in the given order."""
 
     def add(function: F) -> F:
         for option in reversed(options):
@@ -54,13 +55,16 @@ def combined(*options: Decorator) -> Decorator:
 
 def setting_option(usage: str, text: str, *, key: str = "", **more: Any) -> Decorator:
     """
-    The option for a key of a configuration file. Without the flag, its value is None or an empty tuple.
+    Returns the command-line option for a setting of the configuration file.
+
+    If the user omits the flag, its value is None or an empty tuple.
 
     Args:
-        usage: Such as `--mtu BYTES`. A flag without a placeholder is a switch, and also gets `--no-...`.
-        text: Its help.
-        key: The name of the argument, if it is not that of the flag.
-        more: For `click.option`.
+        usage: The flag and its placeholder, such as `--mtu BYTES`. A flag without a placeholder is Boolean,
+            and also gets a `--no-...` form.
+        text: The help text.
+        key: The name of the command's parameter. By default, it is derived from the flag.
+        more: Additional arguments for `click.option`.
     """
     flag, _, metavar = usage.partition(" ")
     name = key or flag.removeprefix("--").replace("-", "_")
@@ -70,7 +74,7 @@ def setting_option(usage: str, text: str, *, key: str = "", **more: Any) -> Deco
 
 
 def flags_of(options: Iterable[Option], *, without: Collection[str] = ()) -> Decorator:
-    """The flags of those options that have a help text. `without` has keys to leave out."""
+    """Returns a decorator that adds a flag for each option that has a help text and is not in `without`."""
 
     def flag(option: Option) -> Decorator:
         multiple = option.kind in {"texts", "pools"}
@@ -82,13 +86,13 @@ def flags_of(options: Iterable[Option], *, without: Collection[str] = ()) -> Dec
 
 
 def config_option(text: str) -> Decorator:
-    """`--config`, which names the daemon's configuration file. `text` is its help."""
+    """Returns the `--config` option for the daemon's configuration file, with `text` as its help."""
     path = click.Path(path_type=Path)
     return click.option("--config", metavar="FILE", type=path, envvar="WEAVEIPAM_CONFIG", help=text)
 
 
 def timeout_option(default_s: float, text: str) -> Decorator:
-    """`--timeout`, in seconds. `text` is its help."""
+    """Returns the `--timeout` option, which takes seconds, with `text` as its help."""
     return click.option(
         "--timeout", type=click.FloatRange(0), default=default_s, show_default=True, metavar="S", help=text
     )
@@ -102,13 +106,13 @@ log_format_option = click.option(
 
 
 def log_format_of(chosen: str | None) -> Literal["json", "console"]:
-    """The format of the log: the chosen one, otherwise `console` on a terminal and `json` elsewhere."""
+    """Returns the chosen log format, which defaults to `console` on a terminal and `json` elsewhere."""
     is_console = sys.stderr.isatty() if chosen is None else chosen == "console"
     return "console" if is_console else "json"
 
 
 def endpoint(_context: click.Context, _option: click.Parameter, value: str | None) -> Endpoint | None:
-    """The callback of an option that takes `HOST:PORT`."""
+    """Parses the value of a `HOST:PORT` option. This is a click callback."""
     from weaveipam.config.config import parse_endpoint  # noqa: PLC0415 - slow to import
 
     try:
@@ -118,7 +122,7 @@ def endpoint(_context: click.Context, _option: click.Parameter, value: str | Non
 
 
 def common_options(*, remote: bool) -> list[click.Option]:
-    """The options that all commands have. `remote` says whether the command works with `--host`."""
+    """Returns the options that all commands accept. `remote` is whether the command supports `--host`."""
     socket = "Path of the daemon's Unix socket. Default: $WEAVEIPAM_SOCKET, or /run/weaveipam/api.sock."
     return [
         _stored(SOCKET, "--socket PATH", socket),
@@ -157,6 +161,8 @@ def _remote_options() -> list[click.Option]:
 
 
 def _no_host() -> click.Option:
+    """Returns a hidden option that rejects `--host`, whether it comes before or after the subcommand."""
+
     def refuse(context: click.Context, _option: click.Parameter, value: str | None) -> None:
         if value is not None or HOST in context.meta:
             raise click.UsageError("this command does not support --host. Run it locally on that host")
@@ -165,7 +171,7 @@ def _no_host() -> click.Option:
 
 
 def _stored(key: str, usage: str, text: str) -> click.Option:
-    """An option whose value is stored under this key of the context. Subcommands share these values."""
+    """Returns an option that stores its value in the context under `key`, where subcommands can read it."""
 
     def store(context: click.Context, _option: click.Parameter, value: str | None) -> None:
         if value is not None:
@@ -176,7 +182,7 @@ def _stored(key: str, usage: str, text: str) -> click.Option:
 
 
 def _store_format(context: click.Context, _option: click.Parameter, value: str | None) -> None:
-    """Refuses a template with errors before the command does anything."""
+    """Validates and stores `--output`, so that an invalid template fails before the command runs."""
     if value is not None and value not in FORMATS:
         if not value.startswith(JSONPATH):
             raise click.BadParameter(f"{value!r} is not one of {', '.join(FORMATS)}, {JSONPATH}TEMPLATE.")

@@ -1,4 +1,4 @@
-"""The command that serves gRPC beside a daemon."""
+"""The `weaveipam grpc` command, which runs the gRPC API server alongside a daemon."""
 
 from __future__ import annotations
 
@@ -25,6 +25,7 @@ _PATH = click.Path(path_type=Path)
 
 
 def _group(_context: click.Context, _option: click.Parameter, value: str | None) -> int | None:
+    """Converts the value of `--group`, which is a group name or a number, to a GID."""
     if value is None:
         return None
     if value.isdecimal() and int(value) <= GROUP_MAX:
@@ -96,7 +97,7 @@ def grpc(*, log_format: str | None, **options: Any) -> None:
     The server implements weaveipam's own API, PureLB's external service groups, and the API of Nokia's
     k8s-ipam. It requires a daemon and the weaveipam[grpc] extra, and logs to standard error.
     """
-    # Imported here because they are slow, and help must be quick.
+    # These imports are slow, so they are deferred to keep --help fast.
     from weaveipam.core.protocol.effects import Level  # noqa: PLC0415 - see above
     from weaveipam.daemon.log import Reporter  # noqa: PLC0415 - see above
 
@@ -112,9 +113,9 @@ def grpc(*, log_format: str | None, **options: Any) -> None:
 
 
 def _settings(options: Mapping[str, Any]) -> ServerSettings:
-    """Refuses options that contradict each other."""
-    from weaveipam.integrations.grpc.main import ServerSettings  # noqa: PLC0415 - it needs the extra
-    from weaveipam.integrations.grpc.tls import TlsPort  # noqa: PLC0415 - it needs the extra
+    """Builds the server settings from the options. Raises `click.UsageError` if options conflict."""
+    from weaveipam.integrations.grpc.main import ServerSettings  # noqa: PLC0415 - requires the grpc extra
+    from weaveipam.integrations.grpc.tls import TlsPort  # noqa: PLC0415 - requires the grpc extra
 
     tcp, listen, plain = None, options["listen"], options["insecure_nephio"]
     files = [options[name] for name in ("tls_cert", "tls_key", "client_ca", "client_token")]

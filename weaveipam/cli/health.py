@@ -14,11 +14,13 @@ from weaveipam.cli.pool_usage import local_table, with_counts, without_name_pool
 from weaveipam.cli.quorum import read_quorum
 
 WAIT_S = 2
-"""Seconds for which the daemon waits for the other members, so that a hung one barely delays the command."""
+"""
+How many seconds the daemon waits for other members. It is short, so that a hung member causes little delay.
+"""
 
 
 def show_status(document: Mapping[str, Any]) -> None:
-    """Prints a response of `/v1/status`. Only the table formats need further requests."""
+    """Prints a response from `/v1/status`. The table formats send additional requests for the details."""
     if output_format() not in {"table", "wide"}:
         emit(document, facts={"name": document["name"]})
         return
@@ -71,7 +73,7 @@ def _assess(status: Mapping[str, Any]) -> tuple[str, list[dict[str, Any]]]:
 
 
 def _members() -> list[dict[str, Any]]:
-    """Returns the members, or none if the client's token may not list them."""
+    """Returns the members, or an empty list if the client's token is not allowed to list them."""
     try:
         return list(ask("GET", "/v1/members"))
     except Failure:
@@ -87,7 +89,7 @@ def _describe_members(status: Mapping[str, Any], members: Sequence[Mapping[str, 
 
 
 def _describe_conflicts(status: Mapping[str, Any]) -> str:
-    """Counts the conflicts that `weaveipam conflicts` lists."""
+    """Summarizes the conflicts that `weaveipam conflicts` lists, as a count for each kind."""
     counts = [f"{status[name]} {name}" for name in ("contested", "foreign", "lent") if status[name]]
     if status["unadopted"]:
         counts.append(f"{status['unadopted']} foreign not yet protected by the owner")

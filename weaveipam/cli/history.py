@@ -1,4 +1,4 @@
-"""The command that shows who had an address."""
+"""The `weaveipam history` command, which shows the past and current allocations of an address or client."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ _POD_NAME = re.compile(r"(?![\d.]+$)[a-z0-9.-]+")
 _END_OF_TIME = "9999-12-31T23:59:59Z"
 
 Period: TypeAlias = tuple[str, str]
+"""The first and the last second of a period, as UTC timestamps."""
 
 
 @common(
@@ -79,7 +80,8 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     if not rows:
         note(document["why_empty"])
     for gap in document["gaps"]:
-        # `ask_cluster` has named the silent members, and "known since" suffices without a start.
+        # `ask_cluster` has already listed the unresponsive members. The "known since" line covers unrecorded
+        # time, unless the user has specified a start or nothing was found.
         if gap["reason"] == "departed" or (gap["reason"] != "unanswered" and (first or not rows)):
             note(gap["detail"])
     if not rows and not document["address"] and _POD_NAME.fullmatch(subject):
@@ -87,7 +89,7 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
 
 
 def _row(row: dict[str, Any]) -> dict[str, Any]:
-    """Shows a Service or a Podman container by its name."""
+    """Returns the row with the name of its Service or Podman container, if any, in place of the key."""
     labels = row["labels"]
     if "namespace" in labels and "service" in labels:
         return {**row, "pod_or_key": f"{labels['namespace']}/{labels['service']}"}
@@ -97,7 +99,11 @@ def _row(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def _known_since(members: Sequence[Mapping[str, Any]]) -> str:
-    """How far back the members know, and the one that knows most if they differ."""
+    """
+    Describes how far back the history of all members reaches.
+
+    If one member's history is at least a minute longer, the text also names the member with the longest.
+    """
     if not members:
         return ""
     ordered = sorted(members, key=lambda member: member["since"])

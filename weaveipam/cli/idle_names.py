@@ -1,4 +1,9 @@
-"""The command that lists and frees the sticky names that nothing uses."""
+"""
+The `weaveipam idle-names` command, which lists and releases unused sticky names.
+
+A sticky name keeps its addresses after a release, so that the next request with that name gets them again. In
+between, the name is idle, and its addresses are held under a key that starts with `name/`.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,7 @@ from weaveipam.core.protocol.values import IDLE_LABEL
 
 COLUMNS = "name range node age pool network+ since+"
 TOLD_EVERY = 100
-"""Names between two lines of progress."""
+"""How many names are released between progress messages."""
 
 
 @common(
@@ -77,14 +82,19 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
 
 
 def _older_than(names: Sequence[dict[str, Any]], age_s: int) -> list[dict[str, Any]]:
-    """The names that have been idle for this long. Prints a note about those whose age is unknown."""
+    """Returns the names that have been idle for at least `age_s`, and warns about names of unknown age."""
     if nodes := sorted({entry["node"] for entry in names if entry["age_seconds"] is None}):
         note(f"skipped names of unknown age on {', '.join(nodes)}. Upgrade the daemons on these nodes")
     return [entry for entry in names if (entry["age_seconds"] or 0) >= age_s]
 
 
 def _released(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """Frees the names that are still idle. Adds members that do not answer to `silent`, and skips them."""
+    """
+    Releases the names that are still idle, and yields each one that was released.
+
+    `silent` has the unresponsive members by name. Their entries are skipped, and any other member that does
+    not respond is added.
+    """
     for count, entry in enumerate(names, 1):
         if entry["node"] not in silent:
             path = path_of("v1", "cluster", "allocations", entry["key"])
@@ -97,7 +107,8 @@ def _released(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> Iterat
 
 
 def _age_s(entry: Mapping[str, Any]) -> int | None:
-    """The idle time of a name; None if its date may include time in use."""
-    # COMPAT(0.3.0, stored): names that it released have no label, and keep the date of their allocation.
+    """Returns how many seconds a name has been idle, or None if its timestamp may predate its last use."""
+    # COMPAT(0.3.0, stored): names released by that version lack the label, and their `since` is still the
+    # time of the allocation.
     since = entry["since"] if IDLE_LABEL in entry["labels"] else None
     return max(0, int(time.time() - datetime.fromisoformat(since).timestamp())) if since else None

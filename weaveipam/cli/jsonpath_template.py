@@ -1,8 +1,8 @@
 """
-Templates for `-o jsonpath=`, as kubectl has them: text with expressions in braces.
+Parses and renders kubectl-style templates for `-o jsonpath=`.
 
-An expression is a path such as `{.pool}` or `{[*].name}`, a string such as `{" "}`, or `{range PATH}`, which
-repeats what follows it up to `{end}` for each value.
+A template is text with expressions in braces. An expression is a path such as `{.pool}` or `{[*].name}`, a
+string such as `{" "}`, or `{range PATH}`, which repeats everything up to `{end}` for each value of the path.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Element: TypeAlias = "str | Path | Repeated"
 
 
 class Repeated(NamedTuple):
-    """The part between `{range PATH}` and `{end}`."""
+    """A loop in a template: the elements between `{range PATH}` and `{end}`."""
 
     path: Path
     elements: list[Element]
@@ -30,15 +30,15 @@ class Repeated(NamedTuple):
 _QUOTED = r"""\"(?:\\.|[^\"\\])*\"|'(?:\\.|[^'\\])*'"""
 _TOKEN = re.compile(rf"\{{\s*((?:{_QUOTED}|[^{{}}\"'])*?)\s*\}}|([^{{}}]+)")
 _DOTTED = re.compile(r"\.((?:[^.\[\]\\\s]|\\.)*\\\.(?:[^.\[\]\\\s]|\\.)*)")
-"""A field whose name contains dots, which are written with a backslash."""
+"""Matches a field whose name contains dots, each of which is escaped with a backslash."""
 
 
 def parse_template(text: str) -> list[Element]:
     """
-    Parses a template, to be filled by `fill_template`.
+    Parses a template for `fill_template`.
 
     Raises:
-        ValueError: the template has an error. The message names the expression.
+        ValueError: the template is invalid. The message quotes the offending expression.
     """
     if "{" not in text:
         raise ValueError(f"write the path in braces: {{{text}}}")
@@ -48,12 +48,16 @@ def parse_template(text: str) -> list[Element]:
 
 
 def fill_template(elements: list[Element], document: Any) -> str:
-    """The text of a template for a document. Fields that are missing are empty."""
+    """Renders a parsed template for a JSON document. Missing fields produce no output."""
     return "".join(_fill(elements, document))
 
 
 def _parse(text: str, at: int, *, is_repeated: bool) -> tuple[list[Element], int]:
-    """The elements from a position to the end of the part, and where that is."""
+    """
+    Parses elements from index `at`, and returns them with the index at which parsing stopped.
+
+    Parsing stops after the matching `{end}` if `is_repeated` is set, and otherwise at the end of the text.
+    """
     elements: list[Element] = []
     while at < len(text):
         token = _TOKEN.match(text, at)
@@ -86,12 +90,13 @@ def _string(expression: str) -> str:
 
 
 def _bracketed(field: re.Match[str]) -> str:
-    """A field whose name contains dots, as JSONPath writes it."""
+    """Rewrites a field whose name contains dots in JSONPath's bracket notation."""
     name = re.sub(r"\\(.)", r"\1", field[1])
     return f"[{json.dumps(name)}]"
 
 
 def _path(expression: str) -> Path:
+    """Converts a path from kubectl's dialect to standard JSONPath, and compiles it."""
     path = expression.strip().lstrip("$@")
     if path[:1] not in {".", "[", ""} or not expression:
         raise ValueError(f"{{{expression}}} is no path. Paths begin with a dot: {{.name}}")

@@ -1,4 +1,9 @@
-"""Reports or releases the durable allocations that `peer remove` has kept."""
+"""
+Reports or releases the durable allocations of daemons that `weaveipam peer remove` has removed.
+
+A removal keeps these allocations and moves them to other members. Each one is labelled with the name of the
+removed daemon (`KEPT_FROM_LABEL`) until a client requests it again.
+"""
 
 from __future__ import annotations
 
@@ -13,20 +18,22 @@ from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.values import KEPT_FROM_LABEL, MANAGED_BY_LABEL
 
 COUNTED_MAX = 10
-"""Removed daemons whose allocations are counted. Each count is a request to every member."""
+"""
+The maximum number of removed daemons whose allocations are counted, since each count queries all members.
+"""
 PROGRESS_EVERY = 500
-"""Releases between two lines of progress."""
+"""How many allocations are released between progress messages."""
 
 ALLOCATIONS = path_of("v1", "cluster", "allocations")
 
 
 def report_kept(names: Sequence[str]) -> None:
-    """Says on standard error which durable allocations of some removed daemons are kept, and where."""
+    """Prints how many durable allocations of each removed daemon were kept, and which members have them."""
     if len(names) > COUNTED_MAX:
         note(f"durable allocations of these daemons are kept, with the label {KEPT_FROM_LABEL}")
         return
     for name in names:
-        with suppress(Failure):  # the removal has succeeded
+        with suppress(Failure):  # the removal has succeeded, so a failed count is not an error
             if kept := ask_cluster("GET", ALLOCATIONS, label=f"{KEPT_FROM_LABEL}={name}")["allocations"]:
                 heirs = short_names(sorted({allocation["node"] for allocation in kept}))
                 note(
@@ -37,12 +44,12 @@ def report_kept(names: Sequence[str]) -> None:
 
 def release_kept(names: Sequence[str]) -> None:
     """
-    Releases the durable allocations of some removed daemons, unless a client has claimed them since.
+    Releases the durable allocations of removed daemons, unless a client has requested them again.
 
-    Those of the controller stay, because they end with their Kubernetes objects.
+    The controller's allocations are skipped, because they are released with their Kubernetes objects.
 
     Raises:
-        Failure: a member that may have some of them does not respond.
+        Failure: a member that may have some of the allocations did not respond.
     """
     for name in names:
         listing = _complete(ask("GET", ALLOCATIONS + query_of(label=f"{KEPT_FROM_LABEL}={name}")))
@@ -56,6 +63,7 @@ def release_kept(names: Sequence[str]) -> None:
 
 
 def _complete(document: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Returns a cluster-wide response unchanged, or raises `Failure` if some member did not respond."""
     if document["unanswered"]:
         raise Failure(
             f"the daemons are removed, but {names_of(document['unanswered'])} did not respond, so some "

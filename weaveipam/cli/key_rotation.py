@@ -1,4 +1,9 @@
-"""Gives a cluster on Kubernetes a new key, in steps that keep all members in contact."""
+"""
+Rotates the gossip encryption key of a cluster on Kubernetes, for `weaveipam keyring rotate`.
+
+The daemons read their keys from a Secret, which is updated in three steps: accept the new key, send with the
+new key, and drop the old key. Each step waits for all members, so that they can always communicate.
+"""
 
 from __future__ import annotations
 
@@ -20,11 +25,11 @@ from weaveipam.kube.client import ApiError, Client, ConflictError
 from weaveipam.kube.keys import KeySecret, SecretContent
 
 PAUSE_S = 2.0
-"""Seconds between two requests to all members."""
+"""Seconds between polls of all members."""
 
 
 def rotate(timeout_s: float) -> None:
-    """Replaces all keys by a new one. Each step waits at most `timeout_s` for the members."""
+    """Replaces all keys with a new one. Each step waits up to `timeout_s` for the members."""
     options = ask("GET", "/v1/config")["options"]
     if not options["kubernetes"]["value"] or options["keyring"]["value"]:
         raise Failure(
@@ -45,7 +50,8 @@ async def _rotate(timeout_s: float) -> None:
     async with Client(from_pod(os.environ)) as client:
         secret = KeySecret(client)
         before = (await secret.read()).ring or UNSEALED
-        # After this, no member sends with another key of an interrupted run.
+        # An earlier rotation may have been interrupted. Once all members match the Secret, none of them sends
+        # with a key that the first step drops.
         await wait_for_members(before, timeout_s)
         old, new = before.used, new_key()
         steps = {
@@ -54,7 +60,8 @@ async def _rotate(timeout_s: float) -> None:
             f"no longer accepting {old.id}": KeyRing((new,)),
         }
         for number, (what, ring) in enumerate(steps.items(), 1):
-            # A member may have confirmed a proposed key meanwhile, which changes only the version.
+            # Compare the keys instead of the Secret's version, because the version also changes when a member
+            # confirms a proposed key.
             if ((await secret.read()).ring or UNSEALED) != before:
                 raise ConflictError(secret.name)
             await secret.write(SecretContent(ring))
@@ -65,10 +72,10 @@ async def _rotate(timeout_s: float) -> None:
 
 async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
     """
-    Waits until all members have these keys. Reports dead members immediately on standard error.
+    Waits until all members have the keys in `ring`. Reports dead members immediately on standard error.
 
     Raises:
-        Failure: some do not have them after `timeout_s`.
+        Failure: some members still lack the keys after `timeout_s`.
     """
     clock = asyncio.get_running_loop().time
     deadline, told = clock() + timeout_s, ""
@@ -91,10 +98,10 @@ async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
 
 
 def _late(checked: Mapping[str, Any], ring: KeyRing) -> list[str]:
-    """The names of members that may have another key ring."""
+    """Returns the names of the members that are not known to have `ring`, given a cluster check."""
     ids = [key.id for key in ring.keys]
     has_ring = {member["name"]: member["keys"] == ids for member in checked["members"]}
-    # By name, because the earlier identity of a daemon that has lost its disk never answers.
+    # Compare by name, because the earlier identity of a daemon that has lost its disk never responds.
     listed = (*checked["members"], *checked["unanswered"])
     names = {member["name"] for member in listed if not member.get("closed")}
     return sorted(name for name in names if not has_ring.get(name))

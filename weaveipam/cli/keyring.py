@@ -1,4 +1,4 @@
-"""The commands for the keys that seal packets."""
+"""The `weaveipam keyring` commands, which manage the keys that encrypt gossip."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from weaveipam.core.protocol.keyring import KEY_BYTES, Key, format_keyring
 from weaveipam.core.protocol.text import decode_text
 
 FILE_BYTES_MAX = 1 << 16
-"""Most bytes of a file with keys. A full key ring is far smaller."""
+"""The maximum number of bytes to read from a key file. A full keyring is far smaller."""
 KEY_COLUMNS = "id used members"
 
 
@@ -136,7 +136,7 @@ def rotate(*, timeout: float) -> None:
 
 
 def _warn_of_dead() -> None:
-    """Names the members that may have missed a step of a change of keys."""
+    """Warns about dead members, which may have missed a step of the key rotation."""
     dead = [
         member["name"]
         for member in ask("GET", "/v1/members")

@@ -2,8 +2,8 @@
 """
 The kubectl plugin `kubectl weaveipam`, which runs commands in a daemon pod through the user's kubectl.
 
-A release ships this file alone, for workstations. So it imports only the standard library, and must run on
-Python 3.9, which macOS provides.
+Releases ship this file as a standalone script for workstations. It must therefore import only the standard
+library, and run on Python 3.9, which macOS provides.
 """
 
 from __future__ import annotations
@@ -67,7 +67,9 @@ COMMANDS_WITH_OPTION = {
     "--namespace": {"allocations", "controller", "fill", "idle-names"},
     "--node": {"allocations", "backup", "import", "release"},
 }
-"""After these commands, the option belongs to the command instead of kubectl or the plugin."""
+"""
+For each ambiguous option, the commands after which it belongs to weaveipam instead of kubectl or the plugin.
+"""
 WITH_VALUE = frozenset(
     {"-o", "--output", "--socket", "--bundle", "--host", "--token-file", "--ca-file"}
     | {"--node", "--timeout", "--config", "--port", "--key"}
@@ -75,7 +77,12 @@ WITH_VALUE = frozenset(
 """Options of weaveipam whose value could be mistaken for a command, a local file or another option."""
 PROBE_S, PROBES_MAX = 5.0, 3
 PROGRAM = ("env", "TMPDIR=/var/lib/weaveipam", "weaveipam")
-"""The root file system is read-only, and `check --all` needs temporary files in large clusters."""
+"""
+The command that runs weaveipam in the pod.
+
+It sets TMPDIR because the root file system is read-only, and `check --all` needs temporary files in large
+clusters.
+"""
 
 _POD_LINES = (
     "{range .items[*]}{.spec.nodeName},{.metadata.name},{.metadata.deletionTimestamp},"
@@ -83,11 +90,11 @@ _POD_LINES = (
     '{.status.containerStatuses[?(@.name=="weaveipam")].state.running.startedAt}{"\\n"}{end}'
 )
 _UI = "trap 'exit 1' CHLD; weaveipam ui & read _; kill $!; wait"
-"""Stops the server when standard input closes, because `kubectl exec` passes on no signals."""
+"""A shell script that runs the web UI until standard input closes, as `kubectl exec` forwards no signals."""
 
 
 class PluginError(Exception):
-    """Ends the plugin with a message and an exit status."""
+    """An error that terminates the plugin with a message and an exit status."""
 
     def __init__(self, message: str, status: int = EXIT_FAILED) -> None:
         super().__init__(message)
@@ -96,24 +103,24 @@ class PluginError(Exception):
 
 @dataclass
 class Invocation:
-    """A command line, divided between kubectl and weaveipam."""
+    """A parsed command line, split into the arguments for kubectl, the plugin and weaveipam."""
 
     namespace: str = "kube-system"
     kubectl_options: list[str] = field(default_factory=list)
     """The other options for kubectl, as `NAME=VALUE`. Some can be repeated, such as `--as-group`."""
     node: str = ""
     arguments: list[str] = field(default_factory=list)
-    """Those for weaveipam."""
+    """The arguments for weaveipam."""
     positions: list[int] = field(default_factory=list)
-    """The indexes of the arguments that are neither options nor their values."""
+    """The indexes of the positional arguments in `arguments`."""
 
     @property
     def words(self) -> list[str]:
-        """The command, its subcommand and its file."""
+        """The positional arguments, such as the command, its subcommand and a file name."""
         return [self.arguments[index] for index in self.positions]
 
     def set_option(self, name: str, value: str) -> None:
-        """Records an option of the plugin or of kubectl, by its long name."""
+        """Records an option of the plugin or of kubectl. `name` is the option's long form."""
         if name == "--node":
             self.node = value
         elif name == "--namespace":
@@ -122,21 +129,21 @@ class Invocation:
             self.kubectl_options.append(f"{name}={value}")
 
     def kubectl(self, *arguments: str) -> list[str]:
-        """A command line of kubectl."""
+        """Returns a kubectl command line with the user's global options."""
         return ["kubectl", f"--namespace={self.namespace}", *self.kubectl_options, *arguments]
 
     def in_pod(self, pod: str, *command: str, flags: tuple[str, ...] = ()) -> list[str]:
-        """The command line that runs a command in the daemon's container."""
+        """Returns the kubectl command line that runs `command` in the daemon container of a pod."""
         return self.kubectl("exec", *flags, pod, "--container=weaveipam", "--", *command)
 
     def with_stream(self, word: int) -> list[str]:
-        """The weaveipam command, with `-` in place of one of `words`."""
+        """Returns the weaveipam command line, with `-` in place of the file name in `words[word]`."""
         at = self.positions[word]
         return [*PROGRAM, *self.arguments[:at], "-", *self.arguments[at + 1 :]]
 
 
 class Pod(NamedTuple):
-    """A daemon pod whose container runs."""
+    """A daemon pod whose container is running."""
 
     node: str
     name: str
@@ -144,7 +151,12 @@ class Pod(NamedTuple):
 
 
 def parse(arguments: list[str]) -> Invocation:
-    """Takes the options of the plugin and of kubectl out of a command line. Raises PluginError."""
+    """
+    Separates the plugin's and kubectl's options from the arguments for weaveipam.
+
+    Raises:
+        PluginError: an option lacks its value.
+    """
     found, rest = Invocation(), iter(arguments)
     for argument in rest:
         name, value = _split_option(argument)
@@ -172,7 +184,7 @@ def parse(arguments: list[str]) -> Invocation:
 
 
 def _split_option(argument: str) -> tuple[str, str | None]:
-    """The long name of an option, and its value if that is attached, as in `-nNAME` or `--as=NAME`."""
+    """Returns an option's long name, and its value if attached as in `-nNAME` or `--as=NAME`, else None."""
     short, attached = argument[:2], argument[2:]
     if short in SHORT_OPTIONS:
         return SHORT_OPTIONS[short], attached.removeprefix("=") if attached else None
@@ -181,7 +193,14 @@ def _split_option(argument: str) -> tuple[str, str | None]:
 
 
 def choose_pod(call: Invocation) -> Pod:
-    """The pod of `--node`, or the first ready pod that responds. Raises PluginError."""
+    """
+    Returns the pod on the node in `--node`, or else the first ready pod that responds.
+
+    If no pod is ready, any running pod is used. The last candidate is returned without being probed.
+
+    Raises:
+        PluginError: the pods cannot be listed, or none is running.
+    """
     pods = _running_pods(call)
     if not pods:
         where = f" on node {call.node}" if call.node else ""
@@ -200,7 +219,7 @@ def choose_pod(call: Invocation) -> Pod:
 
 
 def _running_pods(call: Invocation) -> list[Pod]:
-    """Sorted by node, so that consecutive commands reach the same daemon."""
+    """Returns the running daemon pods, sorted by node so that consecutive commands reach the same daemon."""
     command = call.kubectl("get", "pods", "--selector=app.kubernetes.io/name=weaveipam")
     if call.node:
         command.append(f"--field-selector=spec.nodeName={call.node}")
@@ -226,8 +245,8 @@ def _responds(call: Invocation, pod: Pod) -> bool:
 def _capture(
     command: list[str], timeout_s: float | None = None, stderr: int | None = None
 ) -> subprocess.CompletedProcess[bytes]:
-    """Runs kubectl without standard input, which belongs to the user's command."""
-    return subprocess.run(  # noqa: S603 - kubectl, by an argument list
+    """Runs kubectl and captures its output. Standard input is left unread for the user's command."""
+    return subprocess.run(  # noqa: S603 - no shell is involved
         command,
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -238,7 +257,12 @@ def _capture(
 
 
 def run(call: Invocation) -> int:
-    """Runs a command, and returns its exit status. Raises PluginError or OSError."""
+    """
+    Runs the user's command in a daemon pod, and returns its exit status.
+
+    For most commands, kubectl replaces this process, so the function does not return. Raises PluginError or
+    OSError.
+    """
     words, pod = call.words, choose_pod(call)
     command = [*PROGRAM, *call.arguments]
     if words == ["help"]:
@@ -261,10 +285,11 @@ def run(call: Invocation) -> int:
     if os.isatty(0) and "-" not in command:
         # A terminal would alter redirected output, and a pager needs the keyboard.
         flags = ("--stdin", "--tty") if os.isatty(1) and os.isatty(2) else ()
-    return os.execvp("kubectl", call.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - the user's
+    return os.execvp("kubectl", call.in_pod(pod.name, *command, flags=flags))  # noqa: S606, S607 - kubectl on PATH
 
 
 def _writes_file(words: list[str]) -> bool:
+    """Returns whether the positional arguments name a local file for a backup or a support bundle."""
     if words[:-1] == ["backup"] and words[-1] in {"create", "restore"}:
         return False
     is_output = words[:-1] in (["backup"], ["backup", "create"], ["support-bundle"])
@@ -300,7 +325,7 @@ def _download(command: list[str], path: Path, *, is_backup: bool = False) -> int
 
 
 def _cluster_of(backup: bytes) -> str | None:
-    """The cluster ID in a backup. None: it is no complete backup."""
+    """Returns the cluster ID in a backup, or None if the data is not a complete backup."""
     try:
         return str(json.loads(backup)["cluster_id"])
     except (ValueError, KeyError, TypeError):
@@ -308,7 +333,7 @@ def _cluster_of(backup: bytes) -> str | None:
 
 
 def _open_ui(call: Invocation, pod: Pod) -> int:
-    """Runs `weaveipam ui` in the pod, and forwards its port until the user interrupts."""
+    """Runs `weaveipam ui` in the pod, and forwards a local port to it until the user interrupts."""
     options = re.fullmatch(r"ui(?: --port[ =](\d+))?", " ".join(call.arguments))
     if options is None:
         raise PluginError("the only option of ui is --port N", EXIT_USAGE)
@@ -324,7 +349,7 @@ def _open_ui(call: Invocation, pod: Pod) -> int:
             url = f"http://{forwarded[0]}{served[2]}"
             print(url, flush=True)
             _note("this address works once. Press Ctrl-C to stop")
-            # Without a display, a text browser would start and use up the address.
+            # Without a display, a text-mode browser would start and use up the single-use URL.
             if sys.platform == "darwin" or {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"} & os.environ.keys():
                 webbrowser.open(url)
             for _ in forwarder:  # kubectl prints a line for each connection
@@ -334,8 +359,8 @@ def _open_ui(call: Invocation, pod: Pod) -> int:
 
 @contextmanager
 def _started(command: list[str]) -> Iterator[IO[str]]:
-    """The output of a kubectl that runs during the `with` block."""
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:  # noqa: S603 - as above
+    """Runs kubectl for the duration of the `with` block, and yields its standard output."""
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:  # noqa: S603 - no shell is involved
         assert process.stdout is not None
         try:
             yield process.stdout
@@ -348,7 +373,7 @@ def _note(text: str) -> None:
 
 
 def main() -> int:
-    """The program `kubectl-weaveipam`. Returns its exit status."""
+    """Runs `kubectl-weaveipam`, and returns its exit status."""
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         call = parse(sys.argv[1:])

@@ -1,7 +1,8 @@
 """
-The commands that make a daemon leave its cluster and join it again.
+The `leave` and `join` commands, which decommission a daemon and make it rejoin its cluster.
 
-They only show the progress. The daemon continues if a command is interrupted.
+Each command starts the operation and then polls its progress. The daemon does the work, so it continues if
+the command is interrupted.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from weaveipam.core.protocol.wording import same_reason
 
 PATH = "/v1/leave"
 POLL_S = 0.25
-"""Seconds between two requests. A daemon that has left answers for about two more seconds."""
+"""Seconds between progress polls. A daemon keeps responding for about two seconds after it has left."""
 TRANSFER_COLUMNS = "heir network range size leases"
 
 
@@ -66,10 +67,11 @@ def leave(*, dry_run: bool, cancel: bool) -> None:
 
 
 def _leave() -> None:
+    """Starts the leave, and prints its progress until the daemon has left."""
     try:
         document = ask("POST", PATH)
     except Refused:
-        with suppress(Failure):  # the refusal is what matters
+        with suppress(Failure):  # a failure to list the obstacles must not hide the refusal
             if obstacles := ask("GET", PATH)["obstacles"]:
                 emit(obstacles, allocation_table(obstacles))
         raise
@@ -109,7 +111,7 @@ def _show(document: dict[str, Any]) -> None:
 
 
 def _progress(document: dict[str, Any]) -> str:
-    """One line with the remaining addresses, and the reason for which the daemon waits."""
+    """Returns a progress line with the remaining addresses and what the daemon is waiting for."""
     waits = ", ".join(f"{name} ({count})" for name, count in sorted(document["unacknowledged"].items()))
     under_way = f"; transfers in progress to {waits}" if waits else ""
     return (

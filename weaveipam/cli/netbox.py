@@ -1,4 +1,4 @@
-"""The commands for NetBox."""
+"""The `weaveipam netbox` commands, which synchronize the cluster with NetBox or list the differences."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def _load(flags: dict[str, Any]) -> NetBoxConfig:
 
 def _show_differences(config: NetBoxConfig) -> bool:
     """Prints the differences between the cluster and NetBox. Returns whether there are any."""
-    from weaveipam.cli.output import Table, emit  # noqa: PLC0415 - help must be quick
+    from weaveipam.cli.output import Table, emit  # noqa: PLC0415 - keeps --help fast
 
     rows = [found._asdict() for found in _run(config, lambda synchroniser: synchroniser.differences())]
     tables = [Table(COLUMNS, rows)] if rows else []
@@ -96,7 +96,8 @@ def _show_differences(config: NetBoxConfig) -> bool:
 
 
 async def _once(synchroniser: Synchroniser) -> None:
-    from weaveipam.cli.output import emit, printable  # noqa: PLC0415 - as above
+    """Synchronizes once and prints a summary. Raises `Failure` if there were problems."""
+    from weaveipam.cli.output import emit, printable  # noqa: PLC0415 - slow to import
 
     problems = await synchroniser.once()
     mirror = synchroniser.mirror
@@ -110,8 +111,9 @@ async def _once(synchroniser: Synchroniser) -> None:
 
 
 async def _follow(synchroniser: Synchroniser, config: NetBoxConfig) -> None:
-    from weaveipam.integrations.netbox.metrics import serving  # noqa: PLC0415 - as above
-    from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - as above
+    """Synchronizes until the process is stopped, and serves metrics if an HTTP address is configured."""
+    from weaveipam.integrations.netbox.metrics import serving  # noqa: PLC0415 - slow to import
+    from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - slow to import
 
     async with AsyncExitStack() as stack:
         if config.http is not None:
@@ -123,15 +125,19 @@ async def _follow(synchroniser: Synchroniser, config: NetBoxConfig) -> None:
 
 
 def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, quiet: bool = False) -> T:
-    """Calls `work` with a synchroniser, and converts errors to messages for users."""
-    import asyncio  # noqa: PLC0415 - as above
+    """
+    Runs `work` with a new `Synchroniser`, and converts its errors to a `Failure`.
 
-    from weaveipam.cli.output import printable  # noqa: PLC0415 - as above
-    from weaveipam.client.internal_client import InternalClient  # noqa: PLC0415 - as above
-    from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - as above
-    from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - as above
-    from weaveipam.integrations.netbox.main import FAILURES, Synchroniser  # noqa: PLC0415 - as above
-    from weaveipam.system.log import PlainLog  # noqa: PLC0415 - as above
+    With `quiet`, only errors are logged.
+    """
+    import asyncio  # noqa: PLC0415 - slow to import
+
+    from weaveipam.cli.output import printable  # noqa: PLC0415 - slow to import
+    from weaveipam.client.internal_client import InternalClient  # noqa: PLC0415 - slow to import
+    from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - slow to import
+    from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - slow to import
+    from weaveipam.integrations.netbox.main import FAILURES, Synchroniser  # noqa: PLC0415 - slow to import
+    from weaveipam.system.log import PlainLog  # noqa: PLC0415 - slow to import
 
     token = token_reader(config.token_file, os.environ)
     client = configured(lambda: NetBox(config.url, token, config.ca_file, config.timeout))

@@ -1,4 +1,4 @@
-"""The commands for networks."""
+"""The `weaveipam network` commands, which create, delete and list networks."""
 
 from __future__ import annotations
 

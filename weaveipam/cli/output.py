@@ -1,7 +1,8 @@
 """
-Prints answers as tables, JSON or YAML.
+Prints the results of commands in the format that `--output` selects, such as tables, JSON or YAML.
 
-Terminals get tables drawn by rich, which is imported only for them. Pipes get plain columns.
+On a terminal, tables are fitted to the window with rich, which is imported only in that case. Pipes and `-o
+wide` get plain columns.
 """
 
 from __future__ import annotations
@@ -23,24 +24,24 @@ from weaveipam.cli.flags import JSONPATH
 from weaveipam.core.protocol.wording import short_count
 
 PROGRESS_S = 2.0
-"""Seconds between two messages about the progress."""
+"""Seconds between progress messages."""
 _UNBROKEN = re.compile(r"(?=.*[.:])[0-9a-fTZ.:/,-]+")
-"""Addresses, ranges, lists of them, and times."""
+"""Matches text that must not be wrapped: addresses, ranges, lists of them, and timestamps."""
 
 
 class Table(NamedTuple):
-    """Rows that are shown under the columns."""
+    """A table to print. Each row maps field names to values."""
 
     columns: str
     """
-    Names of fields. In capitals, they are the heads of the columns.
+    The names of the fields to show, separated by spaces. In upper case, they are also the column headers.
 
-    `-o wide` shows all. The other formats leave out columns that end in `+`, and those that end in `?` if
-    they are empty in every row.
+    `-o wide` shows all columns. The other formats omit a column whose name ends in `+`, and omit one that
+    ends in `?` if it is empty in every row.
     """
     rows: Sequence[Mapping[str, Any]]
     caption: str = ""
-    """A line above the table."""
+    """A line to print above the table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +52,7 @@ class Lines:
 
 
 class StepCounter:
-    """Counts the steps of a long task, and prints their number every `PROGRESS_S`, before a text."""
+    """Reports the progress of a long task by printing its step count and `text` every `PROGRESS_S`."""
 
     def __init__(self, text: str) -> None:
         self._text = text
@@ -59,7 +60,7 @@ class StepCounter:
         self._printed_at = time.monotonic()
 
     def step(self) -> None:
-        """Counts one step."""
+        """Counts one step, and prints the total if a message is due."""
         self._count += 1
         if time.monotonic() - self._printed_at >= PROGRESS_S:
             self._printed_at = time.monotonic()
@@ -68,12 +69,12 @@ class StepCounter:
 
 def emit(document: object, *tables: Table, facts: Mapping[str, Any] | None = None) -> None:
     """
-    Prints a document in the chosen format.
+    Prints the result of a command in the selected output format.
 
     Args:
-        document: The answer in the formats `json` and `yaml`.
-        tables: The answer in the other formats, separated by empty lines.
-        facts: Lines to print above the tables.
+        document: The result for the `json`, `yaml` and `jsonpath` formats.
+        tables: The result for the other formats. The tables are separated by blank lines.
+        facts: Labels and values to print above the tables, one pair per line.
 
     Raises:
         Failure: standard output cannot be written.
@@ -82,15 +83,15 @@ def emit(document: object, *tables: Table, facts: Mapping[str, Any] | None = Non
         _print(document, tables, facts or {})
         sys.stdout.flush()
     except BrokenPipeError:
-        raise  # the reader has closed the pipe, so click ends the program without a message
+        raise  # the reader has closed the pipe, so click exits without a message
     except OSError as error:
-        # Else Python would fail again when it flushes at exit.
+        # Redirect to /dev/null, or Python would fail again when it flushes standard output at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         raise Failure(f"cannot write the output: {error.strerror}") from None
 
 
 def printable(text: str) -> str:
-    """The text without control sequences, which keys may contain and which must not reach the terminal."""
+    """Escapes unprintable characters, so that control sequences in a key cannot reach the terminal."""
     return "".join(
         character if character.isprintable() else character.encode("unicode_escape").decode()
         for character in text
@@ -98,7 +99,7 @@ def printable(text: str) -> str:
 
 
 def print_progress(line: str, last: str) -> str:
-    """Prints a line on standard error, unless it is the same as the last one. Returns it."""
+    """Prints `line` on standard error unless it equals `last`, and returns it for the next call."""
     if line != last:
         print(line, file=sys.stderr, flush=True)
     return line
@@ -109,13 +110,13 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) 
         case "json":
             print(json.dumps(document, indent=2, sort_keys=True))
         case "yaml":
-            import yaml  # noqa: PLC0415 - slow to import, and rarely wanted
+            import yaml  # noqa: PLC0415 - slow to import, and rarely used
 
             print(yaml.safe_dump(document, sort_keys=True, allow_unicode=True), end="")
         case "name":
             _print_names(tables, facts)
         case shown if shown.startswith(JSONPATH):
-            from weaveipam.cli.jsonpath_template import fill_template, parse_template  # noqa: PLC0415 - as above
+            from weaveipam.cli.jsonpath_template import fill_template, parse_template  # noqa: PLC0415 - slow to import
 
             print(fill_template(parse_template(shown.removeprefix(JSONPATH)), document), end="")
         case shown:
@@ -129,7 +130,7 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) 
 
 
 def _print_names(tables: Sequence[Table], facts: Mapping[str, Any]) -> None:
-    """Prints arguments for other commands: names, otherwise keys, otherwise the first column."""
+    """Prints the `name` format for use in scripts: the names, or else the keys or the first column."""
     if "name" in facts:
         print(_cell(facts["name"]))
         return
@@ -182,9 +183,10 @@ def _print_plain(heads: list[str], rows: list[list[str]], numeric: list[bool]) -
 
 def _print_rich(heads: list[str], rows: list[list[str]], numeric: list[bool]) -> None:
     """
-    Prints a table that fits the terminal. Texts are folded for this, but addresses and numbers are not.
+    Prints a table that fits the terminal, by wrapping text but never addresses or numbers.
 
-    If the texts are so long that a list of all cells is shorter, prints that list.
+    If wrapping would cut a header, or take more lines than a vertical list of all cells, prints that list
+    instead.
     """
     widths = [max(map(len, column)) for column in zip(heads, *rows, strict=True)]
     width = get_terminal_size().columns
@@ -199,7 +201,7 @@ def _print_rich(heads: list[str], rows: list[list[str]], numeric: list[bool]) ->
 
 
 def _cells_below_each_other(heads: list[str], row: list[str], width: int) -> str:
-    """A row as a list of its cells, each after the head of its column."""
+    """Formats a row vertically, with each cell on its own line after its column header."""
     indent = max(map(len, heads)) + 2
     lines: list[str] = []
     for head, cell in zip(heads, row, strict=True):
@@ -212,10 +214,10 @@ def _cells_below_each_other(heads: list[str], row: list[str], width: int) -> str
 
 
 def _rich_table(heads: list[str], rows: list[list[str]], numeric: list[bool], width: int) -> str:
-    """A table as text. It has this width, if that is possible without breaking addresses and numbers."""
+    """Renders a table with rich. It exceeds `width` only if an address or number would have to be split."""
     from rich.console import Console  # noqa: PLC0415 - slow to import, and only for terminals
-    from rich.table import Table as RichTable  # noqa: PLC0415 - as above
-    from rich.text import Text  # noqa: PLC0415 - as above
+    from rich.table import Table as RichTable  # noqa: PLC0415 - slow to import
+    from rich.text import Text  # noqa: PLC0415 - slow to import
 
     drawn = RichTable(box=None, pad_edge=False, padding=(0, 2, 0, 0))
     for index, (head, right) in enumerate(zip(heads, numeric, strict=True)):
@@ -238,17 +240,18 @@ def _rich_table(heads: list[str], rows: list[list[str]], numeric: list[bool], wi
 
 
 def _one_a_line(cell: str) -> str:
-    """Writes the addresses of a list or a range on lines of their own."""
+    """Breaks a list or range of addresses into one address per line. Other cells are returned unchanged."""
     is_list = _UNBROKEN.fullmatch(cell) and "T" not in cell
     return re.sub("([,-])(?=.)", "\\1\n", cell) if is_list else cell
 
 
 def _short(value: object) -> str:
-    """The text of a cell, with large counts rounded."""
+    """Formats a value like `_cell`, but abbreviates large counts."""
     return short_count(value) if type(value) is int else _cell(value)
 
 
 def _cell(value: object) -> str:
+    """Formats a value as the text of a table cell."""
     match value:
         case None | "" | [] | ():
             return "-"

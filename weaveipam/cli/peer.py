@@ -1,4 +1,13 @@
-"""The commands that remove other daemons."""
+"""
+The `weaveipam peer remove` command, which removes daemons that are permanently gone.
+
+The command repeats its request until the removal is complete. Each response shows the progress, in which an
+identity is `fenced` while its removal is in progress, `closed` once the removal is decided but its addresses
+are not yet freed, and finally `removed`. `awaited` lists the members that have not responded yet.
+
+An identity is written `NAME#INCARNATION`. One name can have several identities, because a daemon takes a new
+one when it loses its disk.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +26,7 @@ from weaveipam.cli.output import Table, emit, print_progress
 from weaveipam.client.sync_transport import path_of
 
 POLL_S = 0.5
-"""Seconds between two requests for the progress."""
+"""Seconds between progress polls."""
 
 REMOVED_COLUMNS = "name incarnation"
 
@@ -107,7 +116,8 @@ def remove(
                 "POST", path_of("v1", "peers", identities[0], "remove"), {"also": [*identities[1:]], **body}
             )
         except Failure as failure:
-            # A daemon that answered before may be restarting, and know few names yet.
+            # Retry only if the daemon has responded before. It may be restarting, in which case it does not
+            # know all member names yet.
             if not last or time.monotonic() >= until:
                 raise
             last = print_progress(f"weaveipam: {failure.message}; retrying", last)
@@ -117,13 +127,13 @@ def remove(
                 if _finish(names, view["removed"], until):
                     _handle_durable(view["removed"], release=release_durable, had_survivors=bool(survivors))
                     return
-                identities = names  # a later identity has just stopped too. Remove it when it is dead
+                identities = names  # a newer identity has just stopped too, so remove it once it is dead
             last = _report(view, names, identities, last, is_late=time.monotonic() >= until)
         time.sleep(POLL_S)
 
 
 def _handle_durable(removed: Sequence[Mapping[str, Any]], *, release: bool, had_survivors: bool) -> None:
-    """Releases the durable allocations of the removed daemons, or says what has become of them."""
+    """Releases the durable allocations of the removed daemons, or reports what has happened to them."""
     names = sorted({member["name"] for member in removed})
     if release:
         release_kept(names)
@@ -137,10 +147,10 @@ def _report(
     view: Mapping[str, Any], names: Sequence[str], identities: Sequence[str], last: str, *, is_late: bool
 ) -> str:
     """
-    Prints the progress and the advice of the daemon, unless they are as in `last`. Returns them.
+    Prints the progress and the daemon's advice unless the text equals `last`, and returns the text.
 
     Raises:
-        Failure: the time is over.
+        Failure: `is_late` is set, which means that the timeout has expired.
     """
     advice = [view["advice"]] if view.get("advice") else []
     if _is_closed(view, identities):
@@ -162,9 +172,10 @@ def _confirm(names: Sequence[str]) -> None:
 
 def _identities_of(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) -> tuple[str, ...]:
     """
-    Replaces each name by its identities that are being removed, as soon as they are known.
+    Replaces each name with its identities that are being removed, as soon as those are known.
 
-    A daemon may run again with a new identity while the members still wait for an earlier one.
+    A daemon may already be running with a new identity while the members are still waiting for an earlier
+    one.
     """
     identities: dict[str, list[str]] = {}
     for member in fenced:
@@ -173,20 +184,20 @@ def _identities_of(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) ->
 
 
 def _is_done(view: Mapping[str, Any], identities: Sequence[str]) -> bool:
-    """Whether all are removed, and no later identity of these names is being removed."""
+    """Returns whether all `identities` are removed, and no newer identity of theirs is pending."""
     under_way = _named(view["fenced"]).union(view["awaited"])
     return _named(view["removed"]) >= set(identities) and under_way.isdisjoint(identities)
 
 
 def _is_closed(view: Mapping[str, Any], identities: Sequence[str]) -> bool:
-    """Whether the removal of all is decided, and only the addresses of some are not freed yet."""
+    """Returns whether the removal of all `identities` is decided, but some addresses are not yet freed."""
     closed, removed = _named(view.get("closed", ())), _named(view["removed"])
     is_later_awaited = not set(identities).isdisjoint(view["awaited"])
     return not closed.isdisjoint(identities) and closed | removed >= set(identities) and not is_later_awaited
 
 
 def _later(names: Sequence[str], removed: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """The later identities of these daemons, which are not removed."""
+    """Returns the members that have one of these names, but an identity that has not been removed."""
     over = {member["incarnation"] for member in removed}
     return [
         member
@@ -196,7 +207,12 @@ def _later(names: Sequence[str], removed: Sequence[Mapping[str, Any]]) -> list[M
 
 
 def _finish(names: Sequence[str], removed: Sequence[Mapping[str, Any]], until: float) -> bool:
-    """Prints the removed identities. False: a later identity does not answer, and can be removed in time."""
+    """
+    Prints the removed identities, and returns True.
+
+    Returns False without printing if a newer identity is not responding either, and there is still time to
+    remove it before the deadline `until`.
+    """
     later = _later(names, removed)
     if any(member["state"] != "alive" for member in later) and time.monotonic() < until:
         return False
@@ -206,7 +222,7 @@ def _finish(names: Sequence[str], removed: Sequence[Mapping[str, Any]], until: f
 
 
 def _name_later(later: Sequence[Mapping[str, Any]]) -> None:
-    """Names the later identities. Raises `Failure` if one of them does not answer either."""
+    """Warns about newer identities that remain. Raises `Failure` if one of them is not responding either."""
     for member in later:
         remedy = f"weaveipam peer remove {_identity(member)}"
         if member["state"] != "alive":
@@ -221,7 +237,7 @@ def _name_later(later: Sequence[Mapping[str, Any]]) -> None:
 
 
 def _named(identities: Sequence[Mapping[str, Any]]) -> set[str]:
-    """Names, each with and without the incarnation."""
+    """Returns both forms of each identity: `NAME` and `NAME#INCARNATION`."""
     return {name for member in identities for name in (member["name"], _identity(member))}
 
 
@@ -230,9 +246,11 @@ def _identity(member: Mapping[str, Any]) -> str:
 
 
 def _what_next(view: Mapping[str, Any], names: Sequence[str]) -> str:
+    """Returns what the user should do about a removal that has not completed in time."""
     if view.get("needs_survivors"):
         return "repeat the command with all remaining daemons in --survivors"
-    # A change of pools may also wait for a daemon whose removal has not begun.
+    # A pool change can also be waiting for a daemon whose removal has not begun, so an awaited name implies a
+    # newer identity only if an earlier one is fenced or removed.
     has_earlier = _named([*view["fenced"], *view["removed"]])
     later = ", ".join(name for name in names if name in view["awaited"] and name in has_earlier)
     if later:
@@ -247,7 +265,7 @@ def _what_next(view: Mapping[str, Any], names: Sequence[str]) -> str:
 
 
 def _closed_progress(view: Mapping[str, Any], names: Sequence[str]) -> str:
-    """The progress in one sentence, after the identities were closed."""
+    """Describes the progress of a removal that is decided, but has not yet freed the addresses."""
     closed = f"the removal of {', '.join(names)} is decided"
     if not view["awaited"]:
         return f"{closed}, and the addresses are being freed"
@@ -255,7 +273,7 @@ def _closed_progress(view: Mapping[str, Any], names: Sequence[str]) -> str:
 
 
 def _progress(view: Mapping[str, Any]) -> str:
-    """The progress in one sentence."""
+    """Describes the progress of a removal that is not yet decided."""
     parts = []
     if view["agreed"]:
         parts.append("the removal is agreed")

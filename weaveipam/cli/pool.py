@@ -1,4 +1,4 @@
-"""The commands for single pools."""
+"""The `weaveipam pool` commands, which create, change, delete and show a pool."""
 
 from __future__ import annotations
 
@@ -175,6 +175,7 @@ def show(*, name: str) -> None:
 
 
 def _change(method: str, path: str, timeout: float, body: object = None, *, drain: bool = False) -> None:
+    """Sends a pool change, waits for the decision, and prints the resulting pool."""
     document = ask_members(method, path, timeout, body, drain="true" if drain else None)
     pool = document["pool"]
     emit(document, Table(COLUMNS, [] if pool is None else [pool]))
@@ -183,7 +184,11 @@ def _change(method: str, path: str, timeout: float, body: object = None, *, drai
 
 
 def warn_of_pools(changed: Callable[[], Iterable[Mapping[str, Any]]]) -> None:
-    """Prints the warnings about pools that were just changed. The change stands even if this fails."""
+    """
+    Warns if a pool that was just changed contains the address of a node.
+
+    `changed` returns the pools to check. Errors are ignored, because the change has already succeeded.
+    """
     with suppress(Failure, Refused):
         members = ask("GET", "/v1/members")
         for found in changed():

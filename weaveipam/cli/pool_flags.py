@@ -1,4 +1,9 @@
-"""Command-line options for pools, converted to the table that a configuration file would have."""
+"""
+The options of `pool create` and `pool change`, and their conversion to a pool table.
+
+A pool table is a dictionary of settings, like a `[[pool]]` table in the configuration file. The options are
+generated from the definitions of those settings.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ _OPTIONAL = [
     if key not in {"name", "network", "ranges"} and setting.default is not False
 ]
 CLEARABLE = [*sorted(_OPTIONAL, key=lambda key: key.startswith("announcer_")), "hold"]
-"""The keys for `--clear`. A switch that is off by default has a flag `--no-...` instead."""
+"""The settings that `--clear` accepts. A Boolean that defaults to off has a `--no-...` flag instead."""
 
 
 def _option(setting: Setting) -> Decorator:
@@ -48,16 +53,16 @@ pool_options = combined(
         "override the file.",
     ),
 )
-"""Adds the options for a pool to a command. `table_of_options` takes their values."""
+"""A decorator that adds the pool options to a command. Pass their values to `table_of_options`."""
 
 
 def table_of_options(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
     """
-    Converts options to the table of a pool.
+    Builds a pool table from the command-line options, which override the settings in `--file`.
 
     Args:
-        name: Name of the pool.
-        options: Values of the options. None and empty tuples mean that the option is absent.
+        name: The name of the pool.
+        options: The values of the options. None or an empty tuple means that an option was not specified.
 
     Raises:
         Failure: the file cannot be read, or describes another pool.
@@ -76,16 +81,20 @@ def table_of_options(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _given(options: Mapping[str, Any]) -> dict[str, Any]:
-    """The options that are present."""
+    """Returns the options that the user has specified, by dropping None and empty collections."""
     return {key: value for key, value in options.items() if value is not None and value not in ((), [], {})}
 
 
 def _read(file: IO[bytes]) -> dict[str, Any]:
-    """The table of the only pool in a file: plain, below `[[pool]]`, or as `pool show` prints it."""
+    """
+    Reads a pool table from a file that describes one pool.
+
+    The settings can be at the top level, under `[[pool]]`, or in the format that `pool show` prints.
+    """
     try:
         table = read_table(file.read())
         json.dumps(table)
-    except (OSError, ValueError, TypeError) as error:  # TypeError: TOML has dates
+    except (OSError, ValueError, TypeError) as error:  # TypeError: JSON cannot encode TOML dates
         raise Failure(f"{file.name}: {error}") from None
     pools = table.get("pool")
     if isinstance(pools, list) and len(table) == 1:
@@ -102,7 +111,7 @@ def _route(text: str) -> dict[str, str]:
 
 
 def _label(text: str) -> tuple[str, str | None]:
-    """Splits `K=V`. `K-` gives None, which removes the label."""
+    """Splits `K=V` into a key and a value. For `K-`, the value is None, which removes the label."""
     key, equals, value = text.partition("=")
     if not equals and not text.endswith("-"):
         raise click.UsageError(f"--label takes K=V, or K- to remove one, not {text!r}")
@@ -110,7 +119,7 @@ def _label(text: str) -> tuple[str, str | None]:
 
 
 def _preallocated(texts: Sequence[str]) -> dict[str, list[str] | None]:
-    """Groups `NAME=A` by name. `NAME=` gives None, which removes the addresses of this name."""
+    """Groups `NAME=ADDRESS` values by name. `NAME=` maps to None, which removes the name's addresses."""
     names: dict[str, list[str] | None] = {}
     for text in texts:
         name, equals, address = text.rpartition("=")

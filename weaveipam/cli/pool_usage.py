@@ -16,10 +16,10 @@ POOL_COLUMNS = (
 )
 """The columns of `status` and `pool show`."""
 NODE_COLUMNS = "node pool family owned used free refill_below cooling incarnation"
-"""The columns for the addresses that a node owns of a pool."""
+"""The columns for each node's share of a pool."""
 _NODE_COUNTS = ("owned", "used", "cooling", "free")
 _UNCOUNTED = {**dict.fromkeys((*_NODE_COUNTS, "set_apart", "family")), "nodes": ()}
-"""The counts of a pool while this daemon cannot ask the others."""
+"""The empty counts that are shown for a pool while the daemon cannot query the other members."""
 
 
 def without_name_pools(pools: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
@@ -28,7 +28,7 @@ def without_name_pools(pools: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
 
 
 def read_cluster_counts() -> list[dict[str, Any]]:
-    """Returns the cluster-wide counts of all pools. If they are unavailable, prints the reason instead."""
+    """Returns the cluster-wide counts of all pools. If they are unavailable, prints why and returns `[]`."""
     try:
         return list(ask_cluster("GET", "/v1/cluster/pools")["pools"])
     except Unreachable:
@@ -49,7 +49,7 @@ def with_counts(
 
 
 def cluster_rows(pools: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """Returns the cluster-wide usage of pools from `with_counts`."""
+    """Returns the table rows with the cluster-wide usage of `pools`, which come from `with_counts`."""
     rows: list[dict[str, Any]] = []
     for pool in pools:
         rows += ({**row, "owned": sum(node["owned"] for node in row["nodes"])} for row in _family_rows(pool))
@@ -71,7 +71,7 @@ def node_tables(rows: Iterable[Mapping[str, Any]]) -> list[Table]:
 
 
 def local_table(pools: Iterable[Mapping[str, Any]], node: str) -> Table:
-    """Returns one node's usage of pools from `with_counts`."""
+    """Returns the table of one node's usage of `pools`, which come from `with_counts`."""
     rows: list[dict[str, Any]] = []
     for pool in pools:
         for row in _family_rows(pool):
@@ -84,7 +84,11 @@ def local_table(pools: Iterable[Mapping[str, Any]], node: str) -> Table:
 
 
 def _row_without_counts(pool: Mapping[str, Any]) -> dict[str, Any]:
-    """The daemon's own counts add up both families, so they are shown only for a single-stack pool."""
+    """
+    Returns the row for a pool whose cluster-wide counts are unavailable.
+
+    The daemon's own counts add up both IP families, so they are shown only for a single-stack pool.
+    """
     for family in (4, 6):
         if _of_family(pool["ranges"], family) == pool["ranges"]:
             return {**pool, "family": family}

@@ -1,7 +1,8 @@
 """
-The program and its list of commands. A command's module is imported when the command runs.
+The root command, `weaveipam`, and the list of its subcommands.
 
-Help must be quick: it imports neither aiohttp nor rich nor the daemon.
+A subcommand's module is imported only when the subcommand is used. `--help` must be fast, so it must not
+import aiohttp, rich or the daemon.
 """
 
 from __future__ import annotations
@@ -71,9 +72,9 @@ COMMANDS: Mapping[str, tuple[str, str]] = {
     "uninstall": ("uninstall", "Remove weaveipam's files and network configuration from this host."),
     "version": ("version", "Print the version of this program."),
 }
-"""Module and description of each command."""
+"""For each command, its module in `weaveipam.cli` and its summary for the help."""
 ALIASES: Mapping[str, str] = {"nodes": "members", "peers": "members"}
-"""Other names that users try. The help of the command mentions them."""
+"""Alternative names that users tend to try, mapped to the real command, whose help mentions them."""
 SECTIONS: Mapping[str, str] = {
     "Inspect the cluster": (
         "status check members pools lookup allocations announcements history events conflicts ring ui "
@@ -84,18 +85,18 @@ SECTIONS: Mapping[str, str] = {
     "Run or install a component": "agent controller routes cni docker grpc netbox uninstall",
     "Other commands": "demo completion version",
 }
-"""The commands in each section of the help, the most common ones first."""
+"""The commands under each heading of the help, separated by spaces, with the most common ones first."""
 
 
 class LazyGroup(click.Group):
     """A group that imports its commands when they are needed."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """The names of the commands, sorted."""
+        """Returns the sorted names of all commands."""
         return sorted((*COMMANDS, *super().list_commands(ctx)))
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Imports a command."""
+        """Imports and returns the command with this name or alias, or returns None if there is none."""
         cmd_name = ALIASES.get(cmd_name, cmd_name)
         if cmd_name not in COMMANDS:
             return super().get_command(ctx, cmd_name)
@@ -103,8 +104,8 @@ class LazyGroup(click.Group):
         commands = (value for value in vars(module).values() if isinstance(value, click.Command))
         return next(command for command in commands if command.name == cmd_name)
 
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - click's
-        """Writes the list of commands for the help, without importing them."""
+    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:  # noqa: ARG002 - overrides click
+        """Writes the command sections of the help, without importing the commands."""
         width = max(map(len, COMMANDS))
         for title, names in SECTIONS.items():
             with formatter.section(title):

@@ -1,4 +1,4 @@
-"""Works out which members are electors, and whether enough of them are reachable for a quorum."""
+"""Determines which members are electors, and whether enough of them are reachable for a quorum."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ class Quorum(NamedTuple):
     """The electors (voting members), as one daemon sees them."""
 
     electors: frozenset[Peer]
-    """Empty if they are unknown, for example because the daemon has not joined a cluster."""
+    """All electors. Empty if they are unknown, for example because the daemon has not joined a cluster."""
     reachable: frozenset[Peer]
     """The electors that the daemon does not consider dead."""
 
@@ -30,7 +30,7 @@ class Quorum(NamedTuple):
 
 
 def read_quorum(members: Iterable[Mapping[str, Any]]) -> Quorum:
-    """Asks the daemon for the electors, and looks up their state in `members`, from `/v1/members`."""
+    """Asks the daemon for the electors, and looks up their state in `members`, a `/v1/members` response."""
     try:
         electors = frozenset(map(peer_of, ask("GET", "/v1/decisions")["electors"]))
     except Failure:
@@ -40,5 +40,5 @@ def read_quorum(members: Iterable[Mapping[str, Any]]) -> Quorum:
 
 
 def peer_of(identity: Mapping[str, Any]) -> Peer:
-    """Converts an identity in a response of the HTTP API."""
+    """Converts an identity from an HTTP API response to a `Peer`."""
     return Peer(identity["name"], int(identity["incarnation"], 16))

@@ -1,4 +1,4 @@
-"""The command that makes a data directory safe after it was restored from a snapshot or a backup."""
+"""The `weaveipam restored` command, which makes a data directory from a snapshot or backup safe to use."""
 
 from __future__ import annotations
 

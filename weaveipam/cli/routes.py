@@ -1,4 +1,9 @@
-"""The command that sets, checks and removes this host's routes to pods on other nodes."""
+"""
+The `weaveipam routes` command, which maintains, checks or removes the routes to pods on other nodes.
+
+The routing logic is in `weaveipam.routing`. This module starts it and, with `--install-cni`, installs the CNI
+configuration once the node is ready for pods.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,9 @@ from weaveipam.core.protocol.reports import Level, Report
 from weaveipam.system.log import PlainLog
 
 Place = Callable[[int], Path | None]
-"""`place_routed`, which lacks only the MTU."""
+"""
+A function that writes the CNI configuration for a given MTU: `place_routed` with its other arguments bound.
+"""
 
 
 @common(
@@ -98,7 +105,7 @@ def routes(
 
 
 def _check(config: RoutesConfig) -> None:
-    from weaveipam.routing.state import read_state  # noqa: PLC0415 - a probe is to be quick
+    from weaveipam.routing.state import read_state  # noqa: PLC0415 - readiness probes must be fast
 
     state = read_state(config.socket)
     if not state.ready:
@@ -107,9 +114,9 @@ def _check(config: RoutesConfig) -> None:
 
 
 def _remove(config: RoutesConfig) -> None:
-    from weaveipam.routing.check.server import remove_socket  # noqa: PLC0415 - as above
-    from weaveipam.routing.cleanup import undo  # noqa: PLC0415 - as above
-    from weaveipam.routing.state import StateFile  # noqa: PLC0415 - as above
+    from weaveipam.routing.check.server import remove_socket  # noqa: PLC0415 - slow to import
+    from weaveipam.routing.cleanup import undo  # noqa: PLC0415 - slow to import
+    from weaveipam.routing.state import StateFile  # noqa: PLC0415 - slow to import
 
     try:
         if not StateFile(config.socket).lock():
@@ -124,7 +131,13 @@ def _remove(config: RoutesConfig) -> None:
 
 
 def _follow(config: RoutesConfig, conf_dir: Path, place: Place | None, labels: Path | None = None) -> None:
-    from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - has to come before the others
+    """
+    Runs the routing loop until SIGTERM or SIGINT.
+
+    If `place` is not None, it is called once the node is ready for pods. `labels` is the file from
+    `--migration-labels`, which delays that call until the node is labelled for migration.
+    """
+    from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - must be imported first
 
     import_messages_only()
     from weaveipam.routing.main import RoutesLoop, end_with_threads  # noqa: PLC0415 - slow to import
@@ -150,12 +163,13 @@ def _follow(config: RoutesConfig, conf_dir: Path, place: Place | None, labels: P
 
 
 def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Report]:
+    """Returns a warning if weaveipam provides the pod network, but the runtime uses another configuration."""
     why = why_unused(conf_dir) if config.pod_network else None
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
 
 
 def _install(place: Place, conf_dir: Path, log: PlainLog, mtu: int) -> None:
-    """Writes the runtime's network configuration unless it exists."""
+    """Writes the CNI configuration unless it was edited manually, and logs the outcome."""
     try:
         path = place(mtu)
     except OSError as error:

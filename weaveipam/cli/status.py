@@ -1,4 +1,4 @@
-"""The commands that show the state: status, members, ring and pools."""
+"""The `status`, `members`, `ring` and `pools` commands, which show the state of the cluster."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ def pools() -> None:
 
 
 def _shares(runs: Iterable[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """The share that each daemon owns of each network and family."""
+    """Returns one row for each daemon's share of each network and IP family, given the ring's ranges."""
     owned: Counter[tuple[str, int, str, str]] = Counter()
     sizes: Counter[tuple[str, int]] = Counter()
     for run in runs:

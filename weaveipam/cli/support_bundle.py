@@ -1,4 +1,9 @@
-"""The command that writes a support bundle: an archive with the state of the daemon and the cluster."""
+"""
+The `weaveipam support-bundle` command, which archives the state of the daemon and the cluster.
+
+A bundle has one file for each recorded API response, so that `--bundle` can later serve requests from it. If
+the daemon is not running, as many responses as possible are reconstructed from its data directory.
+"""
 
 from __future__ import annotations
 
@@ -47,16 +52,16 @@ ANSWERS: Mapping[str, str] = {
     "/v1/cluster/allocations": "the allocations of all daemons",
     "/metrics": "metrics, as Prometheus reads them",
 }
-"""The requests whose answers are in a bundle."""
+"""The API paths whose responses a bundle records, each with a description for the user."""
 CONFIG_FILE = Path("/etc/weaveipam/config.toml")
-"""The configuration file, as the manual names it."""
-TOKEN_NAME = "http.token"  # noqa: S105 - of the file
+"""The location of the configuration file that the manual recommends."""
+TOKEN_NAME = "http.token"  # noqa: S105 - a file name
 LOG = "log.txt"
-"""The name of the log in a bundle."""
+"""The name of the log file in a bundle."""
 LOG_LINES = 5000
 
 _KEY = re.compile(rb"(?<![A-Za-z0-9+/=])(?:[A-Za-z0-9+/]{22}==|[A-Za-z0-9+/]{43}=)(?![A-Za-z0-9+/=])")
-"""A key of 16 or 32 bytes, as in the file of keys."""
+"""Matches a base64-encoded encryption key of 16 or 32 bytes, as written in a keyring file."""
 _REMOVED = b"(removed)"
 
 
@@ -66,15 +71,15 @@ class _Contents:
 
     files: dict[str, bytes] = field(default_factory=dict)
     meanings: dict[str, str] = field(default_factory=dict)
-    """A description of each file."""
+    """A description of each file, by file name."""
     missing: dict[str, str] = field(default_factory=dict)
-    """Requests without an answer, with the reason."""
+    """The API paths whose responses could not be recorded, each with the reason."""
 
     def add(self, name: str, content: bytes, meaning: str) -> None:
         self.files[name], self.meanings[name] = content, meaning
 
     def document(self, path: str) -> Any:
-        """The answer to a request. None: there is none."""
+        """Returns the decoded response for an API path, or None if it was not recorded."""
         content = self.files.get(_file_of(path))
         return None if content is None else json.loads(content)
 
@@ -115,7 +120,7 @@ def support_bundle(*, file: str | None, config: Path | None) -> None:
 
 
 def _ask_daemon(contents: _Contents) -> str:
-    """Collects the answers of the daemon. Returns why it does not show its status, or nothing."""
+    """Records the daemon's responses. Returns why its status is unavailable, or "" if it is available."""
     daemon = client()
     for path, meaning in ANSWERS.items():
         try:
@@ -128,9 +133,13 @@ def _ask_daemon(contents: _Contents) -> str:
 
 
 def _read_disk(contents: _Contents, file: Path | None, trouble: str) -> None:
-    """Adds what is on the disk of a daemon that does not run, or that refuses because the disk is full."""
+    """
+    Adds the configuration file and the stored state of a daemon that cannot report its status.
+
+    Such a daemon is either not running, or rejects requests because its disk is full.
+    """
     from weaveipam.config.config import load  # noqa: PLC0415 - slow to import
-    from weaveipam.daemon.offline import stored_answers  # noqa: PLC0415 - see above
+    from weaveipam.daemon.offline import stored_answers  # noqa: PLC0415 - slow to import
 
     why = trouble
     try:
@@ -148,7 +157,7 @@ def _read_disk(contents: _Contents, file: Path | None, trouble: str) -> None:
 
 
 def _read_log(contents: _Contents) -> None:
-    """Adds the log, if the daemon runs as a service of systemd."""
+    """Adds the daemon's log, if the daemon runs as a systemd service."""
     program = shutil.which("journalctl")
     if program is None:
         return
@@ -160,21 +169,22 @@ def _read_log(contents: _Contents) -> None:
 
 def _without_secrets(contents: _Contents) -> Mapping[str, bytes]:
     """
-    The files without keys and without the token of the HTTP API.
+    Returns the bundle's files with all encryption keys and the HTTP API token redacted.
 
-    No answer and no log has any. But users put them into wrong places, such as comments of the configuration.
+    Responses and logs never contain these secrets, but users may have put them in the wrong place, such as a
+    comment in the configuration file.
     """
     config = contents.document("/v1/config")
     token = b""
     if config is not None:
-        with contextlib.suppress(OSError):  # there is none, or only the daemon can read it
+        with contextlib.suppress(OSError):  # there is no token, or only the daemon can read it
             token = (Path(config["options"]["data_dir"]["value"]) / TOKEN_NAME).read_bytes().strip()
     cleaned = {name: _KEY.sub(_REMOVED, content) for name, content in contents.files.items()}
     return {name: content.replace(token, _REMOVED) for name, content in cleaned.items()} if token else cleaned
 
 
 def _write(path: str, directory: str, files: Mapping[str, bytes]) -> None:
-    """Writes the archive, which only its owner can read. `-` is standard output."""
+    """Writes the archive to `path`, readable only by its owner, or to standard output if `path` is `-`."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w:gz") as archive:
         for name, content in sorted(files.items()):
@@ -193,7 +203,7 @@ def _write(path: str, directory: str, files: Mapping[str, bytes]) -> None:
 
 
 def _list_files(path: str, contents: _Contents, trouble: str) -> None:
-    """Lists the files of the archive."""
+    """Prints the path of the archive, and the files that it contains."""
     rows = [{"file": name, "contents": meaning} for name, meaning in sorted(contents.meanings.items())]
     facts = {"archive": path} | ({"the daemon did not answer": trouble} if trouble else {})
     if LOG not in contents.files:
@@ -202,7 +212,7 @@ def _list_files(path: str, contents: _Contents, trouble: str) -> None:
 
 
 def _file_of(path: str) -> str:
-    """The name of the file with the answer to a request."""
+    """Returns the name of the bundle file that records the response for an API path."""
     return "metrics.txt" if path == "/metrics" else f"{path.removeprefix('/')}.json"
 
 

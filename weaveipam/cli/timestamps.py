@@ -1,4 +1,4 @@
-"""Parses the timestamps that logs contain, and rejects ambiguous ones."""
+"""Parses timestamps in common log formats for `weaveipam history`, and rejects ambiguous ones."""
 
 from __future__ import annotations
 
@@ -25,7 +25,12 @@ _FORMATS = tuple(
 )
 _EPOCH = re.compile(r"@?(\d{10})(?:\.\d+|(?:\d{3}){1,3})?", re.ASCII)
 _RANGE = re.compile(r" \d\d?:\d\d-\d\d(?!\d)")
-"""`09:00-10:00` and `09:00-10` can be ranges. `09:00-1000` cannot, because its end is written differently."""
+"""
+Matches a suffix that could be either a UTC offset or the end of a time range.
+
+`09:00-10:00` and `09:00-10` are ambiguous. `09:00-1000` is not, because a range would have the same notation
+at both ends.
+"""
 _OFFSETS_H = (-12, 14)
 """The lowest and the highest UTC offset in use."""
 _USE_RANGE = "For a range of times, use --since and --until"
@@ -33,9 +38,10 @@ _USE_RANGE = "For a range of times, use --since and --until"
 
 def period(text: str, now: datetime | None = None) -> tuple[str, str]:
     """
-    The first and the last second of a day, minute or second, in UTC. Raises ValueError.
+    Returns the first and the last second of the day, minute or second that `text` specifies, in UTC.
 
-    A timestamp without a year means its latest occurrence before `now`.
+    A timestamp without a year means its latest occurrence before `now`. Raises ValueError if the text is
+    invalid or ambiguous.
 
     >>> period("2026-12-22 14:03 +01:00")
     ('2026-12-22T13:03:00Z', '2026-12-22T13:03:59Z')
@@ -43,7 +49,7 @@ def period(text: str, now: datetime | None = None) -> tuple[str, str]:
     try:
         first, length_s = _parse(" ".join(text.upper().split()).strip("[]"), now or datetime.now(UTC))
         last = first + timedelta(seconds=length_s - 1)
-        # At the end of summer time, a local time has two meanings. The period has both.
+        # When daylight saving time ends, a local time can occur twice. The period covers both occurrences.
         moments = [moment.replace(fold=fold).astimezone(UTC) for moment in (first, last) for fold in (0, 1)]
     except (ValueError, OverflowError) as error:
         raise ValueError(f"cannot use the time {text!r}: {error}") from None
@@ -51,7 +57,7 @@ def period(text: str, now: datetime | None = None) -> tuple[str, str]:
 
 
 def _parse(text: str, now: datetime) -> tuple[datetime, int]:
-    """The start of the period, which is naive for local time, and its length in seconds."""
+    """Returns the start of the period, as a naive datetime for local time, and its length in seconds."""
     if epoch := _EPOCH.fullmatch(text):
         return datetime.fromtimestamp(int(epoch[1]), UTC), 1
     found = next(filter(None, (pattern.fullmatch(text) for pattern in _FORMATS)), None)
@@ -64,7 +70,7 @@ def _parse(text: str, now: datetime) -> tuple[datetime, int]:
         raise ValueError(f"it can be a range or a UTC offset. {_USE_RANGE}. Put a space before an offset")
     month = int(found["month"]) if found["month"].isdigit() else _MONTHS.index(found["month"]) + 1
     day, hour, minute, second = (int(found[name] or 0) for name in ("day", "hour", "minute", "second"))
-    # A day of tolerance, because the log may come from another time zone.
+    # When inferring the year, allow one day of tolerance, because the log may be from another time zone.
     tomorrow = now + timedelta(days=1)
     year = int(found["year"] or tomorrow.year - ((month, day) > (tomorrow.month, tomorrow.day)))
     first = datetime(year, month, day, hour, minute, second, tzinfo=_zone(found["zone"]))
@@ -74,7 +80,7 @@ def _parse(text: str, now: datetime) -> tuple[datetime, int]:
 
 
 def _zone(text: str | None) -> tzinfo | None:
-    """None: local time."""
+    """Parses a time zone. Returns None, which means local time, if no zone was specified."""
     if text is None:
         return None
     if text in {"Z", "UT", "UTC", "GMT"}:

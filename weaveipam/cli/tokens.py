@@ -1,4 +1,4 @@
-"""The commands for the tokens of the HTTP API."""
+"""The `weaveipam token` commands, which manage the tokens for the HTTP API."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The command that shows the whole cluster in a browser."""
+"""The `weaveipam ui` command, which serves the web UI on localhost and proxies its requests to a daemon."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def ui(*, port: int) -> None:
 
     The command prints a single-use login URL. Press Ctrl-C to stop it.
     """
-    ask("GET", "/v1/status")  # fails here, with advice, if no daemon answers
+    ask("GET", "/v1/status")  # fails early, with advice, if the daemon is unreachable
     try:
         with socket.create_server((HOST, port)) as listening:
             asyncio.run(_serve(listening))
@@ -42,8 +42,8 @@ def ui(*, port: int) -> None:
 
 
 async def _serve(listening: socket.socket) -> None:
-    """Serves the page until the process is asked to end."""
-    # Imported here because they are slow, and help must be quick.
+    """Serves the web UI until the process receives a stop signal."""
+    # These imports are slow, so they are deferred to keep --help fast.
     from weaveipam.daemon.http.application import serve  # noqa: PLC0415 - see above
     from weaveipam.daemon.http.proxy import application  # noqa: PLC0415 - see above
     from weaveipam.daemon.http.web_ui import Login  # noqa: PLC0415 - see above
@@ -52,7 +52,7 @@ async def _serve(listening: socket.socket) -> None:
     ended = stop_event()
     serving = await serve(application(client().endpoint, Login(token, HINT, once=True)), [listening])
     try:
-        # Browsers do not send what follows the sign #, so the token is in no log.
+        # Browsers do not send the URL fragment, so the token does not appear in any log.
         print(f"http://{HOST}:{listening.getsockname()[1]}/#token={token}", flush=True)
         await ended.wait()
     finally:

@@ -1,4 +1,4 @@
-"""The command that removes everything that weaveipam has put on a host."""
+"""The `weaveipam uninstall` command, which removes everything that weaveipam has installed on a host."""
 
 from __future__ import annotations
 
@@ -23,9 +23,9 @@ PLACES = (
     ("var/lib/cni/bin", "run/multus/cni/net.d"),
     ("var/snap/microk8s/current/opt/cni/bin", "var/snap/microk8s/current/args/cni-network"),
 )
-"""Directories for plugins and for networks: the default, and those of OpenShift and MicroK8s."""
+"""Pairs of CNI plugin and configuration directories: the default, OpenShift's and MicroK8s's."""
 DATA_DIR = Path("/var/lib/weaveipam")
-"""The default of `--data-dir`."""
+"""The daemon's default data directory."""
 PODS_SHOWN = 5
 _PAUSE_S = 2.0
 
@@ -79,7 +79,7 @@ def uninstall(*, root: Path, wait: bool, force: bool, bin_dir: str, conf_dir: st
 
 
 def _obstacle(root: Path, places: Sequence[tuple[str, str]]) -> str | None:
-    """A sentence about a process or pod that must end first; None if everything can be removed."""
+    """Describes a process or pod that must stop first, or returns None if nothing blocks the uninstall."""
     from weaveipam.routing.state import NAME, StateFile  # noqa: PLC0415 - slow to import
 
     socket = _below(root, DEFAULT_SOCKET)
@@ -92,7 +92,12 @@ def _obstacle(root: Path, places: Sequence[tuple[str, str]]) -> str | None:
 
 
 def _docker_obstacle(root: Path, *, force: bool) -> str | None:
-    """As `_obstacle`, for Docker's containers. With `--live-restore`, they also run without dockerd."""
+    """
+    Describes the Docker containers that must stop first, or returns None if there are none.
+
+    With `--live-restore`, containers keep running while dockerd is down. In that case, they are looked up in
+    the daemon's database, unless `force` is set.
+    """
     import asyncio  # noqa: PLC0415 - slow to import
 
     from weaveipam.cli.docker_containers import running_containers, stored_containers  # noqa: PLC0415 - slow
@@ -111,8 +116,9 @@ def _some(names: Sequence[str]) -> str:
 
 
 def _let_runtimes_delete(root: Path, places: Sequence[tuple[str, str]]) -> None:
-    """Restores a missing network configuration: without one, runtimes cannot delete pods."""
-    if not attached_pods(root, with_multus=False):  # secondary interfaces do not make us the pod network
+    """Restores a missing CNI configuration, without which the container runtime cannot delete our pods."""
+    # Secondary interfaces do not mean that weaveipam is the pod network.
+    if not attached_pods(root, with_multus=False):
         return
     socket = Path(DEFAULT_SOCKET).with_name(CNI_SOCKET_NAME)
     for programs, networks in places:
@@ -123,7 +129,11 @@ def _let_runtimes_delete(root: Path, places: Sequence[tuple[str, str]]) -> None:
 
 
 def _keep_node_ready(root: Path, places: Sequence[tuple[str, str]]) -> None:
-    """Ends the calls of STATUS. Without the daemon they fail, and Kubernetes then evicts the running pods."""
+    """
+    Removes CNI 1.1.0 from the configuration while the daemon is down, so that runtimes stop calling STATUS.
+
+    Those calls fail without the daemon, which makes Kubernetes evict the running pods.
+    """
     if _answers(_below(root, DEFAULT_SOCKET)):
         return
     for _, networks in places:
@@ -132,6 +142,7 @@ def _keep_node_ready(root: Path, places: Sequence[tuple[str, str]]) -> None:
 
 
 def _answers(socket: Path) -> bool:
+    """Returns whether a daemon responds on this socket, even if only with an error."""
     try:
         Transport(str(socket)).ask("GET", "/v1/status")
     except UnreachableError:
@@ -142,7 +153,7 @@ def _answers(socket: Path) -> bool:
 
 
 def _remove_all(root: Path, places: Sequence[tuple[str, str]], *, force: bool) -> Iterator[str]:
-    """Removes everything, and yields a sentence about each part."""
+    """Removes all files and network configuration, and yields a message about each item."""
     from weaveipam.routing.cleanup import undo_kernel  # noqa: PLC0415 - slow to import
 
     for programs, networks in places:
@@ -162,4 +173,5 @@ def _remove_all(root: Path, places: Sequence[tuple[str, str]], *, force: bool) -
 
 
 def _below(root: Path, path: str | Path) -> Path:
+    """Returns the location of an absolute host path when the host's file system is mounted at `root`."""
     return root / Path(path).relative_to("/")

@@ -1,4 +1,4 @@
-"""The command that prints the version."""
+"""The `weaveipam version` command."""
 
 from __future__ import annotations
 

@@ -18,14 +18,14 @@ from weaveipam.cli.output import print_progress
 from weaveipam.core.protocol.wording import same_reason
 
 WATCH_S = 2.0
-"""Seconds between two answers with `--watch`."""
+"""Seconds between refreshes with `--watch`."""
 WAIT_S = 0.5
-"""Seconds between two attempts with `--wait`."""
+"""Seconds between attempts with `--wait`."""
 _CLEAR = "\x1b[H\x1b[2J"
 
 
 def watchable(command: F) -> F:
-    """Adds `--watch` to a command that only shows something."""
+    """Adds `--watch` to a read-only command."""
 
     @wraps(command)
     def watch_or_run(*arguments: Any, watch: bool, **options: Any) -> None:
@@ -45,7 +45,11 @@ def watchable(command: F) -> F:
 
 
 def wait_options(until: str) -> Decorator:
-    """Adds `--wait` and `--timeout`, for `repeat_until`. `until` completes the sentence 'Wait until'."""
+    """
+    Returns a decorator that adds `--wait` and `--timeout`, for use with `repeat_until`.
+
+    `until` completes the help text "Wait until ...".
+    """
     return combined(
         click.option("--wait", is_flag=True, help=f"Wait until {until}."),
         timeout_option(60.0, "Seconds after which --wait gives up with a nonzero exit status."),
@@ -54,14 +58,15 @@ def wait_options(until: str) -> Decorator:
 
 def repeat_until(attempt: Callable[[], str], timeout_s: float) -> None:
     """
-    Repeats an attempt until it returns an empty string, or the time is over.
+    Calls `attempt` until it returns an empty string, or until the timeout expires.
 
     Args:
-        attempt: Returns the reason to wait, which is shown as progress. It may also raise a `Failure`.
-        timeout_s: The longest time to wait.
+        attempt: Returns the reason to keep waiting, which is printed as progress. It may also raise
+            `Failure`, in which case it is retried too.
+        timeout_s: The maximum time to wait, in seconds.
 
     Raises:
-        Failure: that of the last attempt, if the time is over.
+        Failure: the timeout has expired, and the last attempt raised this error.
     """
     deadline, last = time.monotonic() + timeout_s, ""
     while True:
@@ -82,7 +87,7 @@ def repeat_until(attempt: Callable[[], str], timeout_s: float) -> None:
 
 
 class _Screen(io.StringIO):
-    """Collects the output of a command. It is a terminal if standard output is one."""
+    """A buffer for a command's output, which claims to be a terminal if the real standard output is one."""
 
     def isatty(self) -> bool:
         return sys.__stdout__ is not None and sys.__stdout__.isatty()
@@ -95,9 +100,9 @@ def _show_again(command: Callable[[], None], last: str) -> str:
         try:
             command()
         except click.exceptions.Exit:
-            pass  # a check has found problems, and has printed them
+            pass  # a check has found problems, and has already printed them
         except Failure as failure:
-            failure.show()  # the daemon may come back
+            failure.show()  # keep watching, because the daemon may come back
     shown = screen.getvalue()
     if shown + notes.getvalue() != last:
         print(_CLEAR if screen.isatty() else "", shown, sep="", end="" if shown.endswith("\n") else "\n")

@@ -1,5 +1,5 @@
 """
-The command `weaveipam check`, which diagnoses one daemon or the whole cluster.
+The `weaveipam check` command, which diagnoses one daemon or the whole cluster.
 
 Start with `command`. `cluster_problems` detects the problems that no single daemon can see.
 """

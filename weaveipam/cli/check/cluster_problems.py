@@ -1,7 +1,9 @@
 """
-Finds the problems of a cluster by comparing its members.
+Detects cluster-wide problems by combining and comparing the reports of all members.
 
-A problem has `kind` and `detail`, like those that a daemon finds itself, and `nodes`, a list of names.
+A problem is a dictionary with `kind` and `detail`, like those that a daemon reports about itself, plus
+`nodes`, the names of the affected nodes. The `checked` parameters are responses from `/v1/cluster/check`, and
+a silent member is one that did not respond.
 """
 
 from __future__ import annotations
@@ -22,18 +24,18 @@ from weaveipam.client.silent_members import advice_for
 Problem: TypeAlias = dict[str, Any]
 
 SORTED_AT_ONCE = 100_000
-"""Addresses that are sorted in memory (about 50 MB). If there are more, each such part goes to a file."""
+"""How many addresses are sorted in memory at a time (about 50 MB). Each full chunk is spilled to a file."""
 _SILENT_KINDS = ("owner-away", "identity-left-over")
-"""A daemon's own problem with members that do not answer."""
+"""The kinds of problem that each daemon reports when other members do not respond."""
 
 
 class RangeUse(NamedTuple):
-    """Addresses that a key has on a node."""
+    """An address range that is allocated to a key on a node."""
 
     network: str
     family: int
     first: str
-    """The first address in 32 hexadecimal digits, so that texts sort like numbers."""
+    """The first address as 32 hexadecimal digits, so that the strings sort in numeric order."""
     last: str
     range: str
     key: str
@@ -42,11 +44,13 @@ class RangeUse(NamedTuple):
 
 def member_problems(checked: Mapping[str, Any], asked: str = "") -> Iterator[Problem]:
     """
-    The findings of the daemon `asked`, the silent members, what members report, and their differences.
+    Yields the problems in a cluster check, for which the daemon named `asked` has queried all members.
 
-    All members have a problem with those that are silent. It is listed once, as `asked` sees it.
+    These are that daemon's own findings, the silent members, the problems that members report, and the
+    settings in which members differ. Every member reports the silent ones, so that problem is listed only
+    once, as `asked` sees it.
     """
-    # COMPAT(0.2.0, stored): support bundles of that release have no `findings`, nor do its running daemons.
+    # COMPAT(0.2.0, stored): support bundles from that release have no `findings`.
     found = [*map(finding_problem, checked.get("findings", ()))]
     if not any(problem["kind"] == "no-answer" for problem in found):
         found += _as_seen_by(asked, checked)
@@ -76,9 +80,10 @@ def member_problems(checked: Mapping[str, Any], asked: str = "") -> Iterator[Pro
 
 def with_absent_owners(problems: Sequence[Problem], checked: Mapping[str, Any]) -> list[Problem]:
     """
-    Adds what the members report about silent members, once for each kind.
+    Returns `problems` plus one entry for each of the `_SILENT_KINDS` that members have reported.
 
-    A table has these problems as one row `no-answer`, but programs look for their kinds in the JSON.
+    The table summarizes these reports in a single `no-answer` row, but scripts look for their kinds in the
+    JSON output.
     """
     found = list(problems)
     summary = next((problem for problem in problems if problem["kind"] == "no-answer"), None)
@@ -94,13 +99,13 @@ def with_absent_owners(problems: Sequence[Problem], checked: Mapping[str, Any]) 
 
 
 def finding_problem(finding: Mapping[str, Any]) -> Problem:
-    """Converts a `KubernetesFinding` of the HTTP API."""
+    """Converts a `KubernetesFinding` from the HTTP API to a problem."""
     problem = _problem(finding["nodes"], finding["kind"], finding["detail"])
     return {**problem, "services": finding["services"]} if finding["services"] else problem
 
 
 def _as_seen_by(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
-    """One problem in place of those that all members have with silent ones."""
+    """Yields at most one problem that replaces all members' reports about silent members."""
     seen = {
         member["name"]: problems
         for member in checked["members"]
@@ -108,7 +113,8 @@ def _as_seen_by(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
     }
     dead = list(dict.fromkeys(member["name"] for member in checked["unanswered"] if member.get("advice")))
     if dead:
-        # COMPAT(0.2.0, stored): without `findings`, there is a separate problem for each owner and ring.
+        # COMPAT(0.2.0, stored): a support bundle without `findings` has a separate problem for each owner and
+        # ring, so none of them can serve as the summary.
         if asked in seen and "findings" in checked:
             yield _problem(dead, "no-answer", seen[asked][0]["detail"])
     elif asked in seen:
@@ -124,7 +130,7 @@ def _as_seen_by(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
 
 
 def silent_problems(unanswered: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
-    """One problem for all members that have not answered and need the same."""
+    """Yields one `no-answer` problem for each group of silent members that need the same advice."""
     alike: dict[str, list[Mapping[str, Any]]] = {}
     for member in unanswered:
         alike.setdefault(_advice(member), []).append(member)
@@ -134,6 +140,7 @@ def silent_problems(unanswered: Iterable[Mapping[str, Any]]) -> Iterator[Problem
 
 
 def _advice(member: Mapping[str, Any]) -> str:
+    """Returns the advice about a silent member, with a leading space, or "" if there is none."""
     if member["state"] == "alive":
         return " If it runs an older release, upgrade it. Otherwise, check its log."
     if member["state"] == "suspect":
@@ -148,6 +155,11 @@ def _advice(member: Mapping[str, Any]) -> str:
 def _differences(
     members: Sequence[Mapping[str, Any]], what: str, value: Any, advice: str
 ) -> Iterator[Problem]:
+    """
+    Yields a problem if `value(member)` differs between members. `what` names the compared setting.
+
+    The affected nodes are those that do not have the most common value.
+    """
     names: dict[str, list[str]] = {}
     for member in members:
         names.setdefault(str(value(member)), []).append(member["name"])
@@ -169,10 +181,13 @@ def with_full_pools(
     definitions: Iterable[Mapping[str, Any]] = (),
 ) -> list[Problem]:
     """
-    Adds the pools without a free address. Each takes the place of the Services that wait for it.
+    Returns `problems` plus a `pool-full` problem for each pool that has no free address.
 
-    Pools for Services, as `definitions` say, and pools of one address are often meant to be full. They count
-    only if a Service waits, or if members with their addresses do not answer.
+    Each new problem replaces the `service-pending` problems of the Services that are waiting for the pool.
+
+    Service pools, which are identified by `definitions`, and single-address pools are often meant to be full.
+    They are reported only if a Service is waiting, or if some of their addresses belong to unreachable
+    members.
     """
     for_services = {
         table["name"]
@@ -181,7 +196,8 @@ def with_full_pools(
     }
     others, full = list(problems), []
     for pool in pools:
-        # Pools for names, and for particular addresses only, are reserved as a whole.
+        # Internal name pools, and pools that serve only static IPs, are entirely reserved and never have free
+        # addresses.
         if pool["free"] or pool["cooling"] or pool["size"] <= pool["reserved"]:
             continue
         lacks = f"{pool['name']} has no free IPv{pool['family']} address"
@@ -211,9 +227,10 @@ def used_twice(
     allocations: Iterable[Mapping[str, Any]], at_once: int = SORTED_AT_ONCE
 ) -> Iterator[tuple[RangeUse, RangeUse]]:
     """
-    Pairs of allocations that share an address.
+    Yields the pairs of allocations that share an address.
 
-    Sorts all addresses, in temporary files if there are many. So the memory does not grow with the cluster.
+    This uses an external merge sort over chunks of `at_once` addresses, so that memory use does not grow with
+    the size of the cluster.
     """
     uses = (json.dumps(use) + "\n" for allocation in allocations for use in _uses(allocation))
     with ExitStack() as stack:
@@ -226,6 +243,7 @@ def used_twice(
             file.writelines(part)
             file.seek(0)
             parts.append(file)
+        # Among the ranges so far in the current network and family, the one that ends last.
         before: RangeUse | None = None
         for line in heapq.merge(*parts):
             use = RangeUse(*json.loads(line))
@@ -236,7 +254,7 @@ def used_twice(
 
 
 def twice_problem(uses: Sequence[RangeUse]) -> Problem:
-    """The problem of a pair that `used_twice` has found."""
+    """Returns the `in-use-twice` problem for a pair from `used_twice`."""
     users = " and ".join(f"{use.key} on {use.node}" for use in uses)
     detail = f"{uses[-1].range} is in use twice: by {users}. Release one of them: weaveipam release --help"
     return _problem([use.node for use in uses], "in-use-twice", detail)
@@ -250,11 +268,11 @@ def _uses(allocation: Mapping[str, Any]) -> Iterator[RangeUse]:
 
 
 def _bounds(text: str) -> tuple[int, str, str]:
-    """The family, first and last address of a range."""
+    """Returns the IP family of a range, and its first and last address in hexadecimal."""
     if "/" in text or "-" in text:
         family, addresses = parse_range(text)
         return int(family), f"{addresses.start:032x}", f"{addresses.stop - 1:032x}"
-    # Most ranges are single addresses, for which this takes a seventh of the time.
+    # Most ranges are single addresses, for which this path is seven times faster.
     is_v6 = ":" in text
     address = socket.inet_pton(socket.AF_INET6 if is_v6 else socket.AF_INET, text).hex().zfill(32)
     return 6 if is_v6 else 4, address, address

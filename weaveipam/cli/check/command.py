@@ -1,4 +1,4 @@
-"""The command that checks a daemon, or the whole cluster."""
+"""The `weaveipam check` command: collects the problems of a daemon or the cluster, and prints them."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED, REQUESTS_REFUSED
 
 PROBLEM_COLUMNS = "kind node? detail"
 PROBE_S = 20.0
-"""Seconds for which the daemon may wait for the probes of all members."""
+"""How many seconds the daemon may wait for the probe results of all members."""
 AUDIT_S = 300.0
-"""Seconds for which the daemon may list the pods and allocations of a large cluster."""
+"""How many seconds the daemon may take to list the pods and allocations of a large cluster."""
 TWICE_MAX = 100
-"""Most addresses in use twice that `check --all` names."""
+"""The maximum number of duplicate IPs that `check --all` reports."""
 _SENTENCE = re.compile(r"(?=\S)(?:`[^`]*`|.)+?(?:(?<=[^.][.?])(?=\s)|$)", re.MULTILINE)
-"""Text up to a line break, or up to a period or question mark that is followed by a space and not quoted."""
+"""Matches a sentence, which ends at a line break, or at `.` or `?` before a space and outside backticks."""
 
 
 @common(
@@ -126,7 +126,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
 
 
 def problem_table(problems: Iterable[Mapping[str, Any]], *, wide: bool) -> Table:
-    """Returns the table of problems. Unless it is `wide`, each step has a line of its own."""
+    """Returns the table of problems. Unless `wide` is set, each step is on a line of its own."""
     rows = []
     for problem in problems:
         row = {**problem, "node": _one_or_number(problem.get("nodes"))}
@@ -139,9 +139,9 @@ def problem_table(problems: Iterable[Mapping[str, Any]], *, wide: bool) -> Table
 
 def _split_steps(kind: str, detail: str) -> list[str]:
     """
-    Splits a finding into the problem and its steps.
+    Splits the detail of a finding into the problem statement and the steps that follow it.
 
-    A quoted message mixes our advice with text from a pod or an object, so it stays in the problem's line.
+    A quoted message mixes our advice with text from a pod or a Kubernetes object, so it is not split.
     """
     if kind in {REQUESTS_REFUSED, OBJECT_UNSERVED}:
         return [detail]
@@ -152,13 +152,19 @@ def _split_steps(kind: str, detail: str) -> list[str]:
 
 
 def _one_or_number(nodes: Sequence[str] | None) -> str | None:
-    """The name of a single node, or how many there are."""
+    """Returns the node's name if there is exactly one, the number of nodes if there are more, or None."""
     if not nodes:
         return None
     return nodes[0] if len(nodes) == 1 else f"{len(nodes)} nodes"
 
 
 def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """
+    Returns the problems for `check --all`, given a response from `/v1/cluster/check`.
+
+    In addition to what the members report, this finds full pools and duplicate IPs, and compares the
+    allocations with the addresses in Kubernetes.
+    """
     pools = ask("GET", "/v1/cluster/pools")["pools"]
     definitions = [pool["definition"] for pool in ask("GET", "/v1/pools")]
     problems = without_repeats(with_full_pools(member_problems(checked, _own_name()), pools, definitions))
@@ -186,7 +192,11 @@ def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
 
 
 def _audit(known: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
-    """The duplicate and unallocated addresses among those that Kubernetes reports, unless `known`."""
+    """
+    Returns the duplicate and unallocated IPs among the addresses that Kubernetes reports.
+
+    Unallocated IPs are omitted for nodes that already report them in `known`.
+    """
     if reads_bundle() or any(problem["kind"] == "kubernetes-unchecked" for problem in known):
         return []
     found = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_S))
@@ -199,12 +209,16 @@ def _own_name() -> str:
 
 
 def _contested(problem: Mapping[str, Any]) -> str | None:
-    """The range that is in use twice, with which the sentence begins."""
+    """Returns the range of an `in-use-twice` problem, which is the first word of its detail, else None."""
     return str(problem["detail"]).split()[0] if problem["kind"] == "in-use-twice" else None
 
 
 def _is_present(uses: Iterable[RangeUse]) -> bool:
-    """Whether all of these exist at the same time. An address can change its user while others are listed."""
+    """
+    Returns whether all these allocations still exist, or cannot be ruled out because a member is silent.
+
+    Listing the cluster is not atomic, so an address that was reallocated in the meantime can appear twice.
+    """
     for use in uses:
         query = query_of(node=use.node, network=use.network, range=use.range)
         response = ask("GET", f"/v1/cluster/allocations{query}")

@@ -1,4 +1,9 @@
-"""Shows the answer to `POST /v1/cluster/probe`, for `weaveipam check --network`."""
+"""
+Formats the response to `POST /v1/cluster/probe` for `weaveipam check --network`.
+
+Each node probes other nodes with a small and a large packet, and reports the round-trip times. A time of None
+means that the packet was lost.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +15,11 @@ from weaveipam.cli.cluster_requests import short_names, state_of
 from weaveipam.cli.output import Table
 
 MATRIX_NODES_MAX = 7
-"""In a larger cluster each node tries only some others, so there is a row for each node."""
+"""
+The largest cluster that is shown as a matrix.
+
+In a larger cluster, each node probes only some of the others, so the table has one summary row per node.
+"""
 _STATES = {
     "earlier-release": "runs an earlier release",
     "no-routes": "weaveipam routes is not running",
@@ -19,7 +28,7 @@ _STATES = {
 
 
 def network_document(response: Mapping[str, Any]) -> dict[str, Any]:
-    """All probes, and the nodes that have sent none, each with the reason."""
+    """Returns the JSON output: all probes, and the nodes that could not be tested, each with the reason."""
     members = response["members"]
     probes = [{"from": member["name"], **probe} for member in members for probe in member["probes"]]
     untested = {member["name"]: _STATES.get(member["probing"]) for member in members}
@@ -32,7 +41,11 @@ def network_document(response: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def probe_problems(response: Mapping[str, Any]) -> Iterator[Problem]:
-    """The nodes that should have sent packets, and could not. Losses are findings of the nodes."""
+    """
+    Yields a `not-probed` problem for the nodes that should have sent probes but could not.
+
+    Lost packets are not included, because the nodes report those as their own problems.
+    """
     able = {member["name"] for member in response["members"] if member["probing"] == "done"}
     nodes: dict[str, dict[str, None]] = {}
     for member in response["members"]:
@@ -45,7 +58,7 @@ def probe_problems(response: Mapping[str, Any]) -> Iterator[Problem]:
 
 
 def probe_tables(document: Mapping[str, Any]) -> list[Table]:
-    """For each family, the milliseconds of small and of large packets. Then the nodes without probes."""
+    """Returns a table of round-trip times for each IP family, followed by a table of the untested nodes."""
     probes, untested = document["probes"], document["untested"]
     names = sorted(
         {*(probe[end] for probe in probes for end in ("from", "to")), *(row["node"] for row in untested)}
@@ -64,6 +77,7 @@ def probe_tables(document: Mapping[str, Any]) -> list[Table]:
 
 
 def _matrix(head: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]) -> Table:
+    """Returns a table with a row for each sender and a column for each target. `head` is the first column."""
     rows: dict[str, dict[str, str]] = {}
     for probe in probes:
         rows.setdefault(probe["from"], {head: probe["from"]})[f"to_{probe['to']}"] = _cell(probe)
@@ -71,6 +85,7 @@ def _matrix(head: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]
 
 
 def _summary(head: str, probes: Sequence[Mapping[str, Any]], _names: Sequence[str]) -> Table:
+    """Returns a table with a row for each sender, which shows its slowest probe and its losses."""
     tried: dict[str, list[Mapping[str, Any]]] = {}
     for probe in probes:
         if not probe["skipped"]:
@@ -92,6 +107,7 @@ def _summary(head: str, probes: Sequence[Mapping[str, Any]], _names: Sequence[st
 
 
 def _cell(probe: Mapping[str, Any]) -> str:
+    """Formats the round-trip times of a probe's small and large packet."""
     if probe["skipped"]:
         return "untested"
     if probe["full_ms"] is None:

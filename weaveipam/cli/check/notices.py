@@ -1,4 +1,4 @@
-"""Notices of `weaveipam check`: settings that are risky, but may be intended."""
+"""The notices that `weaveipam check` prints about settings that are risky, but may be intentional."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _ON_KUBERNETES = (
 
 
 def notices() -> Iterator[str]:
-    """A sentence for each notice about the daemon."""
+    """Yields the text of each notice that applies to the daemon."""
     if not ask("GET", "/v1/status")["sealed"]:
         yield UNSEALED
     if differing := _differing_pools():
@@ -32,7 +32,11 @@ def notices() -> Iterator[str]:
 
 
 def _differing_pools() -> list[str]:
-    """The pools that a reload would create or change. Empty if the client may not ask, as with a bundle."""
+    """
+    Describes each pool that differs between the configuration file and the cluster.
+
+    The list is empty if a dry run of a reload is not possible, for example with a support bundle.
+    """
     try:
         preview = ask("POST", "/v1/reload?dry_run=true")
     except Failure:

@@ -1,4 +1,9 @@
-"""Removes the general findings that repeat a specific one, or each other."""
+"""
+Removes redundant problems from the output of a cluster-wide check.
+
+A symptom is a general finding, such as rejected requests. It is dropped if a more specific finding explains
+it, and merged if several nodes report it.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +13,15 @@ from typing import Any
 from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED, REQUESTS_REFUSED, heading_of, is_explained
 
 _CLUSTER_WIDE_CAUSES = ("pool-full", "routes-stopped", "address-not-announced", OBJECT_UNSERVED)
-"""Kinds that explain a symptom on any node. Each daemon has already applied its own causes."""
+"""
+The kinds of problem that can explain a symptom on any node.
+
+Each daemon has already dropped the symptoms that its own problems explain.
+"""
 
 
 def without_repeats(problems: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Drops explained symptoms, and merges the nodes that refuse the same requests into one problem."""
+    """Drops explained symptoms, and merges the nodes that reject the same requests into one problem."""
     causes = [(it["kind"], it["detail"]) for it in problems if it["kind"] in _CLUSTER_WIDE_CAUSES]
     kept: list[dict[str, Any]] = []
     refused: dict[str, dict[str, Any]] = {}

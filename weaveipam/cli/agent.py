@@ -47,7 +47,7 @@ def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
         config,
         host_name=socket.gethostname(),
         on_terminal=sys.stderr.isatty(),
-        check=_problems_of_keys,
+        check=_check_keyring,
     )
     loaded = configured(partial(read, at_start=not check_config))
     if check_config:
@@ -65,7 +65,7 @@ def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
             raise WrongConfiguration(*loaded.pool_problems) from None
 
 
-def _problems_of_keys(config: Config) -> list[str]:
+def _check_keyring(config: Config) -> list[str]:
     """Returns the errors in the configured keyring file, if there is one."""
     try:
         if config.keyring is not None:

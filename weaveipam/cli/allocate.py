@@ -170,20 +170,20 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
     """
     if (key is None) == (address is None):
         raise click.UsageError("use either --key or --address")
-    names = ("allocations",) if key is None else ("allocations", key)
+    segments = ("allocations",) if key is None else ("allocations", key)
     if node is None:
-        document = _release_here(names, key, address, network)
+        document = _release_locally(segments, key, address, network)
     else:
-        path = path_of("v1", "cluster", *names)
+        path = path_of("v1", "cluster", *segments)
         document = ask("DELETE", path + query_of(address=address, network=network, node=node))
-        _require_answers(document)
+        _require_responses(document)
     if document["released"]:
         emit(document, allocation_table(document["released"]))
     else:
         emit(document, facts={"released": "nothing"})
 
 
-def _require_answers(document: Any) -> None:
+def _require_responses(document: Any) -> None:
     """Raises `Failure` if a cluster-wide request got no response from some member."""
     if silent := document["unanswered"]:
         raise Failure(
@@ -201,32 +201,33 @@ def _release_cluster_key(key: str, network: str | None) -> Any:
     """
     document = ask("DELETE", path_of("v1", "cluster", "keys", key) + query_of(network=network))
     if not document["released"]:
-        _require_answers(document)
+        _require_responses(document)
     return document["released"]
 
 
-def _release_here(names: Sequence[str], key: str | None, address: str | None, network: str | None) -> Any:
+def _release_locally(
+    segments: Sequence[str], key: str | None, address: str | None, network: str | None
+) -> Any:
     """
     Releases a key or an address on the local daemon, and returns the daemon's response.
 
     If the daemon does not have the key, it is tried as a cluster-wide key. If there is still nothing to
-    release, this prints which other daemons have the allocation. `names` are the segments of the request path
-    after `/v1`.
+    release, this prints which other daemons have the allocation. `segments` is the request path after `/v1`.
     """
     try:
-        document = ask("DELETE", path_of("v1", *names) + query_of(address=address, network=network))
+        document = ask("DELETE", path_of("v1", *segments) + query_of(address=address, network=network))
     except Refused as refused:
         if refused.reason == Reason.NOT_OWNER:
-            _name_holders(key, address, network)
+            _report_holders(key, address, network)
         raise
     if key is not None and not document["released"]:
         document["released"] = _release_cluster_key(key, network)
     if not document["released"]:
-        _name_holders(key, address, network)
+        _report_holders(key, address, network)
     return document
 
 
-def _name_holders(key: str | None, address: str | None, network: str | None) -> None:
+def _report_holders(key: str | None, address: str | None, network: str | None) -> None:
     """Prints the command that releases the key or address, for each daemon that has it."""
     subject = key or address or ""
     path = path_of("v1", "cluster", "lookup", subject)
@@ -238,11 +239,11 @@ def _name_holders(key: str | None, address: str | None, network: str | None) -> 
         if key not in {None, found["key"], user_of(found)}:
             continue  # the key looks like an address, and that address belongs to a different key
         # Suggest the key that was found, because a pod has a separate key for each interface.
-        what = ["--address", subject] if key is None else ["--key", found["key"]]
-        place = ["--node", found["node"]]
+        subject_options = ["--address", subject] if key is None else ["--key", found["key"]]
+        location_options = ["--node", found["node"]]
         if network is not None or found["network"] != DEFAULT_NETWORK:
-            place += ["--network", found["network"]]
-        command = shlex.join(["weaveipam", "release", *what, *place])
+            location_options += ["--network", found["network"]]
+        command = shlex.join(["weaveipam", "release", *subject_options, *location_options])
         note(f"{found['node']} has {subject}. To release it there: {command}")
 
 

@@ -96,16 +96,16 @@ def lookup(subject: str, network: str | None) -> None:
         emit(document, Table(f"{LIST_COLUMNS} owner+ owner_incarnation+", rows))
     elif document["pool"] is None:
         who = "no member that responded" if document["unanswered"] else "no member"
-        raise Failure(f"not-found: {who} has {_not_found(subject)}")
+        raise Failure(f"not-found: {who} has {_describe_not_found(subject)}")
     else:
         address = parse_address(subject)
-        response = NOT_KNOWN if document["unanswered"] else "no"
-        facts = {"in use": _set_apart(document["pool"], address) or response}
+        in_use = NOT_KNOWN if document["unanswered"] else "no"
+        facts = {"in use": _describe_special_use(document["pool"], address) or in_use}
         row = {**document, "range": format_address(*address)}
         emit(document, Table(FREE_COLUMNS, [row]), facts=facts)
 
 
-def _set_apart(name: str, address: tuple[Family, int]) -> str | None:
+def _describe_special_use(name: str, address: tuple[Family, int]) -> str | None:
     """Returns the `SET_APART` text for an address in the pool `name`, or None if it can be allocated."""
     pools = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
     for field, use in SET_APART.items():
@@ -115,9 +115,9 @@ def _set_apart(name: str, address: tuple[Family, int]) -> str | None:
     return None
 
 
-def _not_found(subject: str) -> str:
+def _describe_not_found(subject: str) -> str:
     """Describes a key or pod that was not found, and suggests a command to try instead."""
-    address = _address_in(subject)
+    address = _extract_address(subject)
     if address is not None:
         return f"a key {subject}. To look up the address: weaveipam lookup {address}"
     if "/" not in subject:
@@ -125,7 +125,7 @@ def _not_found(subject: str) -> str:
     return f"a key or pod {subject}. To list all: weaveipam allocations --all"
 
 
-def _address_in(subject: str) -> str | None:
+def _extract_address(subject: str) -> str | None:
     """Extracts the address from text such as `10.32.0.7/16` or `[fd00::7]`. Returns None if there is none."""
     try:
         return format_address(*parse_address(subject.partition("/")[0].strip("[]")))

@@ -103,26 +103,26 @@ def install(  # noqa: PLR0913 - one for each option
     api = socket_flag() or os.environ.get("WEAVEIPAM_SOCKET")
     socket = Path(api or DEFAULT_SOCKET).absolute().with_name(CNI_SOCKET_NAME)
     example = files.Example(socket, pools, files.NetworkKind(network or "bridge"), mtu)
-    with _explained(conf_dir, "--conf-dir"):
-        present = None if force or network else files.installed_example(conf_dir)
-    if present is not None:
-        socket = socket if api else present.socket
-        example = present._replace(socket=socket, pools=pools or present.pools, mtu=mtu or present.mtu)
+    with _explain_errors(conf_dir, "--conf-dir"):
+        installed = None if force or network else files.installed_example(conf_dir)
+    if installed is not None:
+        socket = socket if api else installed.socket
+        example = installed._replace(socket=socket, pools=pools or installed.pools, mtu=mtu or installed.mtu)
     if cni_version is not None:
         example = example._replace(offers_1_1=offers_1_1(cni_version, example.network, "--network"))
-    with _explained(bin_dir, "--bin-dir"):
+    with _explain_errors(bin_dir, "--bin-dir"):
         for path in files.install_programs(bin_dir, example.network, replace_whereabouts=replace_whereabouts):
             print(path)
     if no_conflist:
         return
-    with _explained(conf_dir, "--conf-dir"):
+    with _explain_errors(conf_dir, "--conf-dir"):
         placed = files.install_conflist(conf_dir, example, force=force)
     config = files.conflist_path(conf_dir)
     if placed is None:
         click.echo(f"kept {config}, which was edited manually. To overwrite it, use --force", err=True)
     else:
         print(placed)
-    _warn_of_others(config, files.config_files(conf_dir))
+    _warn_about_other_configs(config, files.config_files(conf_dir))
 
 
 @common("weaveipam cni uninstall", "weaveipam cni uninstall --bin-dir /usr/lib/cni --force", remote=False)
@@ -217,7 +217,7 @@ def why_unused(conf_dir: Path) -> str | None:
 
 
 @contextmanager
-def _explained(directory: Path, option: str) -> Iterator[None]:
+def _explain_errors(directory: Path, option: str) -> Iterator[None]:
     """Converts errors to a `Failure` with a remedy. `option` is the flag that sets `directory`."""
     try:
         yield
@@ -232,7 +232,7 @@ def _explained(directory: Path, option: str) -> Iterator[None]:
         raise Failure(f"cannot write to {directory}: {reason}. {remedy}") from None
 
 
-def _warn_of_others(config: Path, files: Sequence[Path]) -> None:
+def _warn_about_other_configs(config: Path, files: Sequence[Path]) -> None:
     """
     Warns which configuration the runtime uses if `config` is not the only one.
 

@@ -104,14 +104,14 @@ def common(*examples: str, remote: bool = True) -> Callable[[C], C]:
         remote: Whether the command can connect to a daemon on another host with `--host`.
     """
 
-    def complete(command: C) -> C:
+    def decorate(command: C) -> C:
         command.params += common_options(remote=remote)
         if examples:
             # The backspace character stops click from rewrapping the lines.
             command.epilog = "\b\nExamples:\n" + "\n".join(f"  {example}" for example in examples)
         return command
 
-    return complete
+    return decorate
 
 
 def duration(text: str) -> int:
@@ -223,7 +223,7 @@ def ask(method: str, target: str, body: object = None, waits_s: float = 0.0) -> 
     bundle = _flag(BUNDLE)
     if bundle is not None:
         return _ask_bundle(bundle, method, target)
-    with _failures():
+    with _convert_client_errors():
         return client().ask(method, target, body, waits_s)
 
 
@@ -238,12 +238,12 @@ def ask_entries(target: str) -> Iterator[tuple[str, Any]]:
         lists = _ask_bundle(bundle, "GET", target)
         yield from ((name, entry) for name, entries in lists.items() for entry in entries)
         return
-    with _failures():
+    with _convert_client_errors():
         yield from client().entries(target)
 
 
 @contextmanager
-def _failures() -> Iterator[None]:
+def _convert_client_errors() -> Iterator[None]:
     """Converts the client's exceptions to `Refused` and `Unreachable`."""
     try:
         yield
@@ -278,26 +278,26 @@ def ask_members(
     """
     from weaveipam.client.sync_transport import query_of  # noqa: PLC0415 - slow to import
 
-    answered = threading.Event()
-    threading.Thread(target=_report_stalls, args=(client(), timeout_s, answered), daemon=True).start()
+    responded = threading.Event()
+    threading.Thread(target=_report_stalls, args=(client(), timeout_s, responded), daemon=True).start()
     try:
         return ask(method, path + query_of(wait=f"{timeout_s:g}", **parameters), body, waits_s=timeout_s)
     finally:
-        answered.set()
+        responded.set()
 
 
-def _report_stalls(daemon: Transport, timeout_s: float, answered: threading.Event) -> None:
-    """Prints each new reason why decisions are stalled, until `answered` is set."""
+def _report_stalls(daemon: Transport, timeout_s: float, responded: threading.Event) -> None:
+    """Prints each new reason why decisions are stalled, until `responded` is set."""
     will_continue = f"the command will continue automatically if the response arrives within {timeout_s:g} s"
-    told: set[str] = set()
-    while not answered.wait(STALLED_POLL_S):
+    reported: set[str] = set()
+    while not responded.wait(STALLED_POLL_S):
         with suppress(DaemonError):  # the main request reports connection errors
             why = daemon.ask("GET", "/v1/decisions")["stalled"]
-            if why and why not in told and not answered.is_set():
+            if why and why not in reported and not responded.is_set():
                 note(why)
-                if not told:
+                if not reported:
                     note(will_continue)
-                told.add(why)
+                reported.add(why)
 
 
 def configured(read: Callable[[], T]) -> T:

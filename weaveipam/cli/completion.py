@@ -35,16 +35,16 @@ def completion(shell: str) -> None:
 
 
 def _complete(
-    target: str, field: str, context: click.Context, _param: click.Parameter, begun: str
+    target: str, field: str, context: click.Context, _param: click.Parameter, prefix: str
 ) -> list[str]:
-    """Requests the list at `target`, and returns the values of `field` that start with `begun`."""
+    """Requests the list at `target`, and returns the values of `field` that start with `prefix`."""
     try:
         with context.scope(cleanup=False):  # gives `ask` access to --socket and --host
             document = ask("GET", target)
     except click.ClickException:
         return []  # an error message would garble the line that the user is typing
     names = dict.fromkeys(entry[field] for entry in document)
-    return [name for name in names if name.startswith(begun)][:SHOWN_MAX]
+    return [name for name in names if name.startswith(prefix)][:SHOWN_MAX]
 
 
 complete_pool: Complete = partial(_complete, "/v1/pools", "name")

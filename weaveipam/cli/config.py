@@ -35,7 +35,7 @@ def config() -> None:
     if format_flag() is None:
         from weaveipam.config.toml_writer import toml_text  # noqa: PLC0415 - slow to import
 
-        print(toml_text(_origins(document), document["pools"], _note(document)), end="")
+        print(toml_text(_origins(document), document["pools"], _pools_comment(document)), end="")
         return
     rows = [{"option": key, **option} for key, option in document["options"].items() if key != "pool"]
     emit(document, Table(OPTION_COLUMNS, rows))
@@ -65,7 +65,7 @@ def reload(*, timeout: float, dry_run: bool) -> None:
     facts = {"taken over": document["applied"], "after a restart": document["restart"]}
     tables = [Table(POOL_COLUMNS, document["pools"])]
     if dry_run:
-        tables.append(Table(CHANGE_COLUMNS, _changes(document)))
+        tables.append(Table(CHANGE_COLUMNS, _change_rows(document)))
     emit(document, *tables, facts=facts)
     if not dry_run and (names := {pool["name"] for pool in document["pools"]}):
         warn_of_pools(lambda: (pool for pool in ask("GET", "/v1/pools") if pool["name"] in names))
@@ -76,7 +76,7 @@ def reload(*, timeout: float, dry_run: bool) -> None:
         raise Failure(*refused)
 
 
-def _changes(document: dict[str, Any]) -> list[dict[str, Any]]:
+def _change_rows(document: dict[str, Any]) -> list[dict[str, Any]]:
     """Returns one row for each setting that a reload would change: first the options, then the pools."""
     pools = ({"pool": pool["name"], **change} for pool in document["pools"] for change in pool["changes"])
     return [*document["options"], *pools]
@@ -90,12 +90,14 @@ def _origins(document: dict[str, Any]) -> dict[str, tuple[Any, str]]:
     for option in OPTIONS.values():
         shown = document["options"].get(option.key)
         if shown is not None and option.kind != "pools":
-            later = "; has a new value that needs a restart" if option.key in document["restart"] else ""
-            origins[option.key] = (shown["value"], (shown["where"] or "default") + later)
+            restart_note = (
+                "; has a new value that needs a restart" if option.key in document["restart"] else ""
+            )
+            origins[option.key] = (shown["value"], (shown["where"] or "default") + restart_note)
     return origins
 
 
-def _note(document: dict[str, Any]) -> str:
+def _pools_comment(document: dict[str, Any]) -> str:
     """Returns the comment that introduces the pools in the TOML output."""
     if document["formed"]:
         return "The pools of the cluster."

@@ -35,9 +35,12 @@ def conflicts(context: click.Context) -> None:
         return
     document = ask("GET", "/v1/conflicts")
     tables = [
-        Table(TWICE_COLUMNS, [_twice(used) for used in document["twice"]]),
-        Table(FOREIGN_COLUMNS, [{**foreign, "foreign": _range(foreign)} for foreign in document["foreign"]]),
-        Table(LENT_COLUMNS, [{**lent, "lent": _range(lent)} for lent in document["lent"]]),
+        Table(TWICE_COLUMNS, [_duplicate_row(used) for used in document["twice"]]),
+        Table(
+            FOREIGN_COLUMNS,
+            [{**foreign, "foreign": _display_range(foreign)} for foreign in document["foreign"]],
+        ),
+        Table(LENT_COLUMNS, [{**lent, "lent": _display_range(lent)} for lent in document["lent"]]),
     ]
     filled = [table for table in tables if table.rows]
     emit(document, *filled, facts={} if filled else {"conflicts": "none"})
@@ -69,12 +72,12 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
     emit(document, facts={"decided": document["detail"]})
 
 
-def _range(conflict: Mapping[str, Any]) -> str:
+def _display_range(conflict: Mapping[str, Any]) -> str:
     """Returns the range to display. Internal addresses that represent a name are shown as "a name"."""
     return "a name" if are_names([conflict["range"]]) else str(conflict["range"])
 
 
-def _twice(entry: Mapping[str, Any]) -> dict[str, Any]:
+def _duplicate_row(entry: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the table row for a duplicate IP."""
     by, and_by = (f"{holder['key']} at {holder['holder']}" for holder in entry["holders"])
-    return {**entry, "in_use_twice": _range(entry), "by": by, "and_by": and_by}
+    return {**entry, "in_use_twice": _display_range(entry), "by": by, "and_by": and_by}

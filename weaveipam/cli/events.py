@@ -47,16 +47,16 @@ def events(*, follow: bool) -> None:
 def _follow() -> None:
     """Prints events as they occur, until the user interrupts the command."""
     document = ask("GET", "/v1/events")
-    trouble = ""
+    last_error = ""
     while True:
         for event in document["events"]:
             _show(event)
         try:
             query = query_of(after=str(document["last"]), wait=f"{WAIT_S:g}")
             document = ask("GET", f"/v1/events{query}", waits_s=WAIT_S)
-            trouble = ""
+            last_error = ""
         except (Refused, Unreachable) as error:
-            trouble = print_progress(f"weaveipam: {error.message}. Retrying", trouble)
+            last_error = print_progress(f"weaveipam: {error.message}. Retrying", last_error)
             document = {**document, "events": []}
             time.sleep(PAUSE_S)
 

@@ -125,8 +125,8 @@ def common_options(*, remote: bool) -> list[click.Option]:
     """Returns the options that all commands accept. `remote` is whether the command supports `--host`."""
     socket = "Path of the daemon's Unix socket. Default: $WEAVEIPAM_SOCKET, or /run/weaveipam/api.sock."
     return [
-        _stored(SOCKET, "--socket PATH", socket),
-        _stored(BUNDLE, "--bundle FILE", "Read from this support bundle instead of a running daemon."),
+        _stored_option(SOCKET, "--socket PATH", socket),
+        _stored_option(BUNDLE, "--bundle FILE", "Read from this support bundle instead of a running daemon."),
         click.Option(
             ["--output", "-o"],
             metavar="FORMAT",
@@ -143,24 +143,24 @@ def common_options(*, remote: bool) -> list[click.Option]:
             callback=_print_version,
             help="Print the version and exit.",
         ),
-        *(_remote_options() if remote else [_no_host()]),
+        *(_remote_options() if remote else [_rejected_host_option()]),
     ]
 
 
 def _remote_options() -> list[click.Option]:
     host = "Connect to a remote daemon at its --http address. For TLS, use https://HOST:PORT."
     file = "Read the token for --host from this file. Default: the token in $WEAVEIPAM_TOKEN."
-    authorities = (
+    ca_file = (
         "Use TLS for --host, and trust only the CA certificates in this file. Default: the system's CAs."
     )
     return [
-        _stored(HOST, "--host HOST:PORT", host),
-        _stored(TOKEN_FILE, "--token-file FILE", file),
-        _stored(CA_FILE, "--ca-file FILE", authorities),
+        _stored_option(HOST, "--host HOST:PORT", host),
+        _stored_option(TOKEN_FILE, "--token-file FILE", file),
+        _stored_option(CA_FILE, "--ca-file FILE", ca_file),
     ]
 
 
-def _no_host() -> click.Option:
+def _rejected_host_option() -> click.Option:
     """Returns a hidden option that rejects `--host`, whether it comes before or after the subcommand."""
 
     def refuse(context: click.Context, _option: click.Parameter, value: str | None) -> None:
@@ -170,7 +170,7 @@ def _no_host() -> click.Option:
     return click.Option(["--host"], hidden=True, expose_value=False, callback=refuse)
 
 
-def _stored(key: str, usage: str, text: str) -> click.Option:
+def _stored_option(key: str, usage: str, text: str) -> click.Option:
     """Returns an option that stores its value in the context under `key`, where subcommands can read it."""
 
     def store(context: click.Context, _option: click.Parameter, value: str | None) -> None:
@@ -196,8 +196,8 @@ def _store_format(context: click.Context, _option: click.Parameter, value: str |
         context.meta[FORMAT] = value
 
 
-def _complete_format(_context: click.Context, _option: click.Parameter, begun: str) -> list[str]:
-    return [form for form in (*FORMATS, JSONPATH) if form.startswith(begun)]
+def _complete_format(_context: click.Context, _option: click.Parameter, prefix: str) -> list[str]:
+    return [form for form in (*FORMATS, JSONPATH) if form.startswith(prefix)]
 
 
 def _print_version(context: click.Context, _option: click.Parameter, value: bool) -> None:

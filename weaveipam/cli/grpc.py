@@ -24,7 +24,7 @@ PURELB_SOCKET = Path("/var/run/purelb/ipam.sock")
 _PATH = click.Path(path_type=Path)
 
 
-def _group(_context: click.Context, _option: click.Parameter, value: str | None) -> int | None:
+def _parse_group(_context: click.Context, _option: click.Parameter, value: str | None) -> int | None:
     """Converts the value of `--group`, which is a group name or a number, to a GID."""
     if value is None:
         return None
@@ -50,7 +50,7 @@ def _group(_context: click.Context, _option: click.Parameter, value: str | None)
 @click.option(
     "--group",
     metavar="GROUP",
-    callback=_group,
+    callback=_parse_group,
     help="Also allow this group (name or GID) to use the socket. Default: only the current user and root.",
 )
 @click.option("--tcp", metavar="HOST:PORT", callback=endpoint, help="Listen on this TCP address, with TLS.")
@@ -109,10 +109,12 @@ def grpc(*, log_format: str | None, **options: Any) -> None:
             f"Install it: {sys.executable} -m pip install 'weaveipam[grpc]'"
         ) from None
     with failing_on(ConfigError):
-        asyncio.run(run(_settings(options), Reporter(log_format_of(log_format), Level.INFO, sys.stderr)))
+        asyncio.run(
+            run(_build_settings(options), Reporter(log_format_of(log_format), Level.INFO, sys.stderr))
+        )
 
 
-def _settings(options: Mapping[str, Any]) -> ServerSettings:
+def _build_settings(options: Mapping[str, Any]) -> ServerSettings:
     """Builds the server settings from the options. Raises `click.UsageError` if options conflict."""
     from weaveipam.integrations.grpc.main import ServerSettings  # noqa: PLC0415 - requires the grpc extra
     from weaveipam.integrations.grpc.tls import TlsPort  # noqa: PLC0415 - requires the grpc extra

@@ -69,7 +69,7 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
         found = _older_than(found, older_than)
     silent = {member["name"]: member for member in listing["unanswered"] if not member.get("earlier")}
     if release:
-        found = list(_released(found, silent))
+        found = list(_release_names(found, silent))
     rows = [
         {**row, "age": None if row["age_seconds"] is None else short_time(row["age_seconds"])}
         for row in allocation_rows(found)
@@ -88,7 +88,7 @@ def _older_than(names: Sequence[dict[str, Any]], age_s: int) -> list[dict[str, A
     return [entry for entry in names if (entry["age_seconds"] or 0) >= age_s]
 
 
-def _released(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> Iterator[dict[str, Any]]:
+def _release_names(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> Iterator[dict[str, Any]]:
     """
     Releases the names that are still idle, and yields each one that was released.
 

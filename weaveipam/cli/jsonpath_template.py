@@ -42,8 +42,8 @@ def parse_template(text: str) -> list[Element]:
     """
     if "{" not in text:
         raise ValueError(f"write the path in braces: {{{text}}}")
-    elements, at = _parse(text, 0, is_repeated=False)
-    assert at == len(text)
+    elements, position = _parse(text, 0, is_repeated=False)
+    assert position == len(text)
     return elements
 
 
@@ -52,37 +52,37 @@ def fill_template(elements: list[Element], document: Any) -> str:
     return "".join(_fill(elements, document))
 
 
-def _parse(text: str, at: int, *, is_repeated: bool) -> tuple[list[Element], int]:
+def _parse(text: str, position: int, *, is_repeated: bool) -> tuple[list[Element], int]:
     """
-    Parses elements from index `at`, and returns them with the index at which parsing stopped.
+    Parses elements from index `position`, and returns them with the index at which parsing stopped.
 
     Parsing stops after the matching `{end}` if `is_repeated` is set, and otherwise at the end of the text.
     """
     elements: list[Element] = []
-    while at < len(text):
-        token = _TOKEN.match(text, at)
+    while position < len(text):
+        token = _TOKEN.match(text, position)
         if token is None:
-            raise ValueError(f"a brace or quotation mark is missing in {text[at:]}")
-        at = token.end()
+            raise ValueError(f"a brace or quotation mark is missing in {text[position:]}")
+        position = token.end()
         expression = token[1]
         if expression is None:
             elements.append(token[2])
         elif expression == "end" and is_repeated:
-            return elements, at
+            return elements, position
         elif expression.startswith("range "):
-            path = _path(expression.removeprefix("range "))
-            repeated, at = _parse(text, at, is_repeated=True)
+            path = _compile_path(expression.removeprefix("range "))
+            repeated, position = _parse(text, position, is_repeated=True)
             elements.append(Repeated(path, repeated))
         elif expression[:1] in {'"', "'"}:
-            elements.append(_string(expression))
+            elements.append(_parse_string(expression))
         else:
-            elements.append(_path(expression))
+            elements.append(_compile_path(expression))
     if is_repeated:
         raise ValueError("{end} is missing after {range}")
-    return elements, at
+    return elements, position
 
 
-def _string(expression: str) -> str:
+def _parse_string(expression: str) -> str:
     try:
         return str(ast.literal_eval(expression))
     except (SyntaxError, ValueError):
@@ -95,7 +95,7 @@ def _bracketed(field: re.Match[str]) -> str:
     return f"[{json.dumps(name)}]"
 
 
-def _path(expression: str) -> Path:
+def _compile_path(expression: str) -> Path:
     """Converts a path from kubectl's dialect to standard JSONPath, and compiles it."""
     path = expression.strip().lstrip("$@")
     if path[:1] not in {".", "[", ""} or not expression:
@@ -112,13 +112,13 @@ def _fill(elements: list[Element], document: Any) -> Iterator[str]:
         if isinstance(element, str):
             yield element
         elif isinstance(element, Repeated):
-            for value in _values(element.path, document):
+            for value in _find_values(element.path, document):
                 yield from _fill(element.elements, value)
         else:
-            yield " ".join(map(_text, _values(element, document)))
+            yield " ".join(map(_text, _find_values(element, document)))
 
 
-def _values(path: Path, document: Any) -> list[Any]:
+def _find_values(path: Path, document: Any) -> list[Any]:
     if isinstance(document, dict | list):
         return list(path.findall(document))
     return [document] if str(path) == "$" else []  # the library would parse a string as JSON

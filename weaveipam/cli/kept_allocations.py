@@ -37,7 +37,7 @@ def report_kept(names: Sequence[str]) -> None:
             if kept := ask_cluster("GET", ALLOCATIONS, label=f"{KEPT_FROM_LABEL}={name}")["allocations"]:
                 heirs = short_names(sorted({allocation["node"] for allocation in kept}))
                 note(
-                    f"kept {_counted(len(kept))} of {name}, now on {heirs}. If their machines are gone too, "
+                    f"kept {_describe(len(kept))} of {name}, now on {heirs}. If their machines are gone too, "
                     f"release them: weaveipam peer remove {name} --release-durable"
                 )
 
@@ -52,17 +52,17 @@ def release_kept(names: Sequence[str]) -> None:
         Failure: a member that may have some of the allocations did not respond.
     """
     for name in names:
-        listing = _complete(ask("GET", ALLOCATIONS + query_of(label=f"{KEPT_FROM_LABEL}={name}")))
+        listing = _require_complete(ask("GET", ALLOCATIONS + query_of(label=f"{KEPT_FROM_LABEL}={name}")))
         kept = [found for found in listing["allocations"] if MANAGED_BY_LABEL not in found["labels"]]
         for done, found in enumerate(kept, 1):
             path = path_of("v1", "cluster", "allocations", found["key"])
-            _complete(ask("DELETE", path + query_of(network=found["network"], node=found["node"])))
+            _require_complete(ask("DELETE", path + query_of(network=found["network"], node=found["node"])))
             if done % PROGRESS_EVERY == 0:
                 print_progress(f"weaveipam: released {done:,} of {len(kept):,}", "")
-        note(f"released {_counted(len(kept))} of {name}")
+        note(f"released {_describe(len(kept))} of {name}")
 
 
-def _complete(document: Mapping[str, Any]) -> Mapping[str, Any]:
+def _require_complete(document: Mapping[str, Any]) -> Mapping[str, Any]:
     """Returns a cluster-wide response unchanged, or raises `Failure` if some member did not respond."""
     if document["unanswered"]:
         raise Failure(
@@ -72,5 +72,5 @@ def _complete(document: Mapping[str, Any]) -> Mapping[str, Any]:
     return document
 
 
-def _counted(count: int) -> str:
+def _describe(count: int) -> str:
     return f"{count:,} durable allocation{'' if count == 1 else 's'}"

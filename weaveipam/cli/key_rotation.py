@@ -78,26 +78,30 @@ async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
         Failure: some members still lack the keys after `timeout_s`.
     """
     clock = asyncio.get_running_loop().time
-    deadline, told = clock() + timeout_s, ""
-    while late := _late(checked := ask("GET", "/v1/cluster/check?cached=true"), ring):
-        dead = [member for member in checked["unanswered"] if member["name"] in late and member.get("advice")]
+    deadline, last_message = clock() + timeout_s, ""
+    while lagging := _lagging_members(checked := ask("GET", "/v1/cluster/check?cached=true"), ring):
+        dead = [
+            member for member in checked["unanswered"] if member["name"] in lagging and member.get("advice")
+        ]
         if dead:
-            waits = (
+            explanation = (
                 f"no response from {short_names(sorted({member['name'] for member in dead}))}. A daemon that "
                 f"misses a step could be locked out, so this command waits up to {timeout_s:g} s before the "
                 "next one. The cluster keeps working"
             )
-            told = print_progress(f"weaveipam: {waits}\nweaveipam: {advice_for(dead)}", told)
+            last_message = print_progress(
+                f"weaveipam: {explanation}\nweaveipam: {advice_for(dead)}", last_message
+            )
         if clock() >= deadline:
             raise Failure(
-                f"these members are not responding, or lack the keys in the Secret: {short_names(late)}. "
+                f"these members are not responding, or lack the keys in the Secret: {short_names(lagging)}. "
                 "Run weaveipam check --all to see why. Copy the keys to hosts outside Kubernetes. "
                 "Then run this command again"
             )
         await asyncio.sleep(PAUSE_S)
 
 
-def _late(checked: Mapping[str, Any], ring: KeyRing) -> list[str]:
+def _lagging_members(checked: Mapping[str, Any], ring: KeyRing) -> list[str]:
     """Returns the names of the members that are not known to have `ring`, given a cluster check."""
     ids = [key.id for key in ring.keys]
     has_ring = {member["name"]: member["keys"] == ids for member in checked["members"]}

@@ -89,7 +89,7 @@ def add(*, file: IO[bytes]) -> None:
 def use(*, key_id: str) -> None:
     """Encrypt outgoing packets with this key. Add the key to all other daemons first."""
     _show(ask("PUT", "/v1/keyring/used", {"id": key_id}))
-    _warn_of_dead()
+    _warn_about_dead_members()
 
 
 @common("weaveipam keyring remove 3fa1c8", remote=False)
@@ -98,7 +98,7 @@ def use(*, key_id: str) -> None:
 def remove(*, key_id: str) -> None:
     """Stop accepting a key. The command succeeds even if the key does not exist."""
     _show(ask("DELETE", path_of("v1", "keyring", "keys", key_id)))
-    _warn_of_dead()
+    _warn_about_dead_members()
 
 
 @common("weaveipam keyring reload", remote=False)
@@ -135,7 +135,7 @@ def rotate(*, timeout: float) -> None:
     _show(ask("GET", "/v1/keyring"))
 
 
-def _warn_of_dead() -> None:
+def _warn_about_dead_members() -> None:
     """Warns about dead members, which may have missed a step of the key rotation."""
     dead = [
         member["name"]

@@ -84,12 +84,12 @@ It sets TMPDIR because the root file system is read-only, and `check --all` need
 clusters.
 """
 
-_POD_LINES = (
+_POD_TEMPLATE = (
     "{range .items[*]}{.spec.nodeName},{.metadata.name},{.metadata.deletionTimestamp},"
     '{.status.conditions[?(@.type=="Ready")].status},'
     '{.status.containerStatuses[?(@.name=="weaveipam")].state.running.startedAt}{"\\n"}{end}'
 )
-_UI = "trap 'exit 1' CHLD; weaveipam ui & read _; kill $!; wait"
+_UI_SCRIPT = "trap 'exit 1' CHLD; weaveipam ui & read _; kill $!; wait"
 """A shell script that runs the web UI until standard input closes, as `kubectl exec` forwards no signals."""
 
 
@@ -223,7 +223,7 @@ def _running_pods(call: Invocation) -> list[Pod]:
     command = call.kubectl("get", "pods", "--selector=app.kubernetes.io/name=weaveipam")
     if call.node:
         command.append(f"--field-selector=spec.nodeName={call.node}")
-    listed = _capture([*command, f"--output=jsonpath={_POD_LINES}"])
+    listed = _capture([*command, f"--output=jsonpath={_POD_TEMPLATE}"])
     if listed.returncode != 0:
         raise PluginError("kubectl cannot list the daemon pods", EXIT_UNREACHABLE)
     rows = [line.split(",") for line in listed.stdout.decode().splitlines()]
@@ -298,16 +298,16 @@ def _writes_file(words: list[str]) -> bool:
 
 def _download(command: list[str], path: Path, *, is_backup: bool = False) -> int:
     """Replaces a local file with the output of a command, unless the command fails."""
-    done = _capture(command)
-    if done.returncode != 0:
-        return done.returncode
-    if is_backup and _cluster_of(done.stdout) is None:
+    result = _capture(command)
+    if result.returncode != 0:
+        return result.returncode
+    if is_backup and _cluster_of(result.stdout) is None:
         raise PluginError(f"the backup arrived incomplete, so {path} is unchanged. Repeat the command")
     if path.exists() and not path.is_file():  # a pipe or a device must not be replaced
-        path.write_bytes(done.stdout)
+        path.write_bytes(result.stdout)
         return 0
     earlier = _cluster_of(path.read_bytes()) if is_backup and path.exists() else None
-    if earlier is not None and earlier != _cluster_of(done.stdout):
+    if earlier is not None and earlier != _cluster_of(result.stdout):
         raise PluginError(
             f"{path} is the backup of another cluster ({earlier}), so it was not overwritten. "
             "Move it, or choose another file"
@@ -316,7 +316,7 @@ def _download(command: list[str], path: Path, *, is_backup: bool = False) -> int
         draft = Path(directory, "draft")
         draft.touch(mode=0o600)
         with draft.open("wb") as file:
-            file.write(done.stdout)
+            file.write(result.stdout)
             file.flush()
             os.fsync(file.fileno())
         draft.replace(path.resolve())
@@ -337,12 +337,12 @@ def _open_ui(call: Invocation, pod: Pod) -> int:
     options = re.fullmatch(r"ui(?: --port[ =](\d+))?", " ".join(call.arguments))
     if options is None:
         raise PluginError("the only option of ui is --port N", EXIT_USAGE)
-    with _started(call.in_pod(pod.name, "sh", "-c", _UI, flags=("--stdin",))) as server:
+    with _spawn(call.in_pod(pod.name, "sh", "-c", _UI_SCRIPT, flags=("--stdin",))) as server:
         served = re.match(r"http://127\.0\.0\.1:(\d+)(/\S+)", server.readline())
         if served is None:
             raise PluginError(f"cannot start the web UI on {pod.node}")
         ports = f"{int(options[1] or 0) or ''}:{served[1]}"
-        with _started(call.kubectl("port-forward", "--address=127.0.0.1", pod.name, ports)) as forwarder:
+        with _spawn(call.kubectl("port-forward", "--address=127.0.0.1", pod.name, ports)) as forwarder:
             forwarded = re.search(r"127\.0\.0\.1:\d+", forwarder.readline())
             if forwarded is None:
                 raise PluginError(f"cannot forward a port to {pod.node}")
@@ -358,7 +358,7 @@ def _open_ui(call: Invocation, pod: Pod) -> int:
 
 
 @contextmanager
-def _started(command: list[str]) -> Iterator[IO[str]]:
+def _spawn(command: list[str]) -> Iterator[IO[str]]:
     """Runs kubectl for the duration of the `with` block, and yields its standard output."""
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:  # noqa: S603 - no shell is involved
         assert process.stdout is not None

@@ -112,10 +112,10 @@ def _show(document: dict[str, Any]) -> None:
 
 def _progress(document: dict[str, Any]) -> str:
     """Returns a progress line with the remaining addresses and what the daemon is waiting for."""
-    waits = ", ".join(f"{name} ({count})" for name, count in sorted(document["unacknowledged"].items()))
-    under_way = f"; transfers in progress to {waits}" if waits else ""
+    receivers = ", ".join(f"{name} ({count})" for name, count in sorted(document["unacknowledged"].items()))
+    transfers = f"; transfers in progress to {receivers}" if receivers else ""
     return (
-        f"{document['addresses']} addresses in {document['ranges']} ranges left{under_way}: {document['why']}"
+        f"{document['addresses']} addresses in {document['ranges']} ranges left{transfers}: {document['why']}"
     )
 
 

@@ -62,9 +62,9 @@ def sync(*, once: bool, dry_run: bool, **flags: Any) -> None:
     if dry_run:
         _show_differences(config)
     elif once:
-        _run(config, _once, quiet=True)
+        _run(config, _sync_once, quiet=True)
     else:
-        _run(config, lambda synchroniser: _follow(synchroniser, config))
+        _run(config, lambda synchroniser: _sync_continuously(synchroniser, config))
 
 
 @common("weaveipam netbox diff --config /etc/weaveipam/config.toml -o json", remote=False)
@@ -95,7 +95,7 @@ def _show_differences(config: NetBoxConfig) -> bool:
     return bool(rows)
 
 
-async def _once(synchroniser: Synchroniser) -> None:
+async def _sync_once(synchroniser: Synchroniser) -> None:
     """Synchronizes once and prints a summary. Raises `Failure` if there were problems."""
     from weaveipam.cli.output import emit, printable  # noqa: PLC0415 - slow to import
 
@@ -110,7 +110,7 @@ async def _once(synchroniser: Synchroniser) -> None:
         raise Failure(*map(printable, problems))
 
 
-async def _follow(synchroniser: Synchroniser, config: NetBoxConfig) -> None:
+async def _sync_continuously(synchroniser: Synchroniser, config: NetBoxConfig) -> None:
     """Synchronizes until the process is stopped, and serves metrics if an HTTP address is configured."""
     from weaveipam.integrations.netbox.metrics import serving  # noqa: PLC0415 - slow to import
     from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - slow to import

@@ -151,25 +151,25 @@ def _print_table(table: Table, *, wide: bool) -> None:
     fields = [
         column.rstrip("+?") for column in table.columns.split() if wide or _is_shown(column, table.rows)
     ]
-    heads = [field.upper() for field in fields]
-    write = _cell if wide else _short
+    headers = [field.upper() for field in fields]
+    write = _cell if wide else _format_short_cell
     rows = [[write(row.get(field)) for field in fields] for row in table.rows]
     numeric = [
         bool(table.rows) and all(type(row.get(field)) in {int, float} for row in table.rows)
         for field in fields
     ]
     if sys.stdout.isatty() and not wide:
-        _print_rich(heads, rows, numeric)
+        _print_rich(headers, rows, numeric)
     else:
-        _print_plain(heads, rows, numeric)
+        _print_plain(headers, rows, numeric)
 
 
 def _is_shown(column: str, rows: Sequence[Mapping[str, Any]]) -> bool:
     return column[-1] not in "+?" or (column[-1] == "?" and any(row.get(column[:-1]) for row in rows))
 
 
-def _print_plain(heads: list[str], rows: list[list[str]], numeric: list[bool]) -> None:
-    lines = [heads]
+def _print_plain(headers: list[str], rows: list[list[str]], numeric: list[bool]) -> None:
+    lines = [headers]
     for row in rows:
         lines += map(list, zip_longest(*(cell.split("\n") for cell in row), fillvalue=""))
     widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
@@ -181,71 +181,71 @@ def _print_plain(heads: list[str], rows: list[list[str]], numeric: list[bool]) -
         print("  ".join(cells).rstrip())
 
 
-def _print_rich(heads: list[str], rows: list[list[str]], numeric: list[bool]) -> None:
+def _print_rich(headers: list[str], rows: list[list[str]], numeric: list[bool]) -> None:
     """
     Prints a table that fits the terminal, by wrapping text but never addresses or numbers.
 
     If wrapping would cut a header, or take more lines than a vertical list of all cells, prints that list
     instead.
     """
-    widths = [max(map(len, column)) for column in zip(heads, *rows, strict=True)]
+    widths = [max(map(len, column)) for column in zip(headers, *rows, strict=True)]
     width = get_terminal_size().columns
     if sum(widths) + 2 * len(widths) > width:
-        rows = [[_one_a_line(cell) for cell in row] for row in rows]
-    table = _rich_table(heads, rows, numeric, width)
-    list_lines = (len(heads) + 1) * len(rows)
-    if rows and (table.count("\n") > list_lines or any(head not in table for head in heads)):
-        print("\n\n".join(_cells_below_each_other(heads, row, width) for row in rows))
+        rows = [[_one_address_per_line(cell) for cell in row] for row in rows]
+    table = _render_rich_table(headers, rows, numeric, width)
+    list_lines = (len(headers) + 1) * len(rows)
+    if rows and (table.count("\n") > list_lines or any(header not in table for header in headers)):
+        print("\n\n".join(_format_vertically(headers, row, width) for row in rows))
     else:
         sys.stdout.write(table)
 
 
-def _cells_below_each_other(heads: list[str], row: list[str], width: int) -> str:
+def _format_vertically(headers: list[str], row: list[str], width: int) -> str:
     """Formats a row vertically, with each cell on its own line after its column header."""
-    indent = max(map(len, heads)) + 2
+    indent = max(map(len, headers)) + 2
     lines: list[str] = []
-    for head, cell in zip(heads, row, strict=True):
-        folded: list[str] = []
+    for header, cell in zip(headers, row, strict=True):
+        wrapped: list[str] = []
         for part in cell.split("\n"):
             hanging = "  " if part.startswith("- ") else ""
-            folded += wrap(part, max(3, width - indent), subsequent_indent=hanging, break_on_hyphens=False)
-        lines += [f"{label:{indent}}{line}" for label, line in zip_longest([head], folded, fillvalue="")]
+            wrapped += wrap(part, max(3, width - indent), subsequent_indent=hanging, break_on_hyphens=False)
+        lines += [f"{label:{indent}}{line}" for label, line in zip_longest([header], wrapped, fillvalue="")]
     return "\n".join(lines)
 
 
-def _rich_table(heads: list[str], rows: list[list[str]], numeric: list[bool], width: int) -> str:
+def _render_rich_table(headers: list[str], rows: list[list[str]], numeric: list[bool], width: int) -> str:
     """Renders a table with rich. It exceeds `width` only if an address or number would have to be split."""
     from rich.console import Console  # noqa: PLC0415 - slow to import, and only for terminals
     from rich.table import Table as RichTable  # noqa: PLC0415 - slow to import
     from rich.text import Text  # noqa: PLC0415 - slow to import
 
-    drawn = RichTable(box=None, pad_edge=False, padding=(0, 2, 0, 0))
-    for index, (head, right) in enumerate(zip(heads, numeric, strict=True)):
-        whole = [
+    table = RichTable(box=None, pad_edge=False, padding=(0, 2, 0, 0))
+    for index, (header, right) in enumerate(zip(headers, numeric, strict=True)):
+        unbreakable = [
             cell for row in rows for cell in row[index].split("\n") if right or _UNBROKEN.fullmatch(cell)
         ]
-        drawn.add_column(
-            head,
+        table.add_column(
+            header,
             justify="right" if right else "left",
             overflow="fold",
-            no_wrap=bool(whole),
-            min_width=max(map(len, whole), default=None),
+            no_wrap=bool(unbreakable),
+            min_width=max(map(len, unbreakable), default=None),
         )
     for row in rows:
-        drawn.add_row(*(Text(cell) for cell in row))
+        table.add_row(*(Text(cell) for cell in row))
     console = Console(width=width)
     with console.capture() as captured:
-        console.print(drawn, crop=False)
+        console.print(table, crop=False)
     return captured.get()
 
 
-def _one_a_line(cell: str) -> str:
+def _one_address_per_line(cell: str) -> str:
     """Breaks a list or range of addresses into one address per line. Other cells are returned unchanged."""
     is_list = _UNBROKEN.fullmatch(cell) and "T" not in cell
     return re.sub("([,-])(?=.)", "\\1\n", cell) if is_list else cell
 
 
-def _short(value: object) -> str:
+def _format_short_cell(value: object) -> str:
     """Formats a value like `_cell`, but abbreviates large counts."""
     return short_count(value) if type(value) is int else _cell(value)
 

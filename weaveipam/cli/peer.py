@@ -107,7 +107,7 @@ def remove(
     body: dict[str, Any] = {"force": force}
     if survivors is not None:
         body["survivors"] = [name for name in survivors.split(",") if name]
-    until = time.monotonic() + timeout
+    deadline = time.monotonic() + timeout
     last = ""
     identities = names
     while True:
@@ -118,17 +118,17 @@ def remove(
         except Failure as failure:
             # Retry only if the daemon has responded before. It may be restarting, in which case it does not
             # know all member names yet.
-            if not last or time.monotonic() >= until:
+            if not last or time.monotonic() >= deadline:
                 raise
             last = print_progress(f"weaveipam: {failure.message}; retrying", last)
         else:
             identities = _identities_of(identities, view["fenced"])
             if _is_done(view, identities):
-                if _finish(names, view["removed"], until):
+                if _finish(names, view["removed"], deadline):
                     _handle_durable(view["removed"], release=release_durable, had_survivors=bool(survivors))
                     return
                 identities = names  # a newer identity has just stopped too, so remove it once it is dead
-            last = _report(view, names, identities, last, is_late=time.monotonic() >= until)
+            last = _report(view, names, identities, last, is_late=time.monotonic() >= deadline)
         time.sleep(POLL_S)
 
 
@@ -157,7 +157,7 @@ def _report(
         progress = final = f"{_closed_progress(view, names)}; {CLOSED_CONTINUES}"
     else:
         progress = _progress(view)
-        final = f"{progress}; {_what_next(view, names)}"
+        final = f"{progress}; {_next_step(view, names)}"
     if is_late:
         raise Failure(f"not removed yet: {final}", *advice)
     return print_progress("\n".join(f"weaveipam: {line}" for line in (progress, *advice)), last)
@@ -185,45 +185,47 @@ def _identities_of(names: Sequence[str], fenced: Sequence[Mapping[str, Any]]) ->
 
 def _is_done(view: Mapping[str, Any], identities: Sequence[str]) -> bool:
     """Returns whether all `identities` are removed, and no newer identity of theirs is pending."""
-    under_way = _named(view["fenced"]).union(view["awaited"])
-    return _named(view["removed"]) >= set(identities) and under_way.isdisjoint(identities)
+    pending = _names_and_identities(view["fenced"]).union(view["awaited"])
+    return _names_and_identities(view["removed"]) >= set(identities) and pending.isdisjoint(identities)
 
 
 def _is_closed(view: Mapping[str, Any], identities: Sequence[str]) -> bool:
     """Returns whether the removal of all `identities` is decided, but some addresses are not yet freed."""
-    closed, removed = _named(view.get("closed", ())), _named(view["removed"])
-    is_later_awaited = not set(identities).isdisjoint(view["awaited"])
-    return not closed.isdisjoint(identities) and closed | removed >= set(identities) and not is_later_awaited
+    closed, removed = _names_and_identities(view.get("closed", ())), _names_and_identities(view["removed"])
+    is_newer_awaited = not set(identities).isdisjoint(view["awaited"])
+    return not closed.isdisjoint(identities) and closed | removed >= set(identities) and not is_newer_awaited
 
 
-def _later(names: Sequence[str], removed: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def _newer_identities(names: Sequence[str], removed: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """Returns the members that have one of these names, but an identity that has not been removed."""
-    over = {member["incarnation"] for member in removed}
+    removed_incarnations = {member["incarnation"] for member in removed}
     return [
         member
         for member in ask("GET", "/v1/members")
-        if member["name"] in names and member["state"] != "left" and member["incarnation"] not in over
+        if member["name"] in names
+        and member["state"] != "left"
+        and member["incarnation"] not in removed_incarnations
     ]
 
 
-def _finish(names: Sequence[str], removed: Sequence[Mapping[str, Any]], until: float) -> bool:
+def _finish(names: Sequence[str], removed: Sequence[Mapping[str, Any]], deadline: float) -> bool:
     """
     Prints the removed identities, and returns True.
 
     Returns False without printing if a newer identity is not responding either, and there is still time to
-    remove it before the deadline `until`.
+    remove it before `deadline`.
     """
-    later = _later(names, removed)
-    if any(member["state"] != "alive" for member in later) and time.monotonic() < until:
+    newer = _newer_identities(names, removed)
+    if any(member["state"] != "alive" for member in newer) and time.monotonic() < deadline:
         return False
     emit(removed, Table(REMOVED_COLUMNS, removed))
-    _name_later(later)
+    _report_newer_identities(newer)
     return True
 
 
-def _name_later(later: Sequence[Mapping[str, Any]]) -> None:
+def _report_newer_identities(newer: Sequence[Mapping[str, Any]]) -> None:
     """Warns about newer identities that remain. Raises `Failure` if one of them is not responding either."""
-    for member in later:
+    for member in newer:
         remedy = f"weaveipam peer remove {_identity(member)}"
         if member["state"] != "alive":
             raise Failure(
@@ -236,7 +238,7 @@ def _name_later(later: Sequence[Mapping[str, Any]]) -> None:
         )
 
 
-def _named(identities: Sequence[Mapping[str, Any]]) -> set[str]:
+def _names_and_identities(identities: Sequence[Mapping[str, Any]]) -> set[str]:
     """Returns both forms of each identity: `NAME` and `NAME#INCARNATION`."""
     return {name for member in identities for name in (member["name"], _identity(member))}
 
@@ -245,16 +247,16 @@ def _identity(member: Mapping[str, Any]) -> str:
     return f"{member['name']}#{member['incarnation']}"
 
 
-def _what_next(view: Mapping[str, Any], names: Sequence[str]) -> str:
+def _next_step(view: Mapping[str, Any], names: Sequence[str]) -> str:
     """Returns what the user should do about a removal that has not completed in time."""
     if view.get("needs_survivors"):
         return "repeat the command with all remaining daemons in --survivors"
     # A pool change can also be waiting for a daemon whose removal has not begun, so an awaited name implies a
     # newer identity only if an earlier one is fenced or removed.
-    has_earlier = _named([*view["fenced"], *view["removed"]])
-    later = ", ".join(name for name in names if name in view["awaited"] and name in has_earlier)
-    if later:
-        return f"{later} has a newer identity, which is not removed. If its host is down, repeat the command"
+    has_earlier = _names_and_identities([*view["fenced"], *view["removed"]])
+    newer = ", ".join(name for name in names if name in view["awaited"] and name in has_earlier)
+    if newer:
+        return f"{newer} has a newer identity, which is not removed. If its host is down, repeat the command"
     if any("#" in name for name in view["awaited"]):
         return (
             "NAME#NUMBER is an earlier identity, which cannot respond. Once no pod has an address from it, "

@@ -72,15 +72,15 @@ def table_of_options(name: str, options: Mapping[str, Any]) -> dict[str, Any]:
         raise Failure(f"{options['file'].name} describes pool {table['name']}, not {name}")
     settings = {
         **{key: value for key, value in options.items() if key in SETTINGS},
-        "dns": _given({setting.key: options.get(setting.key) for setting in DNS_SETTINGS}),
-        "routes": [_route(text) for text in options["routes"]],
-        "labels": dict(_label(text) for text in options["labels"]),
-        "preallocate": _preallocated(options["preallocate"]),
+        "dns": _drop_unset({setting.key: options.get(setting.key) for setting in DNS_SETTINGS}),
+        "routes": [_parse_route(text) for text in options["routes"]],
+        "labels": dict(_parse_label(text) for text in options["labels"]),
+        "preallocate": _parse_preallocations(options["preallocate"]),
     }
-    return table | _given(settings)
+    return table | _drop_unset(settings)
 
 
-def _given(options: Mapping[str, Any]) -> dict[str, Any]:
+def _drop_unset(options: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the options that the user has specified, by dropping None and empty collections."""
     return {key: value for key, value in options.items() if value is not None and value not in ((), [], {})}
 
@@ -105,12 +105,12 @@ def _read(file: IO[bytes]) -> dict[str, Any]:
     return shown if isinstance(shown, dict) else table
 
 
-def _route(text: str) -> dict[str, str]:
+def _parse_route(text: str) -> dict[str, str]:
     destination, _, gateway = text.partition("=")
     return {"dst": destination, "gw": gateway} if gateway else {"dst": destination}
 
 
-def _label(text: str) -> tuple[str, str | None]:
+def _parse_label(text: str) -> tuple[str, str | None]:
     """Splits `K=V` into a key and a value. For `K-`, the value is None, which removes the label."""
     key, equals, value = text.partition("=")
     if not equals and not text.endswith("-"):
@@ -118,7 +118,7 @@ def _label(text: str) -> tuple[str, str | None]:
     return (key, value) if equals else (text[:-1], None)
 
 
-def _preallocated(texts: Sequence[str]) -> dict[str, list[str] | None]:
+def _parse_preallocations(texts: Sequence[str]) -> dict[str, list[str] | None]:
     """Groups `NAME=ADDRESS` values by name. `NAME=` maps to None, which removes the name's addresses."""
     names: dict[str, list[str] | None] = {}
     for text in texts:

@@ -37,13 +37,13 @@ def restored(*, config: Path | None, data_dir: str | None) -> None:
     """
     values = {"data_dir": data_dir, "socket": socket_flag()}
     loaded = configured(partial(load, values, os.environ, config, host_name=socket.gethostname()))
-    place = loaded.data_dir
+    directory = loaded.data_dir
     with failing_on(OSError, ConfigError):
-        if not (place / STORE_NAME).exists():
+        if not (directory / STORE_NAME).exists():
             raise Failure(
-                f"{place} contains no weaveipam database. Specify the data directory with --data-dir"
+                f"{directory} contains no weaveipam database. Specify the data directory with --data-dir"
             )
-        with DaemonLock.acquire(place, loaded.socket.parent):
-            (place / RESTORED_NAME).touch()
-            files.sync(place)
-    print(f"{place} is marked as restored. The daemon takes a new identity when it starts.")
+        with DaemonLock.acquire(directory, loaded.socket.parent):
+            (directory / RESTORED_NAME).touch()
+            files.sync(directory)
+    print(f"{directory} is marked as restored. The daemon takes a new identity when it starts.")

@@ -99,9 +99,9 @@ def routes(
             raise Failure("--install-cni installs a pod network, but routes.pod_network is off. Remove one")
         with_1_1 = offers_1_1(loaded.cni_version, cni_network, "--cni-network")
         place = partial(place_routed, conf_dir, Path(loaded.socket), network=cni_network, with_1_1=with_1_1)
-        _follow(loaded, conf_dir, place, migration_labels)
+        _run_routes(loaded, conf_dir, place, migration_labels)
     else:
-        _follow(loaded, conf_dir, None)
+        _run_routes(loaded, conf_dir, None)
 
 
 def _check(config: RoutesConfig) -> None:
@@ -130,7 +130,9 @@ def _remove(config: RoutesConfig) -> None:
         raise Failure(f"cannot remove routes: {error.strerror}") from None
 
 
-def _follow(config: RoutesConfig, conf_dir: Path, place: Place | None, labels: Path | None = None) -> None:
+def _run_routes(
+    config: RoutesConfig, conf_dir: Path, place: Place | None, labels: Path | None = None
+) -> None:
     """
     Runs the routing loop until SIGTERM or SIGINT.
 
@@ -153,11 +155,11 @@ def _follow(config: RoutesConfig, conf_dir: Path, place: Place | None, labels: P
         switch.start()
         ready = switch.set_ready
         checks.append(switch.findings)
-    follower = RoutesLoop(config, log, ready, lambda: [report for check in checks for report in check()])
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: follower.end())
+    routes_loop = RoutesLoop(config, log, ready, lambda: [report for check in checks for report in check()])
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(signal_number, lambda *_: routes_loop.end())
     try:
-        follower.run()
+        routes_loop.run()
     except OSError as error:
         raise Failure(f"cannot maintain routes: {error.strerror}") from None
 

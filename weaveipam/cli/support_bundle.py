@@ -75,8 +75,8 @@ class _Contents:
     missing: dict[str, str] = field(default_factory=dict)
     """The API paths whose responses could not be recorded, each with the reason."""
 
-    def add(self, name: str, content: bytes, meaning: str) -> None:
-        self.files[name], self.meanings[name] = content, meaning
+    def add(self, name: str, content: bytes, description: str) -> None:
+        self.files[name], self.meanings[name] = content, description
 
     def document(self, path: str) -> Any:
         """Returns the decoded response for an API path, or None if it was not recorded."""
@@ -104,27 +104,33 @@ def support_bundle(*, file: str | None, config: Path | None) -> None:
     tokens. If the daemon is not running, the command reads its data directory instead.
     """
     contents = _Contents()
-    trouble = _ask_daemon(contents)
-    if trouble:
-        _read_disk(contents, config or (CONFIG_FILE if CONFIG_FILE.exists() else None), trouble)
+    status_error = _ask_daemon(contents)
+    if status_error:
+        _read_disk(contents, config or (CONFIG_FILE if CONFIG_FILE.exists() else None), status_error)
     _read_log(contents)
     at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     node = str((contents.document("/v1/status") or {"name": socket.gethostname()})["name"])
-    notes = {"at": at, "node": node, "version": __version__, "trouble": trouble, "missing": contents.missing}
+    notes = {
+        "at": at,
+        "node": node,
+        "version": __version__,
+        "trouble": status_error,
+        "missing": contents.missing,
+    }
     contents.add(NOTES, _json(notes), "when and where this was written, and what is missing")
     name = re.sub(r"[^\w.-]", "_", f"weaveipam-{node}-{at.replace(':', '')}")
     path = file or f"{name}.tar.gz"
     _write(path, name, _without_secrets(contents))
     if path != "-":
-        _list_files(path, contents, trouble)
+        _list_files(path, contents, status_error)
 
 
 def _ask_daemon(contents: _Contents) -> str:
     """Records the daemon's responses. Returns why its status is unavailable, or "" if it is available."""
     daemon = client()
-    for path, meaning in ANSWERS.items():
+    for path, description in ANSWERS.items():
         try:
-            contents.add(_file_of(path), daemon.fetch(path), meaning)
+            contents.add(_file_of(path), daemon.fetch(path), description)
         except DaemonError as error:
             if isinstance(error, UnreachableError) and not contents.files:
                 return str(error)
@@ -132,7 +138,7 @@ def _ask_daemon(contents: _Contents) -> str:
     return contents.missing.get("/v1/status", "")
 
 
-def _read_disk(contents: _Contents, file: Path | None, trouble: str) -> None:
+def _read_disk(contents: _Contents, file: Path | None, status_error: str) -> None:
     """
     Adds the configuration file and the stored state of a daemon that cannot report its status.
 
@@ -141,18 +147,18 @@ def _read_disk(contents: _Contents, file: Path | None, trouble: str) -> None:
     from weaveipam.config.config import load  # noqa: PLC0415 - slow to import
     from weaveipam.daemon.offline import stored_answers  # noqa: PLC0415 - slow to import
 
-    why = trouble
+    why = status_error
     try:
         if file is not None:
             contents.add(f"config{file.suffix}", file.read_bytes(), f"the file {file}")
         config = load({}, os.environ, file, host_name=socket.gethostname())
-        for path, document in stored_answers(config, trouble).items():
+        for path, document in stored_answers(config, status_error).items():
             if _file_of(path) not in contents.files:
                 contents.add(_file_of(path), _json(document), f"{ANSWERS[path]}, as on the disk")
         if contents.document("/v1/status") is None:
-            why = f"{trouble}; {config.data_dir} contains no daemon data. Specify the daemon's --config"
+            why = f"{status_error}; {config.data_dir} contains no daemon data. Specify the daemon's --config"
     except (OSError, WeaveipamError) as error:
-        why = f"{trouble}; {error}"
+        why = f"{status_error}; {error}"
     contents.missing = {path: why for path in ANSWERS if _file_of(path) not in contents.files}
 
 
@@ -202,13 +208,15 @@ def _write(path: str, directory: str, files: Mapping[str, bytes]) -> None:
         raise Failure(f"cannot write {path}: {error.strerror}") from None
 
 
-def _list_files(path: str, contents: _Contents, trouble: str) -> None:
+def _list_files(path: str, contents: _Contents, status_error: str) -> None:
     """Prints the path of the archive, and the files that it contains."""
-    rows = [{"file": name, "contents": meaning} for name, meaning in sorted(contents.meanings.items())]
-    facts = {"archive": path} | ({"the daemon did not answer": trouble} if trouble else {})
+    rows = [
+        {"file": name, "contents": description} for name, description in sorted(contents.meanings.items())
+    ]
+    facts = {"archive": path} | ({"the daemon did not answer": status_error} if status_error else {})
     if LOG not in contents.files:
         facts["without"] = "the log, which is not in the systemd journal. Attach it separately"
-    emit({"archive": path, "trouble": trouble, "files": rows}, Table("file contents", rows), facts=facts)
+    emit({"archive": path, "trouble": status_error, "files": rows}, Table("file contents", rows), facts=facts)
 
 
 def _file_of(path: str) -> str:

@@ -49,11 +49,11 @@ async def _serve(listening: socket.socket) -> None:
     from weaveipam.daemon.http.web_ui import Login  # noqa: PLC0415 - see above
 
     token = secrets.token_urlsafe(24)
-    ended = stop_event()
-    serving = await serve(application(client().endpoint, Login(token, HINT, once=True)), [listening])
+    stopped = stop_event()
+    server = await serve(application(client().endpoint, Login(token, HINT, once=True)), [listening])
     try:
         # Browsers do not send the URL fragment, so the token does not appear in any log.
         print(f"http://{HOST}:{listening.getsockname()[1]}/#token={token}", flush=True)
-        await ended.wait()
+        await stopped.wait()
     finally:
-        await serving.cleanup()
+        await server.cleanup()

@@ -67,31 +67,33 @@ def uninstall(*, root: Path, wait: bool, force: bool, bin_dir: str, conf_dir: st
     places = [(bin_dir.strip("/"), conf_dir.strip("/"))] if bin_dir else PLACES
     last = ""
     with failing_on(OSError):
-        while (obstacle := _obstacle(root, places) or _docker_obstacle(root, force=force)) is not None:
+        while (
+            obstacle := _find_obstacle(root, places) or _find_docker_obstacle(root, force=force)
+        ) is not None:
             if not wait:
                 raise Failure(obstacle)
             last = print_progress(f"waiting: {obstacle}", last)
-            _let_runtimes_delete(root, places)
+            _restore_cni_config(root, places)
             _keep_node_ready(root, places)
             time.sleep(_PAUSE_S)
-        for sentence in _remove_all(root, places, force=force):
-            print(sentence.replace(f"{root}/", "/") if root != Path("/") else sentence, flush=True)
+        for message in _remove_all(root, places, force=force):
+            print(message.replace(f"{root}/", "/") if root != Path("/") else message, flush=True)
 
 
-def _obstacle(root: Path, places: Sequence[tuple[str, str]]) -> str | None:
+def _find_obstacle(root: Path, places: Sequence[tuple[str, str]]) -> str | None:
     """Describes a process or pod that must stop first, or returns None if nothing blocks the uninstall."""
     from weaveipam.routing.state import NAME, StateFile  # noqa: PLC0415 - slow to import
 
-    socket = _below(root, DEFAULT_SOCKET)
-    if _answers(socket):
+    socket = _host_path(root, DEFAULT_SOCKET)
+    if _daemon_responds(socket):
         return "the daemon is running on this host. Stop it first"
     if socket.with_name(NAME).exists() and not StateFile(str(socket)).lock():
         return "weaveipam routes is running on this host. Stop it first"
-    pods = attached_pods(root, [root / programs for programs, _ in places])
-    return f"pods have addresses from weaveipam: {_some(pods)}. Delete them first" if pods else None
+    pods = attached_pods(root, [root / plugin_dir for plugin_dir, _ in places])
+    return f"pods have addresses from weaveipam: {_list_names(pods)}. Delete them first" if pods else None
 
 
-def _docker_obstacle(root: Path, *, force: bool) -> str | None:
+def _find_docker_obstacle(root: Path, *, force: bool) -> str | None:
     """
     Describes the Docker containers that must stop first, or returns None if there are none.
 
@@ -105,26 +107,30 @@ def _docker_obstacle(root: Path, *, force: bool) -> str | None:
 
     names, advice = asyncio.run(running_containers(root / "run")), "Stop them first"
     if names is None and not force:
-        names = stored_containers(_below(root, DATA_DIR) / STORE_NAME)
+        names = stored_containers(_host_path(root, DATA_DIR) / STORE_NAME)
         advice = "Start dockerd, and stop them. If they are gone, use --force"
-    return f"Docker's containers have addresses from weaveipam: {_some(names)}. {advice}" if names else None
+    return (
+        f"Docker's containers have addresses from weaveipam: {_list_names(names)}. {advice}"
+        if names
+        else None
+    )
 
 
-def _some(names: Sequence[str]) -> str:
+def _list_names(names: Sequence[str]) -> str:
     more = f" and {len(names) - PODS_SHOWN} more" if len(names) > PODS_SHOWN else ""
     return ", ".join(names[:PODS_SHOWN]) + more
 
 
-def _let_runtimes_delete(root: Path, places: Sequence[tuple[str, str]]) -> None:
+def _restore_cni_config(root: Path, places: Sequence[tuple[str, str]]) -> None:
     """Restores a missing CNI configuration, without which the container runtime cannot delete our pods."""
     # Secondary interfaces do not mean that weaveipam is the pod network.
     if not attached_pods(root, with_multus=False):
         return
     socket = Path(DEFAULT_SOCKET).with_name(CNI_SOCKET_NAME)
-    for programs, networks in places:
-        if install.put_back_conflist(root / programs, root / networks, socket):
+    for plugin_dir, config_dir in places:
+        if install.put_back_conflist(root / plugin_dir, root / config_dir, socket):
             print(
-                f"put a network configuration into /{networks}: runtimes need it to delete pods", flush=True
+                f"put a network configuration into /{config_dir}: runtimes need it to delete pods", flush=True
             )
 
 
@@ -134,14 +140,14 @@ def _keep_node_ready(root: Path, places: Sequence[tuple[str, str]]) -> None:
 
     Those calls fail without the daemon, which makes Kubernetes evict the running pods.
     """
-    if _answers(_below(root, DEFAULT_SOCKET)):
+    if _daemon_responds(_host_path(root, DEFAULT_SOCKET)):
         return
-    for _, networks in places:
-        if install.withdraw_1_1(root / networks):
-            print(f"took CNI 1.1.0 out of /{networks}, so the node stays ready", flush=True)
+    for _, config_dir in places:
+        if install.withdraw_1_1(root / config_dir):
+            print(f"took CNI 1.1.0 out of /{config_dir}, so the node stays ready", flush=True)
 
 
-def _answers(socket: Path) -> bool:
+def _daemon_responds(socket: Path) -> bool:
     """Returns whether a daemon responds on this socket, even if only with an error."""
     try:
         Transport(str(socket)).ask("GET", "/v1/status")
@@ -156,12 +162,12 @@ def _remove_all(root: Path, places: Sequence[tuple[str, str]], *, force: bool) -
     """Removes all files and network configuration, and yields a message about each item."""
     from weaveipam.routing.cleanup import undo_kernel  # noqa: PLC0415 - slow to import
 
-    for programs, networks in places:
-        removed, kept = install.uninstall(root / programs, root / networks, force=force)
+    for plugin_dir, config_dir in places:
+        removed, kept = install.uninstall(root / plugin_dir, root / config_dir, force=force)
         yield from (f"removed {path}" for path in removed)
         yield from (f"kept {path}: {reason}. To remove it, use --force" for path, reason in kept.items())
     yield from undo_kernel(RoutesConfig())
-    for directory in (_below(root, DATA_DIR), _below(root, DEFAULT_SOCKET).parent):
+    for directory in (_host_path(root, DATA_DIR), _host_path(root, DEFAULT_SOCKET).parent):
         paths = list(directory.iterdir()) if directory.is_dir() else []
         for path in paths:
             if path.is_dir() and not path.is_symlink():
@@ -172,6 +178,6 @@ def _remove_all(root: Path, places: Sequence[tuple[str, str]], *, force: bool) -
             yield f"removed all files in {directory}"
 
 
-def _below(root: Path, path: str | Path) -> Path:
+def _host_path(root: Path, path: str | Path) -> Path:
     """Returns the location of an absolute host path when the host's file system is mounted at `root`."""
     return root / Path(path).relative_to("/")

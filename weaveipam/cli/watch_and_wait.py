@@ -35,7 +35,7 @@ def watchable(command: F) -> F:
         last = ""
         try:
             while True:
-                last = _show_again(lambda: command(*arguments, **options), last)
+                last = _refresh(lambda: command(*arguments, **options), last)
                 time.sleep(WATCH_S)
         except KeyboardInterrupt:
             return
@@ -72,16 +72,16 @@ def repeat_until(attempt: Callable[[], str], timeout_s: float) -> None:
     while True:
         failure: Failure | None = None
         try:
-            missing = attempt()
+            reason = attempt()
         except Failure as error:
-            failure, missing = error, error.message
-        if not missing:
+            failure, reason = error, error.message
+        if not reason:
             return
         if time.monotonic() >= deadline:
             if failure is not None:
                 raise failure
             return
-        if not same_reason(line := f"weaveipam: waiting: {missing}", last):
+        if not same_reason(line := f"weaveipam: waiting: {reason}", last):
             last = print_progress(line, last)
         time.sleep(WAIT_S)
 
@@ -93,7 +93,7 @@ class _Screen(io.StringIO):
         return sys.__stdout__ is not None and sys.__stdout__.isatty()
 
 
-def _show_again(command: Callable[[], None], last: str) -> str:
+def _refresh(command: Callable[[], None], last: str) -> str:
     """Runs a command, and prints its output if that differs from `last`. Returns the output."""
     screen, notes = _Screen(), io.StringIO()
     with redirect_stdout(screen), redirect_stderr(notes):

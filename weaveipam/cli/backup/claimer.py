@@ -67,10 +67,12 @@ class BackupClaimer(RecordClaimer):
                 if record.node in members.names and record.node not in members.unable
                 else self.node
             )
-        holder = next(filter(None, (self._block_holder(record.network, it) for it in record.addresses)), "")
+        holder = next(
+            filter(None, (self._block_holder(record.network, address) for address in record.addresses)), ""
+        )
         if record.node in members.names:
             return holder if holder == self.node and record.node in self._chosen else record.node
-        if any(self._divided_pool(record.network, each) for each in record.addresses):
+        if any(self._per_node_pool(record.network, each) for each in record.addresses):
             owners = (name for (name, _), _ in self._runs(record.network, record.addresses[0]))
             return holder or next(owners, self.node)
         return self.node
@@ -116,7 +118,7 @@ class BackupClaimer(RecordClaimer):
     def _check_blocks(self, record: AllocationRecord, target: str) -> Result | None:
         """Returns a failure if a `per_node` pool cannot serve a record on the `target` node."""
         for each in record.addresses:
-            pool = self._divided_pool(record.network, each)
+            pool = self._per_node_pool(record.network, each)
             if pool is None:
                 continue
             if record.unique_name:
@@ -144,14 +146,14 @@ class BackupClaimer(RecordClaimer):
             return Result.failed(Reason.INVALID, str(error))
         return Result.failed(queries.reason, queries.detail) if isinstance(queries, Refusal) else None
 
-    def _divided_pool(self, network: str, each: RecordedRange) -> Pool | None:
+    def _per_node_pool(self, network: str, each: RecordedRange) -> Pool | None:
         """Returns the pool that contains an address if the pool has `per_node` blocks, otherwise None."""
         found = self._find_pool(network, each) if self._index.divided else None
         return found[0] if found and block_size(found[0], each.family) else None
 
     def _block_holder(self, network: str, each: RecordedRange) -> str:
         """Returns the node whose block of a `per_node` pool contains an address, or an empty string."""
-        if (pool := self._divided_pool(network, each)) is None:
+        if (pool := self._per_node_pool(network, each)) is None:
             return ""
         size = block_size(pool, each.family)
         return self._blocks.get(

@@ -138,8 +138,10 @@ def restore(
     for node in sorted(set(nodes) - known):
         others = listed(sorted(known)) or "none"
         note(f"the backup has no allocations of node {node}. Nodes with allocations: {others}")
-    done = restore_backup(contents, nodes, replace_pools=replace_pools, dry_run=dry_run, timeout_s=timeout)
-    _show(contents, done, dry_run=dry_run)
+    restoration = restore_backup(
+        contents, nodes, replace_pools=replace_pools, dry_run=dry_run, timeout_s=timeout
+    )
+    _show(contents, restoration, dry_run=dry_run)
 
 
 def _write(file: str, contents: Backup) -> None:
@@ -203,24 +205,28 @@ def _row(kind: str, name: str, result: Result, record: AllocationRecord | None =
     }
 
 
-def _show(contents: Backup, done: Restoration, *, dry_run: bool) -> None:
+def _show(contents: Backup, restoration: Restoration, *, dry_run: bool) -> None:
     """Prints the results of a restore. Raises `Failure` if any entry could not be restored."""
     results: dict[str, Sequence[Result]] = {
-        "networks": [*done.networks.values()],
-        "pools": [*done.pools.results.values()],
-        "allocations": [result for _, result in done.allocations],
+        "networks": [*restoration.networks.values()],
+        "pools": [*restoration.pools.results.values()],
+        "allocations": [result for _, result in restoration.allocations],
     }
     counts = {}
     for kind, entries in results.items():
         found = Counter(result.outcome for result in entries)
         counts[kind] = {str(outcome): found[outcome] for outcome in Outcome}
     conflicts = [
-        *(_row("network", name, result) for name, result in done.networks.items() if result.reason),
-        *(_row("pool", name, result) for name, result in done.pools.results.items() if result.reason),
-        *(_row("allocation", it.key, result, it) for it, result in done.allocations if result.reason),
+        *(_row("network", name, result) for name, result in restoration.networks.items() if result.reason),
+        *(_row("pool", name, result) for name, result in restoration.pools.results.items() if result.reason),
+        *(
+            _row("allocation", entry.key, result, entry)
+            for entry, result in restoration.allocations
+            if result.reason
+        ),
     ]
-    pools = done.pools.pools
-    changes = [_pool_row(pools[name], action) for name, action in done.pools.actions.items()]
+    pools = restoration.pools.pools
+    changes = [_pool_row(pools[name], action) for name, action in restoration.pools.actions.items()]
     holds = {pool.name: [format_range(*each) for each in hold] for pool in pools if (hold := hold_of(pool))}
     facts = {"backup": f"cluster {contents.cluster_id}, taken {contents.created}"}
     if dry_run:
@@ -229,7 +235,9 @@ def _show(contents: Backup, done: Restoration, *, dry_run: bool) -> None:
         facts["from replicas"] = listed(contents.from_replicas)
     if holds:
         facts["still held"] = "; ".join(f"{listed(texts)} in pool {name}" for name, texts in holds.items())
-    tables = [Table("kind restored present failed", [{"kind": kind, **it} for kind, it in counts.items()])]
+    tables = [
+        Table("kind restored present failed", [{"kind": kind, **entry} for kind, entry in counts.items()])
+    ]
     tables += [Table(CONFLICT_COLUMNS, conflicts)] if conflicts else []
     tables += [Table(POOL_COLUMNS, changes)] if changes and dry_run else []
     document = {"dry_run": dry_run, **counts, "conflicts": conflicts, "pool_changes": changes, "holds": holds}

@@ -32,7 +32,11 @@ class Addresses:
     @classmethod
     def of(cls, records: Iterable[AllocationRecord]) -> Addresses:
         """Returns the set of all addresses in the records."""
-        return cls((RingId(it.network, each.family), each.range) for it in records for each in it.addresses)
+        return cls(
+            (RingId(record.network, each.family), each.range)
+            for record in records
+            for each in record.addresses
+        )
 
     def within(self, network: str, family: Family, addresses: Range) -> tuple[Range, ...]:
         """Returns the parts of the set that lie within a range, sorted."""

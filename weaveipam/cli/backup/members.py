@@ -42,16 +42,23 @@ def read_members(local: str) -> Members:
     unanswered = [member for member in probe["unanswered"] if not member["earlier"]]
     silent = {member["name"] for member in unanswered if member["seconds_in_state"] is not None}
     members = [
-        it for it in ask("GET", "/v1/members") if not (it["removed"] or it["closed"] or it["state"] == "left")
+        member
+        for member in ask("GET", "/v1/members")
+        if not (member["removed"] or member["closed"] or member["state"] == "left")
     ]
-    running = frozenset((it["name"], it["incarnation"]) for it in members if it["name"] not in silent)
+    running = frozenset(
+        (member["name"], member["incarnation"]) for member in members if member["name"] not in silent
+    )
     electors = {
-        Peer(it["name"], int(it["incarnation"], 16)): (it["name"], it["incarnation"]) in running
-        for it in ask("GET", "/v1/decisions")["electors"]
+        Peer(member["name"], int(member["incarnation"], 16)): (member["name"], member["incarnation"])
+        in running
+        for member in ask("GET", "/v1/decisions")["electors"]
     }
     unable = {
-        it["name"]: f"did not respond ({state_of(it)})" if it["name"] in silent else "runs an earlier release"
-        for it in unanswered
+        member["name"]: f"did not respond ({state_of(member)})"
+        if member["name"] in silent
+        else "runs an earlier release"
+        for member in unanswered
     }
     has_quorum = RULES.is_majority(electors, [peer for peer, runs in electors.items() if runs])
-    return Members(local, frozenset(it["name"] for it in members), running, unable, has_quorum)
+    return Members(local, frozenset(member["name"] for member in members), running, unable, has_quorum)

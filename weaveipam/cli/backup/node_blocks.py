@@ -81,13 +81,17 @@ def predict_blocks(pools: Iterable[Pool], nodes: Sequence[str]) -> Blocks:
                 each for part in parts for each in subtract([part.range], (*part.excluded, *part.reserved))
             )
             starts = (
-                at for each in usable_blocks(free, node_block) for at in range(each.start, each.stop, size)
+                start
+                for each in usable_blocks(free, node_block)
+                for start in range(each.start, each.stop, size)
             )
             held = {each.range.start: each.node for each in pool.held_blocks if each.family is ring.family}
-            chosen = {at: node for at, node in held.items() if node in nodes}
-            spare = chain((at for at in starts if at not in held), sorted(held.keys() - chosen.keys()))
+            chosen = {start: node for start, node in held.items() if node in nodes}
+            spare = chain(
+                (start for start in starts if start not in held), sorted(held.keys() - chosen.keys())
+            )
             chosen |= dict(zip(spare, sorted({*nodes} - {*chosen.values()}), strict=False))
-            found |= {(pool.name, ring, at): node for at, node in chosen.items()}
+            found |= {(pool.name, ring, start): node for start, node in chosen.items()}
     return found
 
 

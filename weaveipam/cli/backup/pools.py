@@ -97,11 +97,13 @@ class PoolRestorer:
         for pool in self.pools.listed:  # existing pools come first, because they are serving clients
             self._set_hold(
                 pool,
-                widened_hold(pool, missing, self._inner(pool, only_missing=True), with_gaps=self._with_gaps),
+                widened_hold(
+                    pool, missing, self._nested_ranges(pool, only_missing=True), with_gaps=self._with_gaps
+                ),
             )
         progress = StepCounter(f"of {len(definitions)} pools")
         # Replacements can free addresses for new pools, and a nested pool needs its parent.
-        for pool, definition in sorted(wanted, key=lambda pair: self._order(pair[0])):
+        for pool, definition in sorted(wanted, key=lambda pair: self._sort_key(pair[0])):
             try:
                 self.results[pool.name] = self._restore(pool, definition, missing)
             except Refused as refused:
@@ -116,16 +118,20 @@ class PoolRestorer:
             self._set_hold(
                 pool,
                 narrowed_hold(
-                    pool, backup, missing, self._inner(pool, only_missing=False), with_gaps=self._with_gaps
+                    pool,
+                    backup,
+                    missing,
+                    self._nested_ranges(pool, only_missing=False),
+                    with_gaps=self._with_gaps,
                 ),
             )
 
-    def _order(self, pool: Pool) -> tuple[bool, int, bool]:
+    def _sort_key(self, pool: Pool) -> tuple[bool, int, bool]:
         """Returns a sort key that puts existing pools first, and parents before their nested pools."""
         size = max(part.range.size for part in pool.ranges)
         return pool.name not in self.pools, -size, pool.kind != "aggregate"
 
-    def _inner(self, pool: Pool, *, only_missing: bool) -> list[Range]:
+    def _nested_ranges(self, pool: Pool, *, only_missing: bool) -> list[Range]:
         """
         Returns the ranges of the backup's pools that are nested in `pool`.
 
@@ -161,7 +167,10 @@ class PoolRestorer:
         except ValueError as error:
             return Result.failed(Reason.INVALID, "; ".join(str(error).splitlines()))
         pool = with_hold(
-            pool, widened_hold(pool, missing, self._inner(pool, only_missing=True), with_gaps=self._with_gaps)
+            pool,
+            widened_hold(
+                pool, missing, self._nested_ranges(pool, only_missing=True), with_gaps=self._with_gaps
+            ),
         )
         self._write(current, pool, method, path, body)
         self.actions[name] = "create" if current is None else "replace"
@@ -208,7 +217,9 @@ class PoolRestorer:
 
 def _read_pools() -> Pools:
     found = sorted(ask("GET", "/v1/pools"), key=lambda pool: pool["name"])
-    return Pools((with_hold(parse_pool(it["definition"]), map(parse_range, it["hold"])) for it in found), 0.0)
+    return Pools(
+        (with_hold(parse_pool(entry["definition"]), map(parse_range, entry["hold"])) for entry in found), 0.0
+    )
 
 
 def _require_unused(network: str, text: str) -> None:

@@ -60,7 +60,7 @@ def restore_backup(
         return _is_missing(record, holders, is_rebuilt=is_rebuilt, may_move=record.node in nodes)
 
     missing, waiting = list(map(is_missing, chosen)), list(filter(is_missing, others))
-    to_hold = [record for record, lacks in zip(chosen, missing, strict=True) if lacks]
+    to_hold = [record for record, was_missing in zip(chosen, missing, strict=True) if was_missing]
     restorer = PoolRestorer(
         overwrite=replace_pools, dry_run=dry_run, has_quorum=members.has_quorum, timeout_s=timeout_s
     )
@@ -70,7 +70,11 @@ def restore_backup(
     blocks = _node_blocks(restorer, members, dry_run=dry_run)
     claimer = BackupClaimer(members, restorer.pools, blocks, nodes, dry_run=dry_run)
     claimed = claimer.claim_all(chosen, existing)
-    failed = [it for (it, result), lacks in zip(claimed, missing, strict=True) if lacks and result.reason]
+    failed = [
+        allocation
+        for (allocation, result), was_missing in zip(claimed, missing, strict=True)
+        if was_missing and result.reason
+    ]
     restorer.finish(everything, Addresses.of([*failed, *waiting]))
     _note_moved_keys(claimed, claimer, dry_run=dry_run)
     return Restoration(networks, restorer, claimed)

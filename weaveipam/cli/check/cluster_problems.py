@@ -53,7 +53,7 @@ def member_problems(checked: Mapping[str, Any], asked: str = "") -> Iterator[Pro
     # COMPAT(0.2.0, stored): support bundles from that release have no `findings`.
     found = [*map(finding_problem, checked.get("findings", ()))]
     if not any(problem["kind"] == "no-answer" for problem in found):
-        found += _as_seen_by(asked, checked)
+        found += _summarize_silent_reports(asked, checked)
     named = {name for problem in found if problem["kind"] == "no-answer" for name in problem["nodes"]}
     yield from found
     yield from silent_problems(member for member in checked["unanswered"] if member["name"] not in named)
@@ -104,7 +104,7 @@ def finding_problem(finding: Mapping[str, Any]) -> Problem:
     return {**problem, "services": finding["services"]} if finding["services"] else problem
 
 
-def _as_seen_by(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
+def _summarize_silent_reports(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
     """Yields at most one problem that replaces all members' reports about silent members."""
     seen = {
         member["name"]: problems
@@ -131,10 +131,10 @@ def _as_seen_by(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
 
 def silent_problems(unanswered: Iterable[Mapping[str, Any]]) -> Iterator[Problem]:
     """Yields one `no-answer` problem for each group of silent members that need the same advice."""
-    alike: dict[str, list[Mapping[str, Any]]] = {}
+    by_advice: dict[str, list[Mapping[str, Any]]] = {}
     for member in unanswered:
-        alike.setdefault(_advice(member), []).append(member)
-    for advice, members in alike.items():
+        by_advice.setdefault(_advice(member), []).append(member)
+    for advice, members in by_advice.items():
         nodes = list(dict.fromkeys(member["name"] for member in members))
         yield _problem(nodes, "no-answer", f"No response from {names_of(members)}.{advice}")
 
@@ -200,16 +200,20 @@ def with_full_pools(
         # addresses.
         if pool["free"] or pool["cooling"] or pool["size"] <= pool["reserved"]:
             continue
-        lacks = f"{pool['name']} has no free IPv{pool['family']} address"
+        shortage = f"{pool['name']} has no free IPv{pool['family']} address"
         remedy = (
             "Add a range to the pool's definition in your Helm values, configuration file or WeavePool, or "
             f"see `weaveipam pool change {pool['name']} --help`."
         )
-        cause = f"Pool {lacks}: {pool['used']} in use"
+        cause = f"Pool {shortage}: {pool['used']} in use"
         if pool["unreachable"]:
             remedy = "Bring those members back (see no-answer), or add a range to the pool."
             cause += f", and {pool['unreachable']} belong to unreachable members"
-        waiting = [it for it in others if it["kind"] == "service-pending" and f"pool {lacks}" in it["detail"]]
+        waiting = [
+            other
+            for other in others
+            if other["kind"] == "service-pending" and f"pool {shortage}" in other["detail"]
+        ]
         if (pool["name"] in for_services or pool["size"] == 1) and not (waiting or pool["unreachable"]):
             continue
         others = [problem for problem in others if problem not in waiting]
@@ -234,23 +238,23 @@ def used_twice(
     """
     uses = (json.dumps(use) + "\n" for allocation in allocations for use in _uses(allocation))
     with ExitStack() as stack:
-        parts: list[Iterable[str]] = []
-        while part := sorted(islice(uses, at_once)):
-            if len(part) < at_once:
-                parts.append(part)
+        chunks: list[Iterable[str]] = []
+        while chunk := sorted(islice(uses, at_once)):
+            if len(chunk) < at_once:
+                chunks.append(chunk)
                 break
             file = stack.enter_context(tempfile.TemporaryFile("w+", encoding="ascii"))
-            file.writelines(part)
+            file.writelines(chunk)
             file.seek(0)
-            parts.append(file)
+            chunks.append(file)
         # Among the ranges so far in the current network and family, the one that ends last.
-        before: RangeUse | None = None
-        for line in heapq.merge(*parts):
+        furthest: RangeUse | None = None
+        for line in heapq.merge(*chunks):
             use = RangeUse(*json.loads(line))
-            if before is not None and before[:2] == use[:2] and use.first <= before.last:
-                yield before, use
-            if before is None or before[:2] != use[:2] or use.last > before.last:
-                before = use
+            if furthest is not None and furthest[:2] == use[:2] and use.first <= furthest.last:
+                yield furthest, use
+            if furthest is None or furthest[:2] != use[:2] or use.last > furthest.last:
+                furthest = use
 
 
 def twice_problem(uses: Sequence[RangeUse]) -> Problem:
@@ -263,11 +267,11 @@ def twice_problem(uses: Sequence[RangeUse]) -> Problem:
 def _uses(allocation: Mapping[str, Any]) -> Iterator[RangeUse]:
     for address in allocation["addresses"]:
         text = address["range"]
-        place = allocation["network"], *_bounds(text), text
+        place = allocation["network"], *_parse_bounds(text), text
         yield RangeUse(*place, allocation["key"], allocation["node"])
 
 
-def _bounds(text: str) -> tuple[int, str, str]:
+def _parse_bounds(text: str) -> tuple[int, str, str]:
     """Returns the IP family of a range, and its first and last address in hexadecimal."""
     if "/" in text or "-" in text:
         family, addresses = parse_range(text)

@@ -129,7 +129,7 @@ def problem_table(problems: Iterable[Mapping[str, Any]], *, wide: bool) -> Table
     """Returns the table of problems. Unless `wide` is set, each step is on a line of its own."""
     rows = []
     for problem in problems:
-        row = {**problem, "node": _one_or_number(problem.get("nodes"))}
+        row = {**problem, "node": _describe_nodes(problem.get("nodes"))}
         if not wide:
             first, *steps = _split_steps(problem["kind"], problem["detail"])
             row["detail"] = Lines([first, *(f"- {step}" for step in steps)])
@@ -151,7 +151,7 @@ def _split_steps(kind: str, detail: str) -> list[str]:
     return _SENTENCE.findall(detail) or [""]
 
 
-def _one_or_number(nodes: Sequence[str] | None) -> str | None:
+def _describe_nodes(nodes: Sequence[str] | None) -> str | None:
     """Returns the node's name if there is exactly one, the number of nodes if there are more, or None."""
     if not nodes:
         return None
@@ -178,14 +178,14 @@ def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
                 silent.append(entry)
 
     try:
-        pairs = islice(filter(_is_present, used_twice(allocations())), TWICE_MAX)
+        pairs = islice(filter(_still_exist, used_twice(allocations())), TWICE_MAX)
         found = [twice_problem(pair) for pair in pairs]
     except OSError as error:
         raise Failure(
             f"cannot write a temporary file: {error}. Set $TMPDIR to a writable directory"
         ) from None
-    known = {_contested(problem) for problem in problems}
-    problems += (problem for problem in found if _contested(problem) not in known)
+    known = {_duplicate_range(problem) for problem in problems}
+    problems += (problem for problem in found if _duplicate_range(problem) not in known)
     problems += _audit(problems)
     named = {name for problem in problems if problem["kind"] == "no-answer" for name in problem["nodes"]}
     return [*problems, *silent_problems(member for member in silent if member["name"] not in named)]
@@ -200,20 +200,20 @@ def _audit(known: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     if reads_bundle() or any(problem["kind"] == "kubernetes-unchecked" for problem in known):
         return []
     found = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_S))
-    reporting = {node for it in known if it["kind"] == "pod-unallocated" for node in it["nodes"]}
-    return [it for it in found if it["kind"] != "unallocated-ip" or reporting.isdisjoint(it["nodes"])]
+    reporting = {node for item in known if item["kind"] == "pod-unallocated" for node in item["nodes"]}
+    return [item for item in found if item["kind"] != "unallocated-ip" or reporting.isdisjoint(item["nodes"])]
 
 
 def _own_name() -> str:
     return str(ask("GET", "/v1/status")["name"])
 
 
-def _contested(problem: Mapping[str, Any]) -> str | None:
+def _duplicate_range(problem: Mapping[str, Any]) -> str | None:
     """Returns the range of an `in-use-twice` problem, which is the first word of its detail, else None."""
     return str(problem["detail"]).split()[0] if problem["kind"] == "in-use-twice" else None
 
 
-def _is_present(uses: Iterable[RangeUse]) -> bool:
+def _still_exist(uses: Iterable[RangeUse]) -> bool:
     """
     Returns whether all these allocations still exist, or cannot be ruled out because a member is silent.
 

@@ -46,15 +46,19 @@ def probe_problems(response: Mapping[str, Any]) -> Iterator[Problem]:
 
     Lost packets are not included, because the nodes report those as their own problems.
     """
-    able = {member["name"] for member in response["members"] if member["probing"] == "done"}
+    probing_nodes = {member["name"] for member in response["members"] if member["probing"] == "done"}
     nodes: dict[str, dict[str, None]] = {}
     for member in response["members"]:
-        whys = [probe["skipped"] for probe in member["probes"] if probe["skipped"] and probe["to"] in able]
+        reasons = [
+            probe["skipped"]
+            for probe in member["probes"]
+            if probe["skipped"] and probe["to"] in probing_nodes
+        ]
         if member["probing"] == "unfinished":
-            whys = ["The probes did not finish in time. Check the log of weaveipam routes, and try again."]
-        for why in whys:
+            reasons = ["The probes did not finish in time. Check the log of weaveipam routes, and try again."]
+        for why in reasons:
             nodes.setdefault(why, {})[member["name"]] = None
-    return ({"nodes": list(some), "kind": "not-probed", "detail": why} for why, some in nodes.items())
+    return ({"nodes": list(senders), "kind": "not-probed", "detail": why} for why, senders in nodes.items())
 
 
 def probe_tables(document: Mapping[str, Any]) -> list[Table]:
@@ -65,9 +69,9 @@ def probe_tables(document: Mapping[str, Any]) -> list[Table]:
     )
     tables = []
     for family in sorted({probe["family"] for probe in probes}):
-        some = [probe for probe in probes if probe["family"] == family]
+        selected = [probe for probe in probes if probe["family"] == family]
         tables.append(
-            (_matrix if len(names) <= MATRIX_NODES_MAX else _summary)(f"ipv{family}_from", some, names)
+            (_matrix if len(names) <= MATRIX_NODES_MAX else _summary)(f"ipv{family}_from", selected, names)
         )
     return (
         [*tables, Table("untested why", [{"untested": row["node"], **row} for row in untested])]
@@ -76,34 +80,34 @@ def probe_tables(document: Mapping[str, Any]) -> list[Table]:
     )
 
 
-def _matrix(head: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]) -> Table:
-    """Returns a table with a row for each sender and a column for each target. `head` is the first column."""
+def _matrix(first_column: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]) -> Table:
+    """Returns a table with a row for each sender and a column for each target."""
     rows: dict[str, dict[str, str]] = {}
     for probe in probes:
-        rows.setdefault(probe["from"], {head: probe["from"]})[f"to_{probe['to']}"] = _cell(probe)
-    return Table(" ".join([head, *(f"to_{name}" for name in names)]), list(rows.values()))
+        rows.setdefault(probe["from"], {first_column: probe["from"]})[f"to_{probe['to']}"] = _cell(probe)
+    return Table(" ".join([first_column, *(f"to_{name}" for name in names)]), list(rows.values()))
 
 
-def _summary(head: str, probes: Sequence[Mapping[str, Any]], _names: Sequence[str]) -> Table:
+def _summary(first_column: str, probes: Sequence[Mapping[str, Any]], _names: Sequence[str]) -> Table:
     """Returns a table with a row for each sender, which shows its slowest probe and its losses."""
     tried: dict[str, list[Mapping[str, Any]]] = {}
     for probe in probes:
         if not probe["skipped"]:
             tried.setdefault(probe["from"], []).append(probe)
     rows = []
-    for name, some in tried.items():
-        passed = [probe for probe in some if probe["full_ms"] is not None]
-        lost = [probe for probe in some if probe["full_ms"] is None]
+    for name, sent in tried.items():
+        passed = [probe for probe in sent if probe["full_ms"] is not None]
+        lost = [probe for probe in sent if probe["full_ms"] is None]
         rows.append(
             {
-                head: name,
-                "reached": f"{len(passed)} of {len(some)}",
+                first_column: name,
+                "reached": f"{len(passed)} of {len(sent)}",
                 "slowest": _cell(max(passed, key=lambda probe: probe["full_ms"])) if passed else None,
                 "lost": short_names([probe["to"] for probe in lost if probe["small_ms"] is None]),
                 "large_lost": short_names([probe["to"] for probe in lost if probe["small_ms"] is not None]),
             }
         )
-    return Table(f"{head} reached slowest lost? large_lost?", rows)
+    return Table(f"{first_column} reached slowest lost? large_lost?", rows)
 
 
 def _cell(probe: Mapping[str, Any]) -> str:

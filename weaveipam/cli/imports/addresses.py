@@ -150,7 +150,7 @@ def show(
         tables.insert(0, Table(POOL_COLUMNS, pools))
     emit(document, *tables, facts={**facts, **shown})
     refused = [pool["name"] for pool in pools or () if pool["outcome"] == Outcome.FAILED]
-    sentences = [f"{len(failed)} of {len(rows)} could not be imported"] if failed else []
-    sentences += [f"these pools were not created: {', '.join(refused)}"] if refused else []
-    if sentences:
-        raise Failure(*sentences)
+    errors = [f"{len(failed)} of {len(rows)} could not be imported"] if failed else []
+    errors += [f"these pools were not created: {', '.join(refused)}"] if refused else []
+    if errors:
+        raise Failure(*errors)

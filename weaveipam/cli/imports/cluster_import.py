@@ -125,7 +125,7 @@ def _import_network(found: SourceCluster, options: ImportOptions, node: str, res
     pools = adopter.create_pools(lambda entry: entry.node == node and not _has_ended(entry, network))
     adopter.reserve()
 
-    local = _needed(found.at(node), adopter.addresses("excluded"))
+    local = _without_excluded(found.at(node), adopter.addresses("excluded"))
     entries = _without_released(local, network, adopter.addresses("reserved"))
     faults = tuple(Fault(entry.where, _UNRECORDED, entry.address) for entry in unrecorded)
     rows = claim_all(Findings(entries, faults), options, adopter.planned)
@@ -145,7 +145,7 @@ def _import_network(found: SourceCluster, options: ImportOptions, node: str, res
     results.reserved |= adopter.still_reserved(allocated)
 
 
-def _needed(entries: Iterable[SourceEntry], excluded: Ranges) -> tuple[SourceEntry, ...]:
+def _without_excluded(entries: Iterable[SourceEntry], excluded: Ranges) -> tuple[SourceEntry, ...]:
     """Drops the entries without a container, such as tunnel addresses, if the pools exclude them anyway."""
     return tuple(
         entry for entry in entries if isinstance(entry.holder, Attachment) or entry.address not in excluded
@@ -237,18 +237,18 @@ def _facts(results: _Results, elsewhere: Mapping[str, int]) -> dict[str, str]:
     return facts
 
 
-def _advise(elsewhere: Mapping[str, int], options: ImportOptions, source: str, idle: str) -> None:
+def _advise(elsewhere: Mapping[str, int], options: ImportOptions, source: str, unmatched_node: str) -> None:
     """
     Prints how to import the addresses of the other nodes.
 
-    `idle` is the name of this node if the source has no address on it, and is empty otherwise.
+    `unmatched_node` is the name of this node if the source has no address on it, and is empty otherwise.
     """
     if options.dry_run and "" in elsewhere:
         note("run the import on every node, each time with the pods of that node")
     elif options.dry_run:
         loop = LOOP.format(source=source)
         note(f"run the import on every node. On Kubernetes:\n{loop}")
-    if idle:
+    if unmatched_node:
         other = min(filter(None, elsewhere), default="NAME")
         advice = f"If this node has another name there, add --node, for example --node {other}"
-        note(f"no address is in use on node {idle}. {advice}")
+        note(f"no address is in use on node {unmatched_node}. {advice}")

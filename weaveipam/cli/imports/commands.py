@@ -77,7 +77,7 @@ def from_host_local(*, directory: Path, cni_network: str | None, **options: Any)
     DIR is host-local's data directory for one network. The allocations get the keys that the weaveipam CNI
     plugin would use for the same containers, so deleting a container releases its addresses.
     """
-    heads = ((path, _head(path, hostlocal.FILE_BYTES_MAX + 1)) for path in _files(directory))
+    heads = ((path, _read_head(path, hostlocal.FILE_BYTES_MAX + 1)) for path in _list_files(directory))
     found = hostlocal.read_directory((path.name, str(path), head) for path, head in heads if head is not None)
     _claim(found, ImportOptions(cni_network=cni_network or directory.resolve().name, **options))
 
@@ -102,7 +102,7 @@ def from_weave(*, file: Any, **options: Any) -> None:
     command also prints the range to configure.
     """
     with failing_on(FormatError):
-        found = read_weave(_whole(file), file.name)
+        found = read_weave(_read_all(file), file.name)
     _claim(found, ImportOptions(**options))
 
 
@@ -124,7 +124,7 @@ def from_addresses(*, file: Any, **options: Any) -> None:
     output of `weaveipam allocations -o json` is imported with its labels and sticky names. Use - as FILE for
     standard input.
     """
-    content, chosen = _whole(file), ImportOptions(cni_network="", ifname="", **options)
+    content, chosen = _read_all(file), ImportOptions(cni_network="", ifname="", **options)
     if is_json(content):
         import_allocations(content, file.name, chosen)
     else:
@@ -158,7 +158,7 @@ def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> 
     service account.
     """
     with _with_advice("calico"):
-        found = calico.read_calico(_objects(files, dict.fromkeys(calico.KINDS, calico.PLACES)))
+        found = calico.read_calico(_load_objects(files, dict.fromkeys(calico.KINDS, calico.PLACES)))
     import_cluster(found, ImportOptions(**options), node, "calico")
 
 
@@ -189,7 +189,7 @@ def from_whereabouts(
     from cni.nad import read_nad  # noqa: PLC0415 - slow to import
 
     node = node or ask("GET", "/v1/status")["name"]
-    objects = _objects(files, whereabouts.PLACES, keep=whereabouts.shortened, pods_of=node)
+    objects = _load_objects(files, whereabouts.PLACES, keep=whereabouts.shortened, pods_of=node)
     with _with_advice("whereabouts"):
         found = whereabouts.read_whereabouts(objects, read_nad)
     import_cluster(found, ImportOptions(cni_network=cni_network or "", **options), node, "whereabouts")
@@ -214,19 +214,19 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
     balancer classes that you need to configure.
     """
     with _with_advice("metallb"):
-        objects = _objects(files, dict.fromkeys(metallb.KINDS, metallb.VERSIONS))
+        objects = _load_objects(files, dict.fromkeys(metallb.KINDS, metallb.VERSIONS))
         if not files:
             with suppress(Failure):  # the output then says that the classes were not checked
-                objects += _objects((), {"Service": ("v1",)})
+                objects += _load_objects((), {"Service": ("v1",)})
         found = metallb.read_metallb(objects)
     create_pools(found, dry_run=dry_run)
 
 
-def _objects(files: Sequence[Any], places: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
+def _load_objects(files: Sequence[Any], places: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
     """Reads Kubernetes objects from the files, or from the API server if there are no files."""
     from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - slow to import
 
-    return from_files(files, _whole) if files else from_server(places, **more)
+    return from_files(files, _read_all) if files else from_server(places, **more)
 
 
 @contextmanager
@@ -243,7 +243,7 @@ def _claim(found: Findings, options: ImportOptions) -> None:
     show(found.facts, claim_all(found, options), dry_run=options.dry_run)
 
 
-def _files(directory: Path) -> list[Path]:
+def _list_files(directory: Path) -> list[Path]:
     """Returns the sorted files of a directory. Raises `Failure` if it cannot be a host-local network."""
     try:
         paths = sorted(directory.iterdir())
@@ -257,7 +257,7 @@ def _files(directory: Path) -> list[Path]:
     return files
 
 
-def _head(path: Path, size_bytes: int) -> bytes | None:
+def _read_head(path: Path, size_bytes: int) -> bytes | None:
     """Returns the first bytes of a file, or None if it is gone because its address was just released."""
     try:
         with path.open("rb") as file:
@@ -268,7 +268,7 @@ def _head(path: Path, size_bytes: int) -> bytes | None:
         raise Failure(f"cannot read {path}: {error.strerror}") from None
 
 
-def _whole(file: Any) -> bytes:
+def _read_all(file: Any) -> bytes:
     """Reads an entire file. Warns if it is empty, and raises `Failure` if it is unreadable or too large."""
     try:
         content = file.read(FILE_BYTES_MAX + 1)

@@ -53,14 +53,14 @@ def from_server(
         Failure: the API server is unreachable, or rejects a request.
     """
     try:
-        return asyncio.run(_listed(places, keep, pods_of))
+        return asyncio.run(_list_objects(places, keep, pods_of))
     except ConfigError as error:
         raise Failure(f"{error}. Set $KUBECONFIG, or specify a file with the resources: see --help") from None
     except ApiError as error:
         raise Failure(str(error), "You can also specify a file with kubectl's output: see --help") from None
 
 
-async def _listed(places: Mapping[str, Sequence[str]], keep: Keep, pods_of: str) -> list[Object]:
+async def _list_objects(places: Mapping[str, Sequence[str]], keep: Keep, pods_of: str) -> list[Object]:
     found: list[Object] = []
     progress = StepCounter("objects read")
 

@@ -107,9 +107,9 @@ class PoolAdopter:
         self._by_range: RangeIndex[Pool] = RangeIndex()
         for pool in pools:
             if pool["network"] == (self._options.network or DEFAULT_NETWORK):
-                self._note(pool)
+                self._remember_pool(pool)
 
-    def _note(self, pool: Pool) -> None:
+    def _remember_pool(self, pool: Pool) -> None:
         self._pools.append(pool)
         self._taken_names.add(pool["name"])
         for text in pool["ranges"]:
@@ -177,18 +177,18 @@ class PoolAdopter:
         busy = subtract(wanted.busy, _ranges_of(for_pods, family))
         if self._is_settled(wanted):
             entries = (entry for part in busy for entry in self._entries.overlapping(family, part))
-            busy = union(_singles(filter(is_running, entries)))
+            busy = union(_entry_ranges(filter(is_running, entries)))
         needed = union((*(wanted.assignable or ()), *busy))
         notes = []
         for pool in filter(_is_for_services, pools):
             name = pool["name"]
-            if used := _shared(pool, family, busy):
+            if used := _format_overlap(pool, family, busy):
                 problem = (
                     f"pool {name} assigns {used} to Services, but whereabouts has allocated these addresses "
                     "to pods. Remove the overlap, and import again"
                 )
                 return _row(wanted.name, texts(family, needed), Outcome.FAILED, problem)
-            if shared := _shared(pool, family, needed):
+            if shared := _format_overlap(pool, family, needed):
                 notes.append(f"{shared} is left out, because pool {name} assigns it to Services")
         missing = subtract(needed, _ranges_of(pools, family))
         own = next((pool for pool in self._pools if _is_imported_for(pool, wanted)), None)
@@ -199,7 +199,7 @@ class PoolAdopter:
             ends = union((Range(first, first + 1), Range(last, last + 1)))
             is_whole = not pools and not subtract(subtract([wanted.range], missing), ends)
             return self._create(wanted, [wanted.range] if is_whole else missing, notes)
-        covering = [pool for pool in (*for_pods, *pools) if _shared(pool, family, needed)]
+        covering = [pool for pool in (*for_pods, *pools) if _format_overlap(pool, family, needed)]
         return _existing_row(own or (covering or pools)[0], wanted, notes)
 
     def _create(self, wanted: SourcePool, parts: Sequence[Range], notes: Sequence[str]) -> dict[str, Any]:
@@ -219,7 +219,7 @@ class PoolAdopter:
             if self._options.dry_run:
                 self.planned += map(parse_range, ranges)
             else:
-                self._note(ask_members("POST", "/v1/pools", AGREED_S, settings)["pool"])
+                self._remember_pool(ask_members("POST", "/v1/pools", AGREED_S, settings)["pool"])
         except Refused as refused:
             return _row(name, ranges, Outcome.FAILED, refused.message)
         return _row(name, ranges, CREATED, ". ".join(notes))
@@ -338,7 +338,7 @@ class PoolAdopter:
                 is_new = True
                 if meeting(before, block):
                     # Reserving the whole block would hide the operator's reservations in it.
-                    added += _singles(self._entries.overlapping(family, block))
+                    added += _entry_ranges(self._entries.overlapping(family, block))
                 else:
                     added.append(block)
             after[family] = subtract(union((*before, *added)), _withheld(pool, family))
@@ -392,15 +392,15 @@ class PoolAdopter:
             freed: list[Range] = []
             for block in _inside(self._busy, ranges, family):
                 entries = self._entries.overlapping(family, block)
-                freed += _singles(each for each in entries if each.address in allocated)
-                coming = _singles(
+                freed += _entry_ranges(each for each in entries if each.address in allocated)
+                pending = _entry_ranges(
                     each for each in entries if each.node in awaited and each.address not in allocated
                 )
-                unused = subtract([block], _singles(entries))
+                unused = subtract([block], _entry_ranges(entries))
                 # An import reserves all of a block's unused addresses. If only some of them are reserved, the
                 # reservations must be the operator's.
                 is_ours = not subtract(unused, meeting(unavailable, block))
-                if is_ours and not any(meeting(before, single) for single in coming):
+                if is_ours and not any(meeting(before, single) for single in pending):
                     freed += unused
             kept = [*_inside(self._permanent, ranges, family), *_inside(self._edges, ranges, family)]
             after[family] = subtract(before, subtract(union(freed), kept))
@@ -452,7 +452,7 @@ class PoolAdopter:
         for pool in self._pools:
             left = [each for each in self._entries_in(pool["ranges"]) if each.address not in allocated]
             for family in Family:
-                singles = union(_singles(each for each in left if each.address[0] is family))
+                singles = union(_entry_ranges(each for each in left if each.address[0] is family))
                 if reserved := subtract(singles, subtract(singles, _reserved(pool, family))):
                     found.setdefault(pool["name"], []).extend(texts(family, reserved))
         return found
@@ -499,7 +499,7 @@ def _link_settings(wanted: SourcePool) -> dict[str, Any]:
     return {"prefix_length": wanted.family.prefix_length(wanted.range.size), "set_aside": False}
 
 
-def _shared(pool: Pool, family: Family, addresses: Sequence[Range]) -> str:
+def _format_overlap(pool: Pool, family: Family, addresses: Sequence[Range]) -> str:
     """Formats the part of the sorted `addresses` that is in a pool, or returns "" if there is none."""
     parts = [part for whole in _of_family(pool["ranges"], family) for part in meeting(addresses, whole)]
     return listed(texts(family, union(parts))) if parts else ""
@@ -538,7 +538,7 @@ def _withheld(pool: Pool, family: Family) -> tuple[Range, ...]:
     return _of_family([*pool["excluded"], *pool["gateways"]], family)
 
 
-def _singles(entries: Iterable[SourceEntry]) -> list[Range]:
+def _entry_ranges(entries: Iterable[SourceEntry]) -> list[Range]:
     """Returns the address of each entry as a range of size one."""
     return [as_range(entry.address)[1] for entry in entries]
 

@@ -31,7 +31,7 @@ _SETTINGS = {
 """The pool settings that an import sets, each mapped to its attribute of `Pool`."""
 
 
-class _Present:
+class _ExistingPools:
     """The existing pools, including those that a dry run would have created."""
 
     def __init__(self) -> None:
@@ -58,13 +58,13 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
     """
     if not dry_run:
         require_current_pools(AGREED_S)
-    present = _Present()
+    existing = _ExistingPools()
     for found in ask("GET", "/v1/pools"):
         with suppress(ValueError):  # if this pool is skipped, the daemon still rejects any overlap with it
-            present.add(parse_pool(found["definition"]))
+            existing.add(parse_pool(found["definition"]))
     rows = []
     for table in conversion.pools:
-        outcome, detail = _create(table, present, dry_run=dry_run)
+        outcome, detail = _create(table, existing, dry_run=dry_run)
         row = {"name": table["name"], "ranges": table["ranges"], "outcome": str(outcome)}
         rows.append({**row, "detail": detail or None, "definition": table})
     gaps = [gap._asdict() for gap in conversion.gaps]
@@ -83,22 +83,22 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
         raise Failure(f"these pools {'would not be' if dry_run else 'were not'} created: {', '.join(failed)}")
 
 
-def _create(table: Mapping[str, Any], present: _Present, *, dry_run: bool) -> tuple[str, str]:
-    """Creates one pool, and adds it to `present`. Returns the outcome and an explanation."""
+def _create(table: Mapping[str, Any], existing: _ExistingPools, *, dry_run: bool) -> tuple[str, str]:
+    """Creates one pool, and adds it to `existing`. Returns the outcome and an explanation."""
     try:
         wanted = parse_pool(table)
     except ValueError as error:
         return Outcome.FAILED, ". ".join(str(error).splitlines())
-    if pool := present.by_name.get(wanted.name):
+    if pool := existing.by_name.get(wanted.name):
         return _compare(pool, wanted)
-    if problems := clashes([*present.overlapping(wanted), wanted]):
+    if problems := clashes([*existing.overlapping(wanted), wanted]):
         return Outcome.FAILED, problems[0]
     if not dry_run:
         try:
             ask_members("POST", "/v1/pools", AGREED_S, table)
         except Refused as refused:
             return Outcome.FAILED, refused.message
-    present.add(wanted)
+    existing.add(wanted)
     return CREATED, _summary(table)
 
 
@@ -114,15 +114,18 @@ def _compare(pool: Pool, wanted: Pool) -> tuple[str, str]:
     if not pool.services:
         return Outcome.FAILED, "a pool for pods has this name. Rename the pool in the file, and import again"
     advice = f"To change it: weaveipam pool change {pool.name}"
-    if any(_places(pool, family) != _places(wanted, family) for family in Family):
+    if any(_addresses_of(pool, family) != _addresses_of(wanted, family) for family in Family):
         return Outcome.FAILED, f"the pool of this name has other addresses. {advice} --range"
     differing = [key for key, field in _SETTINGS.items() if getattr(pool, field) != getattr(wanted, field)]
-    if any(_places(pool, each, excluded=True) != _places(wanted, each, excluded=True) for each in Family):
+    if any(
+        _addresses_of(pool, each, excluded=True) != _addresses_of(wanted, each, excluded=True)
+        for each in Family
+    ):
         differing.append("exclude")
     return EXISTS, f"it keeps its own {', '.join(differing)}. {advice}" if differing else ""
 
 
-def _places(pool: Pool, family: Family, *, excluded: bool = False) -> tuple[Range, ...]:
+def _addresses_of(pool: Pool, family: Family, *, excluded: bool = False) -> tuple[Range, ...]:
     """Returns a pool's addresses in one family, or only its excluded addresses if `excluded` is set."""
     parts = [part for part in pool.ranges if part.family is family]
     return union(found for part in parts for found in (part.excluded if excluded else [part.range]))

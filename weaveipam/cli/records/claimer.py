@@ -203,7 +203,11 @@ class RecordClaimer:
         """Yields a node and a request for each block that the node should obtain before its claims."""
         wanted: dict[tuple[str, Family, Range], dict[str, list[int]]] = {}
         parts: dict[tuple[str, Family, Range], tuple[Pool, PoolRange]] = {}
-        used = [(RingId(it.network, each.family), each.range) for it in existing for each in it.addresses]
+        used = [
+            (RingId(allocation.network, each.family), each.range)
+            for allocation in existing
+            for each in allocation.addresses
+        ]
         for record in records:
             for each in record.addresses:
                 if each.range.size > 1:
@@ -235,7 +239,8 @@ class RecordClaimer:
         places = [(record.network, record.key, self.target_of(record)) for record in records]
         keepers: dict[tuple[str, str, str], str] = {}
         by_priority = sorted(
-            zip(records, places, strict=True), key=lambda it: (not it[0].cluster_key, it[0].node != it[1][2])
+            zip(records, places, strict=True),
+            key=lambda pair: (not pair[0].cluster_key, pair[0].node != pair[1][2]),
         )
         for record, place in by_priority:
             keepers.setdefault(place, record.node)

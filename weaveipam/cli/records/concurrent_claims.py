@@ -60,8 +60,8 @@ def restore_claims(claims: Sequence[Claim], prefetches: Sequence[tuple[str, dict
 
     Each claim and prefetch is sent to its own node, in batches. Raises the same errors as `send_claims`.
     """
-    first = [Claim(node, body, release=False) for node, body in prefetches]
-    return _run(len(claims), lambda sender: sender.restore(claims, first))
+    prefetch_claims = [Claim(node, body, release=False) for node, body in prefetches]
+    return _run(len(claims), lambda sender: sender.restore(claims, prefetch_claims))
 
 
 def _run(count: int, send: Callable[[_Sender], Awaitable[list[Result]]]) -> list[Result]:
@@ -136,7 +136,10 @@ class _Sender:
             except RefusedError as error:
                 return [Result.failed(error.reason, error.detail)] * len(claims)
             if not response["unanswered"]:
-                failed = {it["index"]: Result.failed(it["type"], it["detail"]) for it in response["refused"]}
+                failed = {
+                    refusal["index"]: Result.failed(refusal["type"], refusal["detail"])
+                    for refusal in response["refused"]
+                }
                 return [failed.get(index) or Result.restored() for index in range(len(claims))]
             self._silent.add(node)
         return [Result.failed(Reason.NOT_READY, f"{node} did not respond")] * len(claims)

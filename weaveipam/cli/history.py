@@ -61,7 +61,8 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
     if at and (since or until):
         raise click.UsageError("use either --at, or --since and --until")
     since, until = at or since, at or until
-    first, last = since[0] if since else None, until[1] if until else None
+    first = since[0] if since else None
+    last = until[1] if until else None
     if first and last and first > last:
         raise click.UsageError(f"--since {first} is later than --until {last}")
     path = path_of("v1", "cluster", "history", subject)
@@ -70,9 +71,10 @@ def history(subject: str, at: Period | None, since: Period | None, until: Period
         _row(row) for row in allocation_rows({**each, **each["allocation"]} for each in document["entries"])
     ]
     network = "network" if any(row["network"] != DEFAULT_NETWORK for row in rows) else "network+"
-    facts = (
-        {"time": " to ".join(dict.fromkeys((first or "the start", last or "now")))} if first or last else {}
-    )
+    facts: dict[str, str] = {}
+    if first or last:
+        # `dict.fromkeys` drops the duplicate if the period is a single second.
+        facts["time"] = " to ".join(dict.fromkeys((first or "the start", last or "now")))
     table = Table(f"range pod_or_key node since until ended {network} key+ pool+ labels+", rows)
     emit(document, table, facts={**facts, "known since": _known_since(document["members"])})
     if document["more"]:

@@ -79,7 +79,11 @@ async def wait_for_members(ring: KeyRing, timeout_s: float) -> None:
     """
     clock = asyncio.get_running_loop().time
     deadline, last_message = clock() + timeout_s, ""
-    while lagging := _lagging_members(checked := ask("GET", "/v1/cluster/check?cached=true"), ring):
+    while True:
+        checked = ask("GET", "/v1/cluster/check?cached=true")
+        lagging = _lagging_members(checked, ring)
+        if not lagging:
+            return
         dead = [
             member for member in checked["unanswered"] if member["name"] in lagging and member.get("advice")
         ]

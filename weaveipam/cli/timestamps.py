@@ -72,7 +72,12 @@ def _parse(text: str, now: datetime) -> tuple[datetime, int]:
     day, hour, minute, second = (int(found[name] or 0) for name in ("day", "hour", "minute", "second"))
     # When inferring the year, allow one day of tolerance, because the log may be from another time zone.
     tomorrow = now + timedelta(days=1)
-    year = int(found["year"] or tomorrow.year - ((month, day) > (tomorrow.month, tomorrow.day)))
+    if found["year"]:
+        year = int(found["year"])
+    elif (month, day) > (tomorrow.month, tomorrow.day):
+        year = tomorrow.year - 1
+    else:
+        year = tomorrow.year
     first = datetime(year, month, day, hour, minute, second, tzinfo=_zone(found["zone"]))
     if found["second"]:
         return first, 1

@@ -109,11 +109,9 @@ def _find_docker_obstacle(root: Path, *, force: bool) -> str | None:
     if names is None and not force:
         names = stored_containers(_host_path(root, DATA_DIR) / STORE_NAME)
         advice = "Start dockerd, and stop them. If they are gone, use --force"
-    return (
-        f"Docker's containers have addresses from weaveipam: {_list_names(names)}. {advice}"
-        if names
-        else None
-    )
+    if not names:
+        return None
+    return f"Docker's containers have addresses from weaveipam: {_list_names(names)}. {advice}"
 
 
 def _list_names(names: Sequence[str]) -> str:

@@ -62,14 +62,11 @@ class BackupClaimer(RecordClaimer):
         """
         members = self._members
         if record.unique_name:
-            return (
-                record.node
-                if record.node in members.names and record.node not in members.unable
-                else self.node
-            )
-        holder = next(
-            filter(None, (self._block_holder(record.network, address) for address in record.addresses)), ""
-        )
+            if record.node in members.names and record.node not in members.unable:
+                return record.node
+            return self.node
+        holders = (self._block_holder(record.network, address) for address in record.addresses)
+        holder = next(filter(None, holders), "")
         if record.node in members.names:
             return holder if holder == self.node and record.node in self._chosen else record.node
         if any(self._per_node_pool(record.network, each) for each in record.addresses):
@@ -177,9 +174,11 @@ class BackupClaimer(RecordClaimer):
         Returns the reserved addresses, which include the held ones, that `node` does not own yet.
 
         A block of reserved addresses can be transferred only from a single owner, so the ranges are split
-        wherever the owner changes.
+        wherever the owner changes. Nothing is prefetched from a `per_node` pool.
         """
-        reserved = (RecordedRange(part.family, each, "") for each in (() if pool.per_node else part.reserved))
+        if pool.per_node:
+            return []
+        reserved = (RecordedRange(part.family, each, "") for each in part.reserved)
         return [
             piece for each in reserved for (name, _), piece in self._runs(pool.network, each) if name != node
         ]
@@ -189,11 +188,12 @@ class BackupClaimer(RecordClaimer):
         for record in records:
             first, node = record.addresses[0], self.target_of(record)
             runs = self._runs(record.network, first) if first.range.size > 1 else []
-            for (owner, _), piece in runs if len(runs) > 1 else ():
-                for block in blocks(piece) if owner != node else ():
+            if len(runs) <= 1:
+                continue
+            for (owner, _), piece in runs:
+                if owner == node:
+                    continue
+                for block in blocks(piece):
                     pools = self._request(record)["pools"]
-                    yield (
-                        node,
-                        {"key": "prefetch", "network": record.network, "pools": pools}
-                        | block_fields(first.family, block),
-                    )
+                    request = {"key": "prefetch", "network": record.network, "pools": pools}
+                    yield node, request | block_fields(first.family, block)

@@ -49,16 +49,15 @@ def read_members(local: str) -> Members:
     running = frozenset(
         (member["name"], member["incarnation"]) for member in members if member["name"] not in silent
     )
-    electors = {
-        Peer(member["name"], int(member["incarnation"], 16)): (member["name"], member["incarnation"])
-        in running
-        for member in ask("GET", "/v1/decisions")["electors"]
-    }
-    unable = {
-        member["name"]: f"did not respond ({state_of(member)})"
-        if member["name"] in silent
-        else "runs an earlier release"
-        for member in unanswered
-    }
-    has_quorum = RULES.is_majority(electors, [peer for peer, runs in electors.items() if runs])
+    electors: dict[Peer, bool] = {}
+    for elector in ask("GET", "/v1/decisions")["electors"]:
+        name, incarnation = elector["name"], elector["incarnation"]
+        electors[Peer(name, int(incarnation, 16))] = (name, incarnation) in running
+    unable: dict[str, str] = {}
+    for member in unanswered:
+        if member["name"] in silent:
+            unable[member["name"]] = f"did not respond ({state_of(member)})"
+        else:
+            unable[member["name"]] = "runs an earlier release"
+    has_quorum = RULES.is_majority(electors, [peer for peer, is_running in electors.items() if is_running])
     return Members(local, frozenset(member["name"] for member in members), running, unable, has_quorum)

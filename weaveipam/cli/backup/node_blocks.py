@@ -72,10 +72,8 @@ def predict_blocks(pools: Iterable[Pool], nodes: Sequence[str]) -> Blocks:
     found: Blocks = {}
     for pool in pools:
         for node_block in pool.per_node:
-            ring, size = (
-                RingId(pool.network, node_block.family),
-                1 << (node_block.family.bits - node_block.prefix_length),
-            )
+            ring = RingId(pool.network, node_block.family)
+            size = 1 << (node_block.family.bits - node_block.prefix_length)
             parts = [part for part in pool.ranges if part.family is ring.family]
             free = (
                 each for part in parts for each in subtract([part.range], (*part.excluded, *part.reserved))

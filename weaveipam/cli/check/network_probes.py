@@ -70,14 +70,11 @@ def probe_tables(document: Mapping[str, Any]) -> list[Table]:
     tables = []
     for family in sorted({probe["family"] for probe in probes}):
         selected = [probe for probe in probes if probe["family"] == family]
-        tables.append(
-            (_matrix if len(names) <= MATRIX_NODES_MAX else _summary)(f"ipv{family}_from", selected, names)
-        )
-    return (
-        [*tables, Table("untested why", [{"untested": row["node"], **row} for row in untested])]
-        if untested
-        else tables
-    )
+        build_table = _matrix if len(names) <= MATRIX_NODES_MAX else _summary
+        tables.append(build_table(f"ipv{family}_from", selected, names))
+    if untested:
+        tables.append(Table("untested why", [{"untested": row["node"], **row} for row in untested]))
+    return tables
 
 
 def _matrix(first_column: str, probes: Sequence[Mapping[str, Any]], names: Sequence[str]) -> Table:

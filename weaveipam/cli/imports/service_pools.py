@@ -122,7 +122,9 @@ def _compare(pool: Pool, wanted: Pool) -> tuple[str, str]:
         for each in Family
     ):
         differing.append("exclude")
-    return EXISTS, f"it keeps its own {', '.join(differing)}. {advice}" if differing else ""
+    if not differing:
+        return EXISTS, ""
+    return EXISTS, f"it keeps its own {', '.join(differing)}. {advice}"
 
 
 def _addresses_of(pool: Pool, family: Family, *, excluded: bool = False) -> tuple[Range, ...]:

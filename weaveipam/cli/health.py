@@ -14,9 +14,7 @@ from weaveipam.cli.pool_usage import local_table, with_counts, without_name_pool
 from weaveipam.cli.quorum import read_quorum
 
 WAIT_S = 2
-"""
-How many seconds the daemon waits for other members. It is short, so that a hung member causes little delay.
-"""
+"""How many seconds the daemon waits for other members, so that a hung member causes little delay."""
 
 
 def show_status(document: Mapping[str, Any]) -> None:

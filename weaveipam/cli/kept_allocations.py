@@ -18,9 +18,7 @@ from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.core.protocol.values import KEPT_FROM_LABEL, MANAGED_BY_LABEL
 
 COUNTED_MAX = 10
-"""
-The maximum number of removed daemons whose allocations are counted, since each count queries all members.
-"""
+"""The maximum number of removed daemons to count allocations for. Each count queries all members."""
 PROGRESS_EVERY = 500
 """How many allocations are released between progress messages."""
 

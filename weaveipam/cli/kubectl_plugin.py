@@ -68,7 +68,9 @@ COMMANDS_WITH_OPTION = {
     "--node": {"allocations", "backup", "import", "release"},
 }
 """
-For each ambiguous option, the commands after which it belongs to weaveipam instead of kubectl or the plugin.
+The commands that have their own version of a kubectl or plugin option, by option name.
+
+After one of these commands, the option is passed to weaveipam.
 """
 WITH_VALUE = frozenset(
     {"-o", "--output", "--socket", "--bundle", "--host", "--token-file", "--ca-file"}

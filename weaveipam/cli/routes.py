@@ -25,7 +25,9 @@ from weaveipam.system.log import PlainLog
 
 Place = Callable[[int], Path | None]
 """
-A function that writes the CNI configuration for a given MTU: `place_routed` with its other arguments bound.
+A function that writes the CNI configuration for a given MTU.
+
+It is `place_routed`, with all other arguments bound.
 """
 
 

@@ -37,7 +37,9 @@ class Backup:
     """The members that were unreachable, and whose allocations were read from their replicas."""
     is_partial: bool = False
     """
-    Whether the file has only what one node knew, so that other files may cover the gaps in its addresses.
+    Whether the file contains only what one node knew.
+
+    If so, the gaps between its addresses may belong to the files of other nodes.
     """
 
 

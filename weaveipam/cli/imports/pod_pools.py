@@ -44,7 +44,9 @@ ATTEMPTS_MAX = 20
 """The maximum number of attempts to update the pools while imports on other nodes also update them."""
 ADOPTIONS_MAX = 3
 """
-The maximum number of attempts to create or widen a pool. A few suffice, as all nodes make the same change.
+The maximum number of attempts to create or widen a pool.
+
+More attempts rarely help, because all nodes make the same change.
 """
 
 Pool = Mapping[str, Any]

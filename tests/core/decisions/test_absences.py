@@ -33,7 +33,7 @@ def durable(*addresses: int) -> Allocation:
 
 
 def test_a_mark_keeps_its_number_until_the_member_promises() -> None:
-    """A silent member is only marked if it is overdue."""
+    """A mark keeps its number until the member promises. An unresponsive member is marked only if overdue."""
     assert (Absence(P, 3), Absence(X, 10)) == next_absences(CONFIG, 10, {P, X, Y}, overdue={P, Q, X})
 
 
@@ -41,21 +41,25 @@ def test_a_mark_keeps_its_number_until_the_member_promises() -> None:
     ("silent", "freed"), [({P}, {X, Y}), ({P, Q}, {Y}), ({P, A}, set())], ids=["old", "latest", "unmarked"]
 )
 def test_the_latest_mark_of_the_silent_members_counts(silent: set[Peer], freed: set[Peer]) -> None:
-    """One older token is enough to keep a member closed."""
+    """A closed member is freed only if all its tokens are newer than the marks of unresponsive members."""
     rings = {V4: Ring.of([run(0, X, 3), run(1, X, 8), run(2, Y, 7), run(3, A, 0)])}
 
     assert freed == freeable({X, Y}, silent, CONFIG, rings)
 
 
 def test_an_allocation_that_is_partly_at_an_absent_member_delays_the_removal() -> None:
-    """An heir could not adopt it."""
+    """A removal waits if an absent member owns part of an allocation, because no heir could adopt it."""
     rings = {V4: Ring.of([run(0, X, 8), run(1, P, 0), run(2, Y, 8), run(3, A, 0)])}
 
     assert {X, P} == sharing_owners([durable(0, 1), durable(2, 3)], rings, reachable={A, X, Y})
 
 
 def test_the_configuration_forgets_what_is_older_than_its_removals() -> None:
-    """So it does not grow for as long as a member is down. Such a member takes a new identity."""
+    """
+    The configuration drops entries that are older than its oldest removal.
+
+    It therefore does not keep growing while a member is down, and such a member takes a new identity.
+    """
     removed = tuple(Removal(10 + number, Peer("x", number)) for number in range(REMOVED_MAX))
     number = removed[-1].number
     statements = (RingRuns(V4, (run(0, A, 10), run(1, A, 12), run(2, A, 13))),)
@@ -72,7 +76,7 @@ def test_the_configuration_forgets_what_is_older_than_its_removals() -> None:
 
 @pytest.mark.parametrize(("members", "looks"), [(4, 2), (100, 14), (1000, LOOKS_MAX)])
 def test_a_larger_cluster_waits_longer_before_it_marks_a_member(members: int, looks: int) -> None:
-    """The count starts again when the member responds."""
+    """A larger cluster waits longer before it marks a member. The count restarts when the member responds."""
     watch = AbsenceWatch(AllocationSettings(), Random(1))
     for unreachable in ({P, Q}, *[{P}] * (looks - 2)):
         watch.count(unreachable, members)
@@ -84,7 +88,7 @@ def test_a_larger_cluster_waits_longer_before_it_marks_a_member(members: int, lo
 
 
 def test_only_a_marked_member_schedules_a_ballot() -> None:
-    """It does so within a second."""
+    """Only a member that is marked as absent schedules a ballot for its return, within a second."""
     watch = AbsenceWatch(AllocationSettings(), Random(1))
     watch.schedule_return(P, CONFIG, 100.0)
     assert 100 < watch.return_at < 101

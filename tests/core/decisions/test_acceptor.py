@@ -38,7 +38,7 @@ class Member:
         self.acceptor.restore(BIRTH, records)
 
     def perform(self, steps: Iterable[Step]) -> None:
-        """Write what the steps ask for, and the cooldowns, as a node does."""
+        """Persists the writes in the steps, and the cooldowns, as a node does."""
         for step in (*steps, self.local.record_cooldowns()):
             if isinstance(step, Persist):
                 for key in step.delete:
@@ -46,7 +46,7 @@ class Member:
                 self.disk.update((record.record_key, record) for record in step.put)
 
     def accept(self, now: float = 0.0, put: tuple[Pool, ...] = ()) -> None:
-        """Promise and accept that this member gets the dead member's addresses, and other pools."""
+        """Promises and accepts a proposal with new pools, in which this member inherits the addresses."""
         (dead,) = [run for run in self.local.rings[RING] if run.owner == DEAD]
         said = RingRuns(RING, (Run(dead.start, dead.stop, Token(1, 0), ME, ME),))
         promised, _ = self.acceptor.state.promise(Prepare(1, BALLOT, (DEAD,), 1, (), 0), ())
@@ -103,7 +103,7 @@ def test_a_decision_and_its_effects_are_one_write() -> None:
 
 
 def test_addresses_of_removed_members_cool_down() -> None:
-    """They are given out only after the cooldown, as neighbours may have cached them."""
+    """A removed member's addresses go through a cooldown, because neighbours may have cached them."""
     it = Member()
     before = sum(pool_space.space.free_count for pool_space in it.local.pools.spaces.values())
     it.accept()
@@ -145,7 +145,7 @@ def test_a_decision_is_reported_once_it_is_complete() -> None:
 
 
 def test_statements_of_later_decisions_are_ignored() -> None:
-    """A member merges them once it knows the decision."""
+    """A member ignores the statements of a later decision until it knows that decision."""
     it = Member()
     (first, *_) = it.local.rings[RING]
     later = Ownership(RING, (Run(first.start, first.stop, Token(1, 0), OTHER, OTHER),))
@@ -161,7 +161,7 @@ def test_statements_of_later_decisions_are_ignored() -> None:
 
 
 def test_members_count_as_heard_for_a_while() -> None:
-    """After the time of a suspicion, a packet does not count any more."""
+    """A member counts as recently heard only for the suspicion timeout after its last packet."""
     it = Member()
     it.acceptor.hear(DEAD, 1.0)
     it.acceptor.hear(OTHER, 4.0)
@@ -171,7 +171,7 @@ def test_members_count_as_heard_for_a_while() -> None:
 
 
 def test_the_list_of_heard_members_is_limited() -> None:
-    """If there are too many identities, the first one is dropped."""
+    """The list of recently heard members drops its first entry when it has too many identities."""
     it = Member()
     for number in range(HEARD_MAX + 1):
         it.acceptor.hear(Peer("x", number), 1.0)

@@ -47,7 +47,7 @@ def accepted(acceptor_state: AcceptorState, *roster: Peer) -> AcceptorState:
 
 
 def why(answer: tuple[AcceptorState, Declined | None], before: AcceptorState) -> Objection | None:
-    """The objection, after which the state is unchanged; None if there is none."""
+    """Returns the objection, or None, and checks that an objection has left the state unchanged."""
     after, declined = answer
     if declined is None:
         return None
@@ -67,7 +67,7 @@ def test_the_seeds_are_the_first_electors() -> None:
 
 
 def test_of_two_ballots_the_higher_is_promised() -> None:
-    """A lower ballot is declined. The same ballot is promised again, as answers get lost."""
+    """A lower ballot is declined. The same ballot is promised again, because replies can be lost."""
     one = promised(ME, HIGH)
     after, declined = one.promise(prepare(LOW, X), ())
 
@@ -77,7 +77,7 @@ def test_of_two_ballots_the_higher_is_promised() -> None:
 
 
 def test_addresses_stay_withheld_during_a_ballot() -> None:
-    """A late request of the same ballot releases none of them. A request of a higher ballot does."""
+    """A late request of the same ballot releases no withheld addresses, but a higher ballot does."""
     some, others = (RingRanges(RingId("default", Family.V4), (Range(at, at + 4),)) for at in (0, 4))
     one = promised(ME, HIGH)
     for call in (replace(prepare(HIGH, X), vacates=(some,)), prepare(HIGH, X)):
@@ -99,7 +99,7 @@ def test_fenced_members_stay_fenced() -> None:
 
 
 def test_a_removal_is_declined_if_the_member_was_heard() -> None:
-    """The proposer's objection names the member. An operator can force the removal."""
+    """A removal is declined, naming the member, if that member was just heard. An operator can force it."""
     own = prepare(LOW._replace(proposer=ME.me), X)
     answer = ME.promise(own, (X,))
 
@@ -112,7 +112,7 @@ def test_a_removal_is_declined_if_the_member_was_heard() -> None:
 
 
 def test_only_the_promised_ballot_is_accepted() -> None:
-    """A lower ballot is declined, and also a higher one without a promise."""
+    """Only the promised ballot is accepted. Both lower and higher ballots are declined."""
     one = promised(ME, HIGH)
 
     assert Objection.BALLOT is why(one.accept(accept(LOW)), one)
@@ -155,7 +155,7 @@ def test_a_decision_that_was_not_accepted_cannot_be_complete() -> None:
 
 
 def test_electors_admit_new_members() -> None:
-    """An elector gives the same answer again. It admits no fenced members, and other members admit none."""
+    """Electors admit new members idempotently, but never fenced members. Other members admit nobody."""
     after, there = ME.add_to_roster(D)
     assert there
     assert D in after.roster
@@ -167,7 +167,7 @@ def test_electors_admit_new_members() -> None:
 
 
 def test_nobody_is_admitted_after_an_acceptance() -> None:
-    """The proposal was made without the new member. After the decision, it can be admitted."""
+    """After an acceptance, admissions wait for the decision, because the proposal omits the new member."""
     one = accepted(ME)
 
     assert (one, False) == one.add_to_roster(D)
@@ -175,7 +175,7 @@ def test_nobody_is_admitted_after_an_acceptance() -> None:
 
 
 def test_no_acceptance_after_an_admission() -> None:
-    """The proposer must ask again, in a higher ballot, with the new roster."""
+    """An elector that has just admitted a member accepts only a higher ballot, with the new roster."""
     one, there = promised(ME).add_to_roster(D)
     assert there
     assert Objection.ROSTER_GREW is why(one.accept(accept(LOW)), one)
@@ -194,7 +194,7 @@ def test_electors_store_the_whole_roster() -> None:
 
 
 def test_a_decision_admits_only_its_electors() -> None:
-    """Another member that accepted may be on no roster: the last ballot may not have known it."""
+    """A decision admits only its electors, because another member that accepted may be on no roster."""
     assert not accepted(NEWCOMER).complete().admitted
     one = accepted(NEWCOMER)
     assert one.vote is not None
@@ -203,7 +203,7 @@ def test_a_decision_admits_only_its_electors() -> None:
 
 
 def test_new_owners_are_on_the_roster() -> None:
-    """Otherwise, the next decision would not ask them about these addresses."""
+    """New owners are put on the roster, so that the next decision asks them about their addresses."""
     one = accepted(ME)
     assert one.vote is not None
     given = RingRuns(RingId("default", Family.V4), (Run(0, 4, Token(1, 0), D, D),))
@@ -214,7 +214,11 @@ def test_new_owners_are_on_the_roster() -> None:
 
 
 def test_a_new_member_adopts_the_configuration() -> None:
-    """It needs no earlier decisions. Fenced members stay fenced unless they were removed."""
+    """
+    A new member adopts the configuration without the earlier decisions.
+
+    Fenced members stay fenced unless they were removed.
+    """
     decided = accepted(ME).complete().config
     one = promised(NEWCOMER, LOW, C, X).adopt(decided)
 
@@ -230,7 +234,7 @@ MAJORITY = replace(ME, config=replace(ME.config, by_majority=True))
 
 
 def test_addresses_stay_withheld_until_the_decision() -> None:
-    """A higher ballot releases none of them, as a majority may have accepted the earlier one."""
+    """A higher ballot releases no withheld address, because a majority may have accepted the earlier one."""
     some = (RingRanges(RingId("default", Family.V4), (Range(0, 4),)),)
     one, _ = MAJORITY.promise(replace(prepare(LOW, X), vacates=some), ())
     one = promised(one, HIGH)
@@ -240,13 +244,17 @@ def test_addresses_stay_withheld_until_the_decision() -> None:
 
 
 def test_only_the_proposer_declines_to_close_a_member_that_it_has_heard() -> None:
-    """Closing takes no address, so other members promise."""
+    """Only the proposer declines to close a member that it has heard, because closing takes no address."""
     assert None is why(MAJORITY.promise(prepare(LOW, X), (X,)), MAJORITY)
     assert Objection.HEARD is why(MAJORITY.promise(prepare(Ballot(1, 1, B), X), (X,)), MAJORITY)
 
 
 def test_a_vote_is_complete_only_with_its_own_ballot() -> None:
-    """Under the rules of all members, the number of the decision is enough."""
+    """
+    A vote counts as decided only for its own ballot, unless decisions need all members.
+
+    In that case the decision number is enough.
+    """
     one = accepted(MAJORITY)
 
     assert [True, False, False] == [one.has_accepted(1, ballot=ballot) for ballot in (LOW, HIGH, None)]
@@ -255,7 +263,11 @@ def test_a_vote_is_complete_only_with_its_own_ballot() -> None:
 
 
 def test_a_member_may_miss_decisions_once_it_has_accepted_majorities() -> None:
-    """It may not have heard that this decision is complete."""
+    """
+    A member that has accepted majority decisions may miss some.
+
+    It may not have heard that the decision to switch is complete.
+    """
     vote = Vote(LOW, replace(COMMAND, by_majority=True))
 
     assert not accepted(ME).may_miss_decisions
@@ -263,7 +275,7 @@ def test_a_member_may_miss_decisions_once_it_has_accepted_majorities() -> None:
 
 
 def test_a_closed_member_is_ignored_only_during_ballots() -> None:
-    """It leaves the roster, and later ballots need not name it."""
+    """A closed member is ignored only during ballots. It leaves the roster, and later ballots can omit it."""
     closing = Command((), (), (A, B, C), by_majority=True, closes=(X,))
     done = replace(promised(MAJORITY), vote=Vote(LOW, closing)).complete()
     assert [{A, B, C}, set(), set()] == [done.roster, done.fenced, done.ignored]
@@ -274,7 +286,11 @@ def test_a_closed_member_is_ignored_only_during_ballots() -> None:
 
 
 def test_a_member_adopts_decisions_that_it_has_missed() -> None:
-    """It stays admitted, and its vote is void. Only an elector keeps its roster."""
+    """
+    A member that adopts missed decisions stays admitted, and its vote is void.
+
+    Only an elector keeps its roster.
+    """
     config = replace(MAJORITY.config, number=3, electors=(A, B, C), closed=(X,))
     one = accepted(MAJORITY).adopt(config)
 
@@ -308,7 +324,7 @@ def follows(was: AcceptorState, now: AcceptorState) -> bool:
     [(earlier, other) for earlier in STATES for other in STATES if follows(STATES[earlier], STATES[other])],
 )
 def test_a_restart_restores_the_state(before: str, after: str) -> None:
-    """The records that were put and deleted on the way to any state restore that state."""
+    """Replaying the records that were put and deleted on the way to any state restores that state."""
     was, is_now = STATES[before], STATES[after]
     disk: dict[RecordKey, Record] = {}
     for earlier, other in ((AcceptorState.new(was.me, BIRTH), was), (was, is_now)):
@@ -321,12 +337,12 @@ def test_a_restart_restores_the_state(before: str, after: str) -> None:
 
 
 def test_an_unchanged_state_is_not_written() -> None:
-    """Nothing is put or deleted."""
+    """Saving an unchanged state puts and deletes no records."""
     assert ([], []) == accepted(ME).records_since(accepted(ME))
 
 
 def test_a_new_identity_keeps_only_the_configuration() -> None:
-    """It is not admitted, and has no promise and no vote."""
+    """A new identity keeps only the configuration. It is not admitted, and has no promise and no vote."""
     one = accepted(ME, A, B, D)
     put, _ = one.records_since(AcceptorState.new(B, BIRTH))
     disk = {record.record_key: record for record in put}

@@ -39,7 +39,7 @@ def asked(it: Admission, now: float, state: AcceptorState = STATE) -> list[str]:
 
 
 def test_each_elector_is_asked_until_it_answers() -> None:
-    """Electors with an unknown endpoint are asked later."""
+    """Each elector is asked until it replies. Electors with an unknown endpoint are asked later."""
     it = admission(A, B)
 
     assert ["a", "b"] == asked(it, 0.0)
@@ -51,14 +51,14 @@ def test_each_elector_is_asked_until_it_answers() -> None:
 
 
 def test_another_identity_of_an_elector_is_not_asked() -> None:
-    """It has another roster."""
+    """Another identity of an elector is not asked for admission, because it has a different roster."""
     it = admission(A, Peer("b", 2))
 
     assert ["a"] == asked(it, 0.0)
 
 
 def test_votes_count_until_the_next_decision() -> None:
-    """Each decision may change the electors, and may not know the new daemon."""
+    """Admission votes expire at the next decision, which may change the electors and omit the new daemon."""
     it = admission(A, B)
     it.add_vote(A, AdmissionVote(0, ME), STATE)
     later = replace(STATE, config=replace(STATE.config, number=1))
@@ -69,7 +69,7 @@ def test_votes_count_until_the_next_decision() -> None:
 
 
 def test_the_reason_says_what_to_do() -> None:
-    """It ends with the advice about the electors that have not answered."""
+    """The reason for waiting ends with advice about the electors that have not replied."""
     it = admission(A, B, Peer("c", 2))
     why = it.why(STATE, lambda about: f"start {len(about)} daemons")
     assert why.endswith(f"not heard yet: a, b, c#{1:016x}; start 3 daemons")
@@ -82,7 +82,7 @@ def test_the_reason_says_what_to_do() -> None:
 
 
 def test_an_admitted_daemon_asks_nobody() -> None:
-    """There is no timer any more."""
+    """An admitted daemon sends no admission requests, and has no timer for them."""
     it = admission(A)
 
     assert [] == asked(it, 0.0, STATE.admit())

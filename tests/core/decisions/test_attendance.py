@@ -51,7 +51,7 @@ class Desk:
         self.it = Attendance(self.acceptor, SETTINGS, self.members)
 
     def sees(self, peer: Peer, state: MemberState = MemberState.ALIVE) -> None:
-        """Hear of another member."""
+        """Records a rumour about another member."""
         self.members.hear(Rumour(peer, Endpoint(peer.name, 1), state, 0), 0.0)
 
     def configure(self, **fields: Any) -> None:
@@ -66,7 +66,7 @@ class Desk:
 
 
 def test_suspected_members_are_present() -> None:
-    """Dead and unknown ones are absent, and so is the earlier identity of a running daemon."""
+    """Suspected members count as present. Dead members, unknown members and earlier identities are absent."""
     desk = Desk(B, C, Peer("d", 2))
     desk.sees(B, MemberState.SUSPECT)
     desk.sees(C, MemberState.DEAD)
@@ -87,7 +87,7 @@ def test_former_members_are_not_absent() -> None:
 
 
 def test_a_ballot_shows_further_members() -> None:
-    """Only other electors knew this one, which owns nothing."""
+    """A ballot can reveal an absent member that owns nothing and that only other electors knew."""
     desk = Desk(B, C, D)
     desk.it.note(desk.ballot(B, C, D).with_survivors((E,)), 0.0)
 
@@ -95,7 +95,7 @@ def test_a_ballot_shows_further_members() -> None:
 
 
 def test_a_silent_member_is_not_expected_for_a_while() -> None:
-    """This ends earlier if a packet comes from it."""
+    """An unresponsive member is not expected to take part for a while, or until a packet arrives from it."""
     desk = Desk(B, C, D)
     desk.it.note(desk.ballot(B), 10.0)
     assert [True, False, False] == [desk.it.is_expected(peer, 11.0) for peer in (B, C, D)]
@@ -106,13 +106,13 @@ def test_a_silent_member_is_not_expected_for_a_while() -> None:
 
 
 def test_electors_are_missing_if_the_others_are_no_majority() -> None:
-    """The half with the first elector is one."""
+    """Electors count as missing only if the others are no majority. Half suffices with the first elector."""
     assert not Desk(B).it.missing_electors()
     assert {B, C, D} == Desk().it.missing_electors()
 
 
 def test_a_change_waits_only_for_owners_of_its_addresses() -> None:
-    """Each of them is listed with the addresses that the changes take from it."""
+    """A change waits only for the owners of its addresses, each listed with the addresses that it loses."""
     desk = Desk(B)
 
     assert {} == desk.it.awaited_owners([taking(0, 32), DecisionRequest(open=("red",))], 0.0)
@@ -122,7 +122,7 @@ def test_a_change_waits_only_for_owners_of_its_addresses() -> None:
 
 
 def test_addresses_of_a_closed_member_need_all_absent_members() -> None:
-    """It may have given them to any of these."""
+    """Taking a closed member's addresses needs all absent members, since any may have received them."""
     desk = Desk(B)
     desk.configure(closed=(C,))
     assert {D: span(32, 40)} == desk.it.awaited_owners([taking(0, 40)], 0.0)
@@ -132,7 +132,7 @@ def test_addresses_of_a_closed_member_need_all_absent_members() -> None:
 
 
 def test_some_changes_wait_within_their_ballot() -> None:
-    """This member has accepted them."""
+    """A change that this member has accepted waits within its ballot, so no owners are awaited for it."""
     desk = Desk(B)
     vote = Vote(Ballot(0, 1, A), Command((), (), (A,), drop=("p",)))
     desk.acceptor.save(replace(desk.acceptor.state, vote=vote), 0.0)
@@ -140,7 +140,11 @@ def test_some_changes_wait_within_their_ballot() -> None:
 
 
 def test_unconfirmed_addresses_wait_longer_each_time() -> None:
-    """The member that did not promise may have them.  Its return ends the pause."""
+    """
+    Unconfirmed addresses wait longer each time, because the member that did not promise may own them.
+
+    The pause ends when that member returns.
+    """
     desk, request = Desk(B, C), taking(8, 24)
     lacking = replace(desk.ballot(B, C, request=request), owned=frozenset({(A, span(8, 16)[0])}))
     now, pauses = 0, []

@@ -19,12 +19,12 @@ def after_round_trip(seconds: float) -> Backoff:
 
 
 def test_the_winner_has_time_to_finish() -> None:
-    """That takes some round trips."""
+    """The loser of a ballot pauses for several round trips, so that the winner has time to finish."""
     assert after_round_trip(1.0).next_pause_s() > ROUND_TRIPS
 
 
 def test_pauses_grow_up_to_a_limit_until_a_decision() -> None:
-    """However often ballots are lost."""
+    """Pauses grow up to a limit, however many ballots are lost, and a decision resets them."""
     back_off = after_round_trip(0.0)
 
     pauses = [back_off.next_pause_s() for _ in range(2000)]
@@ -35,5 +35,5 @@ def test_pauses_grow_up_to_a_limit_until_a_decision() -> None:
 
 
 def test_a_partition_is_no_round_trip() -> None:
-    """The first answer came after a minute."""
+    """A first reply that arrives after a minute is not taken for the round-trip time."""
     assert after_round_trip(60.0).next_pause_s() <= SPREAD * SETTINGS.repeat_s

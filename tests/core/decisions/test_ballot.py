@@ -97,7 +97,7 @@ def owners(found: Command) -> dict[int, str]:
 
 
 def test_the_quorum_is_every_member_that_is_not_fenced() -> None:
-    """It has all members on the roster of the proposer, and on those in promises."""
+    """The quorum is every unfenced member on the proposer's roster or on a roster in a promise."""
     one = begun()
     assert {A, B} == one.quorum
     assert {B} == one.awaited
@@ -111,7 +111,7 @@ def test_the_quorum_is_every_member_that_is_not_fenced() -> None:
 
 
 def test_late_promises_do_not_count() -> None:
-    """Promises for another ballot or an earlier request are ignored, and all once there is a command."""
+    """Promises are ignored if they are for another ballot or an earlier request, or once a command exists."""
     one = begun()
     good = promise_reply(AcceptorState.new(B, BIRTH), ring(), one.prepare(weigh), weigh)
 
@@ -123,7 +123,7 @@ def test_late_promises_do_not_count() -> None:
 
 
 def test_addresses_of_removed_members_get_new_owners() -> None:
-    """The generation is the number of the decision. Other addresses keep their owners."""
+    """Only removed members' addresses get new owners, with the decision number as their generation."""
     found = command_of(told_by(begun(), B, ring()))
 
     assert {*range(16, 24)} == owners(found).keys()
@@ -133,7 +133,7 @@ def test_addresses_of_removed_members_get_new_owners() -> None:
 
 
 def test_a_grant_that_only_its_receiver_knows_counts() -> None:
-    """The addresses stay with the receiver, and all members learn that."""
+    """If only the receiver knows of a grant, the addresses stay with it, and all members learn that."""
     granted = Run(16, 20, Token(0, 1), B, X)
     one = told_by(begun(), B, ring(granted))
     found = command_of(one)
@@ -160,7 +160,11 @@ def test_a_promise_can_reveal_more_addresses() -> None:
 
 
 def test_addresses_of_earlier_removals_are_taken_too() -> None:
-    """Newer members may not know who got these addresses, and they may be the only ones left."""
+    """
+    A removal also takes over the addresses of members that were removed earlier.
+
+    Newer members may not know who got these addresses, and they may be the only members left.
+    """
     decided = ClusterConfig(3, (B,), (), (Removal(2, Y),))
     known = ring(
         split=(Run(0, 8, Token(0, 0), A, A), Run(8, 16, Token(0, 0), Y, Y), Run(16, 24, Token(0, 0), B, B))
@@ -179,7 +183,7 @@ def test_addresses_of_earlier_removals_are_taken_too() -> None:
 
 
 def test_an_accepted_command_is_proposed_again() -> None:
-    """It replaces the request of this proposer."""
+    """An accepted command is proposed again, in place of the proposer's own request."""
     vote = Vote(Ballot(1, 1, C), Command((X,), (), (B,)))
     stale = ring(Run(16, 24, Token(1, 0), B, B))  # a command with this number has already taken effect
     one = told_by(begun(wanted=DecisionRequest(removes=frozenset({X, C}))), B, stale, vote)
@@ -188,7 +192,7 @@ def test_an_accepted_command_is_proposed_again() -> None:
 
 
 def test_a_decision_needs_the_whole_quorum() -> None:
-    """It is complete once all members of the quorum have accepted."""
+    """A decision is complete once all members of the quorum have accepted."""
     one = told_by(begun(), B, ring()).with_command(ring())
 
     assert not one.add_accepted(A).is_decided()
@@ -197,7 +201,7 @@ def test_a_decision_needs_the_whole_quorum() -> None:
 
 
 def test_only_electors_get_the_roster() -> None:
-    """Present electors and new ones get it with the command."""
+    """Only current and new electors get the roster with the command."""
     wide = replace(told_by(begun(), B, ring()), quorum=frozenset({A, B, C, D}))
     one = wide.with_command(ring())
     assert one.command is not None
@@ -209,7 +213,11 @@ def test_only_electors_get_the_roster() -> None:
 
 
 def test_losing_most_electors_needs_the_survivors() -> None:
-    """The sentence lists the known members, and later the names that do not fit."""
+    """
+    Removing a majority of the electors needs a list of survivors.
+
+    The message lists the known members, or the names that do not match them.
+    """
     acceptor_state = replace(AcceptorState.new(A, BIRTH), roster=frozenset({A, C}))
     both = DecisionRequest(removes=frozenset({B, X}))
 
@@ -223,7 +231,7 @@ def test_losing_most_electors_needs_the_survivors() -> None:
 
 
 def test_there_is_an_odd_number_of_electors() -> None:
-    """There are at most seven."""
+    """The number of electors is odd, and at most seven."""
     many = [Peer(f"m{number:02}", 1) for number in range(20)]
     one = replace(told_by(begun(), B, ring()), quorum=frozenset({A, B, *many}))
 
@@ -239,7 +247,7 @@ def lone() -> ClusterConfig:
 
 
 def test_the_proposer_owns_new_addresses() -> None:
-    """The generation is the number of the decision."""
+    """The proposer owns new addresses, with the decision number as their generation."""
     founds = (RingRanges(RING, (Range(100, 108),)),)
     found = command_of(told_by(begun(wanted=DecisionRequest(new_space=founds)), B, ring()))
 
@@ -247,7 +255,7 @@ def test_the_proposer_owns_new_addresses() -> None:
 
 
 def test_a_new_manual_pool_is_divided() -> None:
-    """So its addresses can be allocated while the proposer is away."""
+    """A new manual pool is divided, so that its addresses can be allocated while the proposer is down."""
     pool = Pool("q", "default", (PoolRange(Family.V4, Range(96, 128), 27),), manual=True)
     wanted = DecisionRequest(put=(pool,), new_space=(RingRanges(RING, (Range(96, 128),)),))
     (statement,) = command_of(told_by(begun(wanted=wanted), B, ring())).statements
@@ -258,7 +266,11 @@ def test_a_new_manual_pool_is_divided() -> None:
 
 
 def test_each_range_of_a_manual_pool_is_divided() -> None:
-    """Each may be the whole pool of some claims. Very small ones are divided together."""
+    """
+    Each range of a manual pool is divided separately, because some claims may use only that range.
+
+    Very small ranges are divided together.
+    """
     ranges = (Range(30, 31), Range(32, 33), Range(34, 35), Range(40, 49), Range(50, 59), Range(60, 69))
     pool = Pool("q", "default", tuple(PoolRange(Family.V4, part, 24) for part in ranges), manual=True)
     wanted = DecisionRequest(put=(pool,), new_space=(RingRanges(RING, ranges),))
@@ -268,7 +280,7 @@ def test_each_range_of_a_manual_pool_is_divided() -> None:
 
 
 def test_addresses_without_a_known_owner_are_taken() -> None:
-    """All members that knew the owner are gone. A member that knows it counts first."""
+    """A removal takes over addresses whose owner no remaining member knows, and leaves the others alone."""
     grown = Pool("p", "default", (PoolRange(Family.V4, Range(0, 32), 27),))
     acceptor_state = replace(AcceptorState.new(A, BIRTH), config=ClusterConfig(3, (A, B), (grown,)))
     one = Proposal.begin(acceptor_state, ring(), REMOVE_X, 1)
@@ -295,7 +307,11 @@ def test_unknown_owners_matter_only_after_removals() -> None:
 
 
 def test_a_vote_fails_if_its_addresses_are_in_use() -> None:
-    """All members withhold the addresses first. Then a use proves that the vote was not decided."""
+    """
+    A vote is dropped if its addresses are in use.
+
+    All members withhold the addresses first, so a use proves that the vote was not decided.
+    """
     pools = (Pool("p", "default", (PoolRange(Family.V4, Range(0, 24), 27),)),)
     vote = Vote(Ballot(0, 1, C), Command((), (), (B,), (), ("p",)))
     everything = (RingRanges(RING, (Range(0, 24),)),)
@@ -333,7 +349,7 @@ def test_a_vote_fails_if_its_addresses_are_in_use() -> None:
 
 @pytest.mark.parametrize("same", [True, False])
 def test_a_promise_has_statements_only_if_digests_differ(same: bool) -> None:
-    """If the digests are equal, it has none."""
+    """A promise contains statements only if the member's digest differs from the proposer's."""
     asked = begun().prepare(weigh)
     known = ring() if same else ring(Run(16, 17, Token(0, 5), B, X))
     promise = promise_reply(AcceptorState.new(B, BIRTH), known, asked, weigh)
@@ -343,7 +359,7 @@ def test_a_promise_has_statements_only_if_digests_differ(same: bool) -> None:
 
 
 def test_only_electors_send_their_roster() -> None:
-    """The rosters of other members may be outdated."""
+    """Only electors send their roster, because the rosters of other members may be outdated."""
     asked = begun().prepare(weigh)
 
     assert (A, B, X) == promise_reply(AcceptorState.new(B, BIRTH), ring(), asked, weigh).roster
@@ -351,7 +367,7 @@ def test_only_electors_send_their_roster() -> None:
 
 
 def test_a_promise_lists_some_addresses_in_use() -> None:
-    """That is enough to say why a range cannot be removed."""
+    """A promise lists only some addresses in use, which is enough to explain why a range must stay."""
     uses = [AddressUse(f"key {number}", RING, Range(number, number + 1)) for number in range(USES_MAX + 5)]
     promise = promise_reply(AcceptorState.new(B, BIRTH), ring(), begun().prepare(weigh), weigh, uses)
 
@@ -388,7 +404,11 @@ def is_decided_by(one: Proposal, *members: Peer) -> bool:
 
 
 def test_a_majority_of_the_electors_decides() -> None:
-    """Other members do not count. Only members that have promised are asked to accept."""
+    """
+    A majority of the electors decides, and other members do not count.
+
+    Only members that have promised are asked to accept.
+    """
     assert not by_majority(NOTHING, C).is_promised()
     one = by_majority(NOTHING, B, C)
 
@@ -400,7 +420,7 @@ def test_a_majority_of_the_electors_decides() -> None:
 
 
 def test_an_absent_elector_is_replaced_only_on_request() -> None:
-    """It stays if it promises after all."""
+    """An absent elector is replaced only on request, and stays if it promises after all."""
     away = DecisionRequest(away=frozenset({X}))
 
     assert (A, B, X) == command_of(by_majority(NOTHING, B, C)).electors
@@ -409,7 +429,7 @@ def test_an_absent_elector_is_replaced_only_on_request() -> None:
 
 
 def test_a_majority_of_the_next_electors_must_take_part() -> None:
-    """The ballot repeats a proposal that chooses electors which its proposer did not know."""
+    """A majority of the next electors must take part, even if a repeated proposal chose unknown ones."""
     vote = Vote(Ballot(0, 1, X), replace(LATER, electors=(B, D, Y)))
     one = with_promise(by_majority(NOTHING), B, vote=vote)
     assert {D, Y} <= one.awaited
@@ -422,7 +442,11 @@ def test_a_majority_of_the_next_electors_must_take_part() -> None:
 
 
 def test_a_removal_only_closes_while_a_promise_is_missing() -> None:
-    """A promise of a member that has just heard from the daemon counts as missing."""
+    """
+    A removal only closes the daemon while a promise is missing.
+
+    The promise of a member that has just heard from the daemon counts as missing.
+    """
     one = by_majority(REMOVE_X, B)
     for lacking in (one, with_promise(one, C, heard=(X,))):
         closing = command_of(lacking)
@@ -433,7 +457,7 @@ def test_a_removal_only_closes_while_a_promise_is_missing() -> None:
 
 
 def test_any_ballot_with_all_promises_frees_closed_members() -> None:
-    """It does not ask them."""
+    """Any ballot that collects all promises frees the closed members, without asking them."""
     one = by_majority(DecisionRequest(open=("red",)), B, closed=(X,), electors=(A, B))
     assert ({C}, ()) == (set(one.awaited), command_of(one).removes)
 
@@ -441,7 +465,7 @@ def test_any_ballot_with_all_promises_frees_closed_members() -> None:
 
 
 def test_a_change_needs_the_owners_of_its_addresses() -> None:
-    """If all members have promised, nobody else can own any."""
+    """A change needs the owners of its addresses. Once all members have promised, no other owner exists."""
     vacates, some, rest = ((RingRanges(RING, (Range(*ends),)),) for ends in ((8, 16), (8, 12), (12, 16)))
     one = with_promise(by_majority(DecisionRequest(drop=("p",), vacates=vacates)), B, owned=some)
 
@@ -452,7 +476,7 @@ def test_a_change_needs_the_owners_of_its_addresses() -> None:
 
 
 def test_addresses_are_withheld_once_a_majority_has_promised() -> None:
-    """The proposer then asks again in the same ballot."""
+    """Once a majority has promised, the proposer asks again in the same ballot, to withhold the addresses."""
     vacates = (RingRanges(RING, (Range(8, 16),)),)
     first = by_majority(DecisionRequest(drop=("p",), vacates=vacates), B).withholding_later()
     second = first.with_next_question()
@@ -465,7 +489,11 @@ def test_addresses_are_withheld_once_a_majority_has_promised() -> None:
 
 
 def test_a_change_without_some_members_names_the_owners_again() -> None:
-    """Those members then need the decision before they can receive these addresses."""
+    """
+    A change that is decided without some members restates the owners of its addresses.
+
+    The missing members then need the decision before they can receive these addresses.
+    """
     vacates = (RingRanges(RING, (Range(8, 16),)),)
     one = with_promise(by_majority(DecisionRequest(drop=("p",), vacates=vacates)), B, owned=vacates)
 
@@ -474,7 +502,7 @@ def test_a_change_without_some_members_names_the_owners_again() -> None:
 
 
 def test_a_repeated_proposal_is_not_held_up_by_the_request() -> None:
-    """The addresses of the request are in use, and their owner is missing."""
+    """A repeated proposal proceeds even if the request's addresses are in use and their owner is missing."""
     vacates = (RingRanges(RING, (Range(0, 24),)),)
     one = by_majority(DecisionRequest(drop=("p",), vacates=vacates))
     one = with_promise(one, B, vote=Vote(Ballot(0, 1, X), LATER), uses=(AddressUse("k", RING, Range(8, 9)),))
@@ -484,14 +512,18 @@ def test_a_repeated_proposal_is_not_held_up_by_the_request() -> None:
 
 
 def test_a_stored_return_to_the_rules_of_all_members_needs_all() -> None:
-    """A daemon of 0.2.0 may have begun it for one of 0.1.0."""
+    """
+    A stored switch back to unanimous decisions needs all members.
+
+    A 0.2.0 daemon may have begun it for a 0.1.0 daemon.
+    """
     back = Vote(Ballot(0, 1, X), replace(LATER, by_majority=False))
 
     assert with_promise(by_majority(NOTHING), B, vote=back).needs_all()
 
 
 def test_survivors_drop_the_proposals_of_lost_electors() -> None:
-    """They all must answer. Their own proposals are repeated."""
+    """Survivors drop the proposals of lost electors, but repeat their own. All survivors must reply."""
     one = by_majority(DecisionRequest(removes=frozenset({B, X}), survivors=frozenset("ac")))
     assert one.needs_all()
     own = command_of(with_promise(one, C, vote=Vote(Ballot(0, 9, X), LATER)))
@@ -503,7 +535,7 @@ def test_survivors_drop_the_proposals_of_lost_electors() -> None:
 
 
 def test_a_proposer_that_has_promised_a_higher_ballot_does_not_complete_its_own() -> None:
-    """The other ballot may rely on what it has promised."""
+    """A proposer that has promised a higher ballot abandons its own, since the promise may be relied on."""
     one = by_majority(NOTHING, B)
 
     assert not one.is_overtaken(replace(one.state, promised=one.ballot))

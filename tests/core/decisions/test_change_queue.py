@@ -29,12 +29,12 @@ def config(*pools: Pool, networks: tuple[str, ...] = ()) -> ClusterConfig:
 
 
 def why(_request: DecisionRequest) -> str:
-    """The reason for late answers."""
+    """Returns the reason that is given for a change that has timed out."""
     return "waiting for c"
 
 
 def test_a_change_that_is_made_is_answered() -> None:
-    """The answer has the present pool. All clients that want the same get it."""
+    """Once a change is made, all clients that requested it get a response with the current pool."""
     changes = ChangeQueue()
     changes.add(1, NEW_Q, 0.0)
     changes.add(2, NEW_Q, 0.0)
@@ -46,7 +46,7 @@ def test_a_change_that_is_made_is_answered() -> None:
 
 
 def test_a_change_without_a_client_gets_no_reply() -> None:
-    """It is in the queue until it is made."""
+    """A change without a client stays in the queue until it is made, and gets no response."""
     changes = ChangeQueue()
     changes.add(None, NEW_Q, 0.0)
     assert NEW_Q in changes
@@ -55,7 +55,7 @@ def test_a_change_without_a_client_gets_no_reply() -> None:
 
 
 def test_an_impossible_change_is_refused() -> None:
-    """Another client has created a different pool with this name."""
+    """A change is rejected if another client has created a different pool with the same name."""
     changes = ChangeQueue()
     changes.add(1, NEW_Q, 0.0)
     other = Pool("q", "default", (PoolRange(Family.V4, Range(70, 79), 24),))
@@ -65,7 +65,7 @@ def test_an_impossible_change_is_refused() -> None:
 
 
 def test_a_late_change_is_withdrawn() -> None:
-    """The refusal has the reason, and the change is not proposed any more."""
+    """A change that times out is rejected with the reason, and is no longer proposed."""
     changes = ChangeQueue()
     queued = changes.add(1, NEW_Q, 0.0)
     assert (5.0, math.inf) == (changes.late_at(None), changes.late_at(queued))
@@ -77,7 +77,7 @@ def test_a_late_change_is_withdrawn() -> None:
 
 
 def test_changes_are_decided_in_order() -> None:
-    """A change whose client has gone is skipped."""
+    """Changes are decided in order, and a change whose client has disconnected is skipped."""
     changes = ChangeQueue()
     assert DecisionRequest() == changes.request(config(P))
     changes.add(1, NEW_Q, 0.0)
@@ -89,7 +89,7 @@ def test_changes_are_decided_in_order() -> None:
 
 
 def test_a_network_is_answered_once_it_exists() -> None:
-    """It waits for no addresses."""
+    """A request to create a network succeeds once the network exists, without draining any addresses."""
     changes = ChangeQueue()
     changes.add(1, ChangeNetwork("red", exists=True, wait_s=5), 0.0)
     assert not changes.drains
@@ -100,7 +100,7 @@ def test_a_network_is_answered_once_it_exists() -> None:
 
 
 def test_a_refusal_ends_the_first_change() -> None:
-    """The others go on waiting."""
+    """A refusal ends only the first change in the queue, and the others keep waiting."""
     changes = ChangeQueue()
     refusal = Refusal(Reason.IN_USE, "no")
     assert [] == changes.refuse_first(refusal)
@@ -109,7 +109,7 @@ def test_a_refusal_ends_the_first_change() -> None:
 
 
 def test_some_addresses_in_use_are_listed() -> None:
-    """The sentence has the number of the others."""
+    """A refusal lists some of the addresses in use, and counts the rest."""
     uses = {
         Peer("a", 1): [
             AddressUse(f"k{at}", RingId("default", Family.V4), Range(at, at + 1)) for at in range(9)

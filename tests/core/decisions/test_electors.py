@@ -30,7 +30,7 @@ def choose(current: str, members: str, *, leaving: str = "", away: str = "", con
 
 
 def test_an_odd_number_of_electors_up_to_seven() -> None:
-    """One more elector than an odd number would not help against losses."""
+    """The number of electors is odd and at most seven, because an even number tolerates no more failures."""
     assert [1, 1, 3, 3, 5, 5, 7, 7] == [elector_count(count) for count in range(1, 9)]
 
 
@@ -39,7 +39,7 @@ def test_an_odd_number_of_electors_up_to_seven() -> None:
     [("c", "abc", "abc"), ("bc", "abcd", "abc"), ("abcdef", "abcdef", "abcdef"), ("b", "ab", "b")],
 )
 def test_electors_stay_and_others_come(current: str, members: str, chosen: str) -> None:
-    """No elector goes only to make the number odd."""
+    """Current electors stay and others are added. No elector is dropped only to make the number odd."""
     assert chosen == choose(current, members)
 
 
@@ -56,12 +56,12 @@ def test_electors_stay_and_others_come(current: str, members: str, chosen: str) 
     ],
 )
 def test_members_that_leave_are_no_electors(current: str, members: str, leaving: str, chosen: str) -> None:
-    """The set shrinks if too few others stay."""
+    """Leaving members are not chosen as electors, so the set shrinks if too few others stay."""
     assert chosen == choose(current, members, leaving=leaving)
 
 
 def test_a_member_that_leaves_is_no_elector_if_it_would_be_needed() -> None:
-    """The elector b does not answer."""
+    """A leaving member is not kept as an elector, even though elector b is unreachable."""
     assert peers("ab") == set(next_electors(peers("abc"), peers("ac"), {}, retired=peers("c")))
 
 
@@ -85,12 +85,12 @@ def test_a_retired_member_counts_as_leaving() -> None:
     ],
 )
 def test_electors_that_are_away_are_chosen_last(current: str, members: str, away: str, chosen: str) -> None:
-    """They stay only where the live members tolerate as many failures with them as without them."""
+    """Unreachable electors stay only if the live members tolerate as many failures with them as without."""
     assert chosen == choose(current, members, away=away)
 
 
 def test_a_silent_elector_goes_if_the_others_would_be_no_majority() -> None:
-    """Most of the next electors must accept the decision."""
+    """An unresponsive elector is dropped if a majority of the next electors could not accept otherwise."""
     leaving = {Peer(name, 1): Candidacy(leaving=True) for name in "cde"}
 
     assert (Peer("b", 1),) == next_electors(peers("abcde"), peers("bcde"), leaving)
@@ -106,12 +106,12 @@ def test_a_silent_elector_goes_if_the_others_would_be_no_majority() -> None:
     ],
 )
 def test_no_zone_has_a_majority(current: str, members: str, chosen: str) -> None:
-    """Electors change only if that helps."""
+    """Electors are spread so that no zone has a majority, but they change only if that helps."""
     assert chosen == choose(current, members)
 
 
 def test_control_planes_and_old_members_come_first_in_a_zone() -> None:
-    """An autoscaler is least likely to take these away."""
+    """Within a zone, control plane nodes and old members come first, as autoscalers rarely delete them."""
     members = [Peer("a", 9), Peer("b", 3), Peer("c", 5), Peer("d", 1), Peer("e", 1), Peer("f", 7)]
     zones = dict(zip(members, "xxxyzx", strict=True))
     plain = {member: Candidacy(zone) for member, zone in zones.items()}
@@ -124,7 +124,7 @@ def test_control_planes_and_old_members_come_first_in_a_zone() -> None:
 
 @pytest.mark.parametrize("racks", ["abcd efg hij", "abc defg hij", "abc def ghij", "abcdefg hijklmn opqrstu"])
 def test_without_zones_electors_are_spread_over_the_names(racks: str) -> None:
-    """Nodes are often named by their racks."""
+    """Without zones, electors are spread over the sorted names, because nodes are often named by rack."""
     chosen = peers(choose("abcdefg", racks.replace(" ", "")))
 
     assert all(RULES.electors_suffice(peers(rack), chosen) for rack in racks.split())
@@ -132,7 +132,7 @@ def test_without_zones_electors_are_spread_over_the_names(racks: str) -> None:
 
 @pytest.mark.parametrize("seed", range(40))
 def test_a_choice_is_final(seed: int) -> None:
-    """Otherwise the first elector would propose one decision after the other."""
+    """The choice of electors is stable, so that the first elector does not keep proposing decisions."""
     rng = Random(seed)
     members = [Peer(f"n{number}", rng.randrange(9)) for number in range(rng.randint(1, 30))]
     zones = rng.choice([[""], ["x"], ["x", "y"], ["x", "y", "z"], ["", "x", "x", "x", "y", "z"]])
@@ -145,7 +145,7 @@ def test_a_choice_is_final(seed: int) -> None:
 
 
 def test_a_cordoned_member_replaces_an_unreachable_elector() -> None:
-    """Otherwise the loss of a or b would leave no quorum."""
+    """A cordoned member replaces an unreachable elector, or the loss of a or b would leave no quorum."""
     cordoned = {Peer("c", 1): Candidacy(leaving=True, may_stay=True)}
 
     assert set(next_electors(peers("abe"), peers("abc"), cordoned, away=peers("e"))) == peers("abc")

@@ -14,7 +14,7 @@ from weaveipam.core.state.extent import added_ranges
 
 
 def divided(count: int, **settings: object) -> tuple[Pool, tuple[Run, ...]]:
-    """A new pool, and its owners among so many members. Each address has one."""
+    """Returns a new pool and its owners among this many members. Each address has one owner."""
     pool = parse_pool({"name": "new", "ranges": ["10.0.0.0/16"], **settings})
     members = [Peer(f"n{number}", 1) for number in range(count)]
     (span,) = added_ranges((), [pool])
@@ -38,7 +38,7 @@ def divided(count: int, **settings: object) -> tuple[Pool, tuple[Run, ...]]:
     ],
 )
 def test_each_member_can_serve_a_large_pool(count: int, settings: dict[str, object]) -> None:
-    """It gets one range, with usable addresses."""
+    """Each member gets one range of a large pool, with usable addresses."""
     pool, runs = divided(count, **settings)
     unusable = (*pool.ranges[0].excluded, *pool.ranges[0].reserved)
 
@@ -47,7 +47,7 @@ def test_each_member_can_serve_a_large_pool(count: int, settings: dict[str, obje
 
 
 def test_shares_consist_of_whole_blocks() -> None:
-    """So a node needs few routes."""
+    """Initial shares consist of whole blocks, so that a node needs few routes."""
     _, runs = divided(100, block_size=["/24"])
 
     assert {(0, 512), (0, 1024)} == {(run.start % 512, run.size) for run in runs}
@@ -64,5 +64,5 @@ def test_shares_consist_of_whole_blocks() -> None:
     ],
 )
 def test_other_pools_stay_with_the_proposer(settings: dict[str, object]) -> None:
-    """They are small, or a node needs particular addresses."""
+    """A pool stays with the proposer if it is small, or if nodes need particular addresses of it."""
     assert ["n0"] == [run.owner.name for run in divided(10, **settings)[1]]

@@ -48,7 +48,7 @@ class Desk:
         )
 
     def sees(self, one: Peer, state: MemberState = MemberState.ALIVE) -> None:
-        """Hear of another member."""
+        """Records a rumour about another member."""
         self.members.hear(Rumour(one, Endpoint(one.name, 1), state, 0), 0.0)
 
     def promises(self, proposer: Peer, ballot_round: int = 1) -> None:
@@ -59,7 +59,7 @@ class Desk:
         self.acceptor.save(acceptor_state, 0.0)
 
     def looks(self, most: int = 20) -> int:
-        """The number of looks until it finishes the ballot, or 0 if it never does."""
+        """Returns the number of checks until the member proposes a ballot, or 0 if it never does."""
         for number in range(1, most + 1):
             wanted = self.it.look(0.0, busy=False)
             if wanted is not None:
@@ -69,7 +69,7 @@ class Desk:
 
 
 def test_a_proposer_continues_after_a_restart() -> None:
-    """It begins another ballot, whichever members are there."""
+    """A restarted proposer begins another ballot, whichever members are reachable."""
     desk = Desk(D)
     desk.promises(D)
 
@@ -86,7 +86,11 @@ def test_a_proposer_continues_after_a_restart() -> None:
     ],
 )
 def test_others_finish_an_abandoned_ballot(me: Peer, proposer: Peer, looks: int) -> None:
-    """The first elector does so soon, and others if the proposer is gone or nothing happens for long."""
+    """
+    The first elector soon finishes an abandoned ballot.
+
+    Other members do so if the proposer is gone, or if nothing happens for a long time.
+    """
     desk = Desk(me, *{A, B, C} - {me})
     desk.promises(proposer)
 
@@ -94,7 +98,7 @@ def test_others_finish_an_abandoned_ballot(me: Peer, proposer: Peer, looks: int)
 
 
 def test_an_active_ballot_is_left_alone() -> None:
-    """Each new ballot restarts the count, and so does a complete decision."""
+    """An active ballot is left alone: each new ballot or complete decision restarts the idle count."""
     desk = Desk(A, B, C)
     for ballot_round in range(1, 4):
         desk.promises(C, ballot_round)
@@ -105,7 +109,11 @@ def test_an_active_ballot_is_left_alone() -> None:
 
 @pytest.mark.parametrize("me", [A, D])
 def test_nothing_is_proposed_while_an_owner_is_away(me: Peer) -> None:
-    """In a stored configuration of 0.1.0, the ballot would wait for it, and delay new members."""
+    """
+    With a stored 0.1.0 configuration, nothing is proposed while an owner is down.
+
+    The ballot would wait for that owner, and delay new members.
+    """
     desk = Desk(me, *{A, B} - {me}, by_majority=False)
     desk.promises(DEAD)
     assert 0 == desk.looks()
@@ -114,7 +122,7 @@ def test_nothing_is_proposed_while_an_owner_is_away(me: Peer) -> None:
 
 
 def test_only_idle_admitted_members_propose() -> None:
-    """A member that proposes something already finishes that first."""
+    """Only idle, admitted members propose. A member with a proposal in progress finishes that first."""
     desk = Desk(D, A, B, C)
     desk.promises(D)
     assert desk.it.look(0.0, busy=True) is None
@@ -123,7 +131,7 @@ def test_only_idle_admitted_members_propose() -> None:
 
 
 def test_the_first_elector_removes_members_that_left() -> None:
-    """It does so once they own nothing. The others leave it to the first elector."""
+    """Only the first elector removes members that have left, once they own nothing."""
     gone = Peer("x", 5)
     for me in (A, B):
         desk = Desk(me, *{A, B, C, DEAD} - {me})
@@ -139,7 +147,7 @@ def test_the_first_elector_removes_members_that_left() -> None:
 
 
 def test_a_new_identity_removes_its_earlier_one() -> None:
-    """It does so if the earlier one has left, owns nothing, and was not removed yet."""
+    """A new identity removes its earlier identity if that has left, owns nothing and is not yet removed."""
     desk = Desk(D, A, B, C, DEAD)
     desk.it.own_earlier = Peer("d", 1)
     assert DecisionRequest(removes=frozenset((Peer("d", 1),))) == desk.it.look(0.0, busy=False)
@@ -151,7 +159,7 @@ def test_a_new_identity_removes_its_earlier_one() -> None:
 
 
 def test_missing_electors_are_chosen() -> None:
-    """The first elector proposes that when it has asked the members for their zones."""
+    """The first elector proposes additional electors after it has asked the members for their zones."""
     desk = Desk(A, B, C, DEAD)
     more = [Peer(name, 5) for name in "xyz"]
     for peer in more:

@@ -47,7 +47,11 @@ def adopt(local: LocalState, *kept: Allocation) -> tuple[dict[str, int], list[st
 
 
 def test_conflicts_affect_only_their_own_allocations(local: LocalState) -> None:
-    """A used address loses its allocation, and a used key is renamed. No adopted address stays available."""
+    """
+    A conflict affects only its own allocation, and no adopted address stays available.
+
+    An allocation whose address is in use is dropped, and a key that is in use is renamed.
+    """
     local.receive_allocation(durable("here", 4))
     local.start_cooldown(V4, Range(6, 10), 0.0)
     kept = (
@@ -67,12 +71,12 @@ def test_conflicts_affect_only_their_own_allocations(local: LocalState) -> None:
 
 
 def test_of_two_overlapping_allocations_only_the_first_is_adopted(local: LocalState) -> None:
-    """The heir does not rely on the proposer for that."""
+    """The heir adopts only the first of two overlapping allocations, without relying on the proposer."""
     assert adopt(local, durable("block", 4, 4), durable("inside", 5)) == ({"block": 4}, ["allocation-lost"])
 
 
 def test_many_inherited_runs_are_joined_in_several_steps(local: LocalState) -> None:
-    """Each step is a short write, and one run remains at the end."""
+    """Many inherited runs are joined in several short writes, until one run remains."""
     starts = range(0, 4 * RUNS_MAX, 2)
     local.merge(V4, Ring.of(Run(at, at + 1, Token(0, 1), LOST, ME) for at in starts))
     local.announce(

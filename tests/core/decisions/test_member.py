@@ -1,4 +1,4 @@
-"""The answers of a member to proposers, and how it learns of decisions."""
+"""How a member replies to proposers, and how it learns of decisions."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def decided(it: DecisionMember) -> None:
 
 
 def test_a_promise_is_on_disk_before_it_is_sent() -> None:
-    """The message has all that the member knows about addresses of fenced members."""
+    """A promise is persisted before it is sent, and has all that is known of fenced members' addresses."""
     persist, told = hear(member(), PREPARE)
 
     assert isinstance(persist, Persist)
@@ -90,7 +90,7 @@ def test_a_promise_is_on_disk_before_it_is_sent() -> None:
 
 
 def test_a_repeated_request_gets_the_same_answer() -> None:
-    """Nothing is written again."""
+    """A repeated request for a promise gets the same reply, without another write."""
     it = member()
     first = sent(hear(it, PREPARE))
 
@@ -101,7 +101,7 @@ def test_a_repeated_request_gets_the_same_answer() -> None:
 
 
 def test_only_the_promised_ballot_is_accepted() -> None:
-    """A repeated request is answered again."""
+    """Only the promised ballot is accepted, and a repeated request gets the reply again."""
     it = member()
     (declined,) = sent(hear(it, ACCEPT))
     assert isinstance(declined, Declined)
@@ -112,7 +112,7 @@ def test_only_the_promised_ballot_is_accepted() -> None:
 
 
 def test_the_next_request_completes_a_decision() -> None:
-    """The proposer would not ask for the next decision before this one is complete."""
+    """A request for the next decision completes the current one, since a proposer makes them in order."""
     it = member()
     hear(it, PREPARE)
     hear(it, ACCEPT)
@@ -123,7 +123,7 @@ def test_the_next_request_completes_a_decision() -> None:
 
 
 def test_a_ballot_that_waits_for_clients_is_left_alone() -> None:
-    """While a pool is drained, its addresses stay withheld."""
+    """No other member takes over a ballot that waits for a pool to drain, so its addresses stay withheld."""
     it = member(ME, B, C, DEAD)
     it.acceptor.save(it.acceptor.state.found(), 0.0)
     kept = (RingRanges(RING, (Range(0, 8),)),)
@@ -136,7 +136,7 @@ def test_a_ballot_that_waits_for_clients_is_left_alone() -> None:
 
 
 def test_a_member_that_lacks_decisions_gets_the_configuration() -> None:
-    """A new daemon gets it too, and so does a member that asks for a decision that was made."""
+    """The configuration is sent to a member that is new, lacks decisions, or proposes a past decision."""
     it = member()
     decided(it)
     declined, share = sent(hear(it, PREPARE, C))
@@ -149,7 +149,7 @@ def test_a_member_that_lacks_decisions_gets_the_configuration() -> None:
 
 
 def test_a_member_asks_for_missing_decisions() -> None:
-    """It answers with the number of decisions that it knows."""
+    """A member that lacks decisions asks for them by replying with the number that it knows."""
     assert [Decided(0)] == sent(hear(member(), Decided(3)))
 
 
@@ -165,7 +165,11 @@ def test_a_member_asks_for_missing_decisions() -> None:
     ids=lambda message: type(message).__name__,
 )
 def test_a_removed_member_takes_a_new_identity(message: Message) -> None:
-    """So does one that is fenced, and one that missed a decision. The reason names the sender."""
+    """
+    A member takes a new identity if it is removed or fenced, or missed a decision.
+
+    The reason names the sender.
+    """
     it = member()
 
     (end,) = hear(it, message)
@@ -174,7 +178,7 @@ def test_a_removed_member_takes_a_new_identity(message: Message) -> None:
 
 
 def test_a_removal_of_others_is_ignored() -> None:
-    """The notice lists the removed members."""
+    """A member ignores a removal notice that lists only other members."""
     it = member()
     assert [] == hear(it, RemovalNotice((C, DEAD)))
 
@@ -192,7 +196,7 @@ def test_removed_members_are_notified() -> None:
 
 
 def test_a_member_objects_to_removing_one_that_it_hears() -> None:
-    """It agrees some time after the last packet, or at once if an operator forces the removal."""
+    """A member objects to a removal until some time after the target's last packet, unless it is forced."""
     it = member()
     it.heard(Header(bytes(8), DEAD, Endpoint("dead", 1)), 99.0)
     calls = (hear(it, PREPARE), hear(it, replace(PREPARE, forced=(DEAD,))), hear(it, PREPARE, now=104.5))
@@ -202,7 +206,7 @@ def test_a_member_objects_to_removing_one_that_it_hears() -> None:
 
 
 def test_only_electors_admit_new_members() -> None:
-    """The new member is on disk before the answer, and a repeated request is answered again."""
+    """Only electors admit a member. They persist it before they reply, and reply again to a repeat."""
     persist, told = hear(member(), AdmissionRequest(0), NEW)
 
     assert isinstance(persist, Persist)
@@ -213,7 +217,11 @@ def test_only_electors_admit_new_members() -> None:
 
 
 def test_nobody_is_admitted_shortly_after_a_promise() -> None:
-    """The ballot would have to begin again. If it takes long, a new daemon need not wait for it."""
+    """
+    Nobody is admitted shortly after a promise, because the ballot would have to restart.
+
+    If the ballot takes long, a new daemon need not wait for it.
+    """
     it = member()
     hear(it, PREPARE)
 
@@ -225,7 +233,7 @@ def test_nobody_is_admitted_shortly_after_a_promise() -> None:
 
 
 def test_fenced_and_removed_members_are_not_admitted() -> None:
-    """They get no vote."""
+    """Fenced and removed members get no admission vote."""
     it = member()
     hear(it, PREPARE)
     assert [] == hear(it, AdmissionRequest(0), DEAD, now=200.0)
@@ -235,7 +243,7 @@ def test_fenced_and_removed_members_are_not_admitted() -> None:
 
 
 def test_a_majority_of_the_electors_admits_a_member() -> None:
-    """That is three of four, unless the first one is among them. The admission is on disk."""
+    """Admission needs three of four electors, or two including the first, and is persisted."""
     it = member(NEW)
     assert not it.admitted
     for elector in (DEAD, B):
@@ -249,7 +257,7 @@ def test_a_majority_of_the_electors_admits_a_member() -> None:
 
 
 def test_a_new_member_adopts_the_configuration() -> None:
-    """It took no part in the decisions before."""
+    """A new member adopts the configuration, although it took no part in the earlier decisions."""
     it = member(NEW)
     config = ClusterConfig(3, (B, C), BIRTH.pools, (Removal(3, DEAD),))
     hear(it, ConfigShare(config))
@@ -258,7 +266,7 @@ def test_a_new_member_adopts_the_configuration() -> None:
 
 
 def test_a_request_ends_if_it_was_decided_already() -> None:
-    """A new member was asked to remove another one, and then learns that this was done."""
+    """A removal request ends when a new member learns that the removal was already decided."""
     it = member(NEW, B, C)
     it.proposer.remove((DEAD,), None, 100.0, forced=True)
     assert it.proposer.busy
@@ -268,7 +276,7 @@ def test_a_request_ends_if_it_was_decided_already() -> None:
 
 
 def test_an_older_configuration_is_ignored() -> None:
-    """It may be late, or for an earlier identity."""
+    """An older configuration is ignored, because it may be delayed or meant for an earlier identity."""
     it = member()
     decided(it)
 
@@ -276,7 +284,7 @@ def test_an_older_configuration_is_ignored() -> None:
 
 
 def test_a_sync_brings_missing_decisions() -> None:
-    """A member that knows as many decisions gets nothing."""
+    """A sync brings the missing decisions, and sends nothing to a member that is up to date."""
     it = member()
     decided(it)
     header = Header(bytes(8), C, Endpoint("c", 1))
@@ -286,7 +294,7 @@ def test_a_sync_brings_missing_decisions() -> None:
 
 
 def test_the_view_lists_fenced_members() -> None:
-    """This also holds at members that have only promised, until the decision."""
+    """The view lists fenced members until the decision, even at members that have only promised."""
     it = member()
     hear(it, PREPARE)
     view = it.view(100.0)

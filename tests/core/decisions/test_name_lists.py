@@ -43,12 +43,12 @@ def formed() -> Cluster:
 
 
 def ask(it: Cluster, name: str, daemon: str = "a") -> Any:
-    """The answer to a request for a sticky name."""
+    """Returns the response to a request for a sticky name."""
     return it.answer(daemon, Allocate(name, sticky=True, wait_s=5.0))
 
 
 def release(it: Cluster, name: str) -> None:
-    """End a name."""
+    """Releases a name."""
     it.answer("a", Release(key=name))
     it.answer("a", Release(key=kept_key(name)))
 
@@ -59,7 +59,7 @@ def stored(it: Cluster, daemon: str) -> NameList:
 
 
 def names(it: Cluster, daemon: str) -> set[str]:
-    """The names in that list."""
+    """Returns the names in the list on a daemon's disk."""
     return {record.kept.name for record in stored(it, daemon).names if record.kept}
 
 
@@ -75,7 +75,11 @@ def sent(it: Cluster, *kinds: type) -> list[Any]:
 
 @pytest.mark.parametrize("loss", [0, 0.1])
 def test_a_new_elector_gets_all_names_in_pages(loss: float) -> None:
-    """The former elector deletes its records, and the others their ends."""
+    """
+    A new elector gets all names in pages.
+
+    The former elector deletes its records, and the other electors delete their end records.
+    """
     it = formed()
     it.loss = it.late = loss
     it.ask("a", ReplaceElectors(("c",)), wait_s=20)
@@ -89,7 +93,7 @@ def test_a_new_elector_gets_all_names_in_pages(loss: float) -> None:
 @pytest.mark.parametrize("victim", "acd")
 @pytest.mark.parametrize("effects", [5, 13, 31])
 def test_a_crash_between_two_pages_loses_no_name(victim: str, effects: int) -> None:
-    """A disk that says that it has a list has all of it, and no released name comes back."""
+    """After a crash between two pages, a stored list is complete, and no released name comes back."""
     it, done = formed(), count()
     it.dies = lambda name: name == victim and next(done) == effects
     it.ask("a", ReplaceElectors(("c",)), wait_s=0.5)
@@ -106,7 +110,7 @@ def test_a_crash_between_two_pages_loses_no_name(victim: str, effects: int) -> N
 
 
 def test_no_member_interrupts_a_slow_list() -> None:
-    """Its change of pools follows afterwards."""
+    """No member interrupts a ballot that transfers a list slowly. Its pool change is made afterwards."""
     it = formed()
     it.delay = lambda _name, send: float(any(isinstance(each, NamePage) for each in messages(send)))
     it.ask("a", ReplaceElectors(("c",)), wait_s=3)
@@ -118,7 +122,7 @@ def test_no_member_interrupts_a_slow_list() -> None:
 
 
 def test_a_member_whose_pages_are_lost_stops_no_decision() -> None:
-    """A majority is enough."""
+    """A decision completes although one member's pages are lost, because a majority is enough."""
     it = formed()
     it.lose(NamePage, of="c")
     it.ask("a", ReplaceElectors(("c",)), wait_s=10)
@@ -128,7 +132,7 @@ def test_a_member_whose_pages_are_lost_stops_no_decision() -> None:
 
 @pytest.mark.parametrize("off", ["", "c"])
 def test_a_name_beyond_the_limit_is_refused(off: str) -> None:
-    """Existing names still move, and a release makes room."""
+    """A new name beyond the limit is rejected, but existing names still move, and a release makes room."""
     it = formed()
     it.cut = set(off)
     assert all(isinstance(ask(it, name), Allocated) for name in "xyz")

@@ -36,7 +36,7 @@ def sticky(index: int) -> NameRecord:
 
 
 def test_only_names_without_a_record_are_unused() -> None:
-    """Those count that the owner has, and those whose grant from it has not arrived."""
+    """A name is unused if it has no record, and the absent owner has it or its grant has not arrived."""
     rings = {V6: Ring.of([run(names(0, 4), X), run(names(4, 6), A, X), run(names(6, 9), A)])}
 
     unused = unused_names(name_space(POOLS), rings, {X}, [sticky(1), sticky(4)])
@@ -45,7 +45,7 @@ def test_only_names_without_a_record_are_unused() -> None:
 
 
 def test_a_decision_takes_the_largest_gaps_and_the_wanted_ones() -> None:
-    """A wanted name that is in use has no gap."""
+    """A decision takes the largest gaps and those with wanted names. A wanted name in use has no gap."""
     unused = [RingRanges(V6, (names(0, 2), names(3, 9), names(10, 13), names(14, 15)))]
 
     taken = first_gaps(unused, [(V6, names(1, 2)), (V6, names(13, 14))], 1)
@@ -54,7 +54,11 @@ def test_a_decision_takes_the_largest_gaps_and_the_wanted_ones() -> None:
 
 
 def test_a_name_is_kept_if_removed_members_own_all_of_it() -> None:
-    """Otherwise the record is out of date. One heir gets the whole runs that contain the names."""
+    """
+    A name is kept only if removed members own all its addresses.
+
+    Otherwise its record is out of date. One heir gets the whole runs that contain the names.
+    """
     rings = {
         V4: Ring.of([run(Range(0, 3), X), run(Range(3, 9), A)]),
         V6: Ring.of([run(names(0, 9), X)]),
@@ -68,7 +72,7 @@ def test_a_name_is_kept_if_removed_members_own_all_of_it() -> None:
 
 
 def test_a_record_ends_when_a_decision_takes_its_address() -> None:
-    """It stays if the decision keeps the name, or if the name was used after the decision."""
+    """A name's record ends when a decision takes its address, unless the name is kept or was used since."""
     taken = (RingRuns(V6, (run(names(0, 4), A, generation=3),)),)
     kept = sticky(2).kept
     assert kept is not None
@@ -80,7 +84,7 @@ def test_a_record_ends_when_a_decision_takes_its_address() -> None:
 
 
 def test_a_name_is_kept_until_a_later_decision_takes_it() -> None:
-    """The old transfers that a removal repeats are no decision."""
+    """A name is kept until a later decision takes it. Old transfers that a removal repeats do not count."""
     first, second = (record.kept for record in (sticky(1), sticky(5)))
     assert first is not None
     assert second is not None

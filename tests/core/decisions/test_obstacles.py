@@ -1,4 +1,4 @@
-"""Sentences for operators, and the commands in them."""
+"""Messages for operators about blocked decisions, and the commands that they suggest."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def members(*known: tuple[Peer, MemberState]) -> Members:
 
 
 def test_the_command_names_survivors_if_needed() -> None:
-    """It does so if most electors are to be removed. Each name is listed once."""
+    """The command lists each survivor once if a majority of the electors is to be removed."""
     table = members((B2, MemberState.ALIVE), (C, MemberState.DEAD), (D, MemberState.ALIVE))
 
     assert removal_command([C], STATE, table) == "weaveipam peer remove c"
@@ -47,7 +47,7 @@ def test_the_command_names_survivors_if_needed() -> None:
 
 
 def test_electors_that_have_left_count_as_removed() -> None:
-    """The members add them to the removal, which then needs the survivors."""
+    """Electors that have left are added to the removal, which then needs the list of survivors."""
     table = members((B, MemberState.LEFT), (C, MemberState.DEAD))
 
     assert removal_command([C], STATE, table) == "weaveipam peer remove c --survivors me"
@@ -60,7 +60,11 @@ def advisor(table: Members, state: AcceptorState = STATE, *, on_kubernetes: bool
 
 
 def test_a_removal_names_all_that_do_not_answer() -> None:
-    """It would wait for each of them. The message says so, and does not call a running daemon dead."""
+    """
+    The suggested removal names every unresponsive member, because it would wait for each of them.
+
+    The message explains that, and does not call a running daemon dead.
+    """
     ways = advisor(members((B2, MemberState.ALIVE), (D, MemberState.DEAD), (C, MemberState.ALIVE)))
 
     assert ways.advice([D]) == (
@@ -72,7 +76,11 @@ def test_a_removal_names_all_that_do_not_answer() -> None:
 
 
 def test_all_silent_identities_are_one_problem() -> None:
-    """It counts all their addresses, suggests a harmless test first, and ends with the command."""
+    """
+    All unresponsive identities are reported as one problem.
+
+    The message counts all their addresses, suggests a harmless test first, and ends with the command.
+    """
     ways = advisor(members((B2, MemberState.ALIVE), (D, MemberState.DEAD), (C, MemberState.DEAD)))
     (problem,) = ways.problems({B: 10, C: 20, D: 30})
 
@@ -87,7 +95,7 @@ def test_all_silent_identities_are_one_problem() -> None:
 
 
 def test_the_command_is_one_for_a_shell() -> None:
-    """Names are quoted if they need it."""
+    """The suggested command quotes names for the shell where necessary."""
     odd = Peer("rack 1;c", 1)
     command = removal_command([odd, B], STATE, members((B2, MemberState.ALIVE), (odd, MemberState.DEAD)))
 
@@ -96,7 +104,11 @@ def test_the_command_is_one_for_a_shell() -> None:
 
 @pytest.mark.parametrize("count", [1, SPELLED_OUT_MAX + 1])
 def test_on_kubernetes_the_advice_never_removes_a_peer(count: int) -> None:
-    """The controller removes daemons there, and `check` sees the state of their Nodes."""
+    """
+    On Kubernetes the advice never suggests a removal, because the controller removes daemons there.
+
+    `check` also sees the state of their Nodes.
+    """
     dead = [(Peer(f"n{number}", 1), MemberState.DEAD) for number in range(count)]
     ways = advisor(members((B, MemberState.ALIVE), *dead), on_kubernetes=True)
 
@@ -118,7 +130,7 @@ def test_on_kubernetes_only_the_nodes_of_down_hosts_are_deleted() -> None:
 
 
 def test_a_closed_identity_needs_no_command() -> None:
-    """The advice is about the members for which its addresses wait."""
+    """A closed identity needs no command, so the advice is about the members that its addresses wait for."""
     state = replace(STATE, config=replace(STATE.config, by_majority=True, closed=(B,)))
     ways = advisor(members((B, MemberState.DEAD), (D, MemberState.DEAD)), state)
     waits, (problem,) = ways.advice([B]), ways.problems({B: 1, D: 1})
@@ -131,7 +143,7 @@ def test_a_closed_identity_needs_no_command() -> None:
 
 
 def test_no_command_removes_a_whole_partition() -> None:
-    """If many members are silent, the advice is short, and points to the network."""
+    """If many members are unresponsive, the advice is short, and points to the network."""
     many = [(Peer(f"n{number}", 1), MemberState.DEAD) for number in range(SPELLED_OUT_MAX)]
     advice = advisor(members(*many)).advice([B])
 
@@ -140,7 +152,7 @@ def test_no_command_removes_a_whole_partition() -> None:
 
 
 def test_removed_members_are_no_problem() -> None:
-    """Nor are those that left. Owners are reported only with their addresses."""
+    """Members that were removed or have left are not reported, nor are owners without addresses as owners."""
     table = members((B2, MemberState.ALIVE), (C, MemberState.LEFT), (D, MemberState.DEAD))
     ways = advisor(table, replace(STATE, config=replace(STATE.config, removed=(Removal(1, B),))))
 
@@ -151,7 +163,7 @@ def test_removed_members_are_no_problem() -> None:
 
 @pytest.mark.parametrize("why", Objection)
 def test_an_objection_names_its_member(why: Objection) -> None:
-    """The sentence also names the members in question, if the objection is about some."""
+    """An objection names the member that raised it, and any members that it is about."""
     sentence = objection(B, Declined(1, Ballot(1, 1, ME), why, None, (D,)))
 
     assert sentence.startswith("d is still running" if why is Objection.HEARD else "b ")

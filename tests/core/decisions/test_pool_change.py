@@ -75,14 +75,14 @@ def test_several_pools_are_created_together() -> None:
 
 
 def test_a_deleted_pool_vacates_its_addresses() -> None:
-    """None of them may be in use."""
+    """Deleting a pool vacates its addresses, so none of them may be in use."""
     assert DecisionRequest(drop=("p",), vacates=(RingRanges(RING, (Range(0, 100),)),)) == requested(
         ChangePool("p", P, None), P
     )
 
 
 def test_a_moved_pool_adds_and_vacates_addresses() -> None:
-    """Addresses that it keeps are neither new nor vacated."""
+    """Moving a pool adds and vacates addresses. Those that the pool keeps are neither new nor vacated."""
     moved = pool("p", (50, 150))
     found = requested(ChangePool("p", P, moved), P)
     assert (RingRanges(RING, (Range(100, 150),)),) == found.new_space
@@ -90,13 +90,13 @@ def test_a_moved_pool_adds_and_vacates_addresses() -> None:
 
 
 def test_a_pool_cannot_take_addresses_of_another_one() -> None:
-    """It can do so only after the other pool has lost them."""
+    """A pool can take another pool's addresses only after that pool has given them up."""
     taken = pool("q", (0, 100))
     assert Reason.CONFLICT is refusal(ChangePool("q", None, taken), P).reason
 
 
 def test_excluded_addresses_are_vacated() -> None:
-    """None of them may be in use, although they stay in the pool."""
+    """Newly excluded addresses must not be in use, although they stay in the pool."""
     aside = pool("p", (0, 100), hole=Range(10, 20))
     found = requested(ChangePool("p", P, aside), P)
     assert ((), (RingRanges(RING, (Range(10, 20),)),)) == (found.new_space, found.vacates)
@@ -104,7 +104,7 @@ def test_excluded_addresses_are_vacated() -> None:
 
 
 def test_a_change_that_is_made_needs_no_decision() -> None:
-    """It does not matter which pool the client knew."""
+    """A change that is already in effect needs no decision, whichever version of the pool the client knew."""
     assert request_for(ChangePool("p", None, P), config(P)) is None
     assert request_for(ChangePool("q", None, None), config(P)) is None
 
@@ -113,13 +113,13 @@ def test_a_change_that_is_made_needs_no_decision() -> None:
     ("base", "there"), [(None, P), (P, replace(P, disabled=True)), (P, None)], ids=["there", "other", "gone"]
 )
 def test_an_outdated_change_is_refused(base: Pool | None, there: Pool | None) -> None:
-    """The pool is not the one that the client wanted to change."""
+    """A change is rejected if the pool is no longer the one that the client wanted to change."""
     change = ChangePool("p", base, pool("p", (0, 7)))
     assert Reason.CONFLICT is refusal(change, *([] if there is None else [there])).reason
 
 
 def test_a_pool_stays_in_its_network() -> None:
-    """In another network its addresses would be different ones."""
+    """A pool cannot move to another network, because its addresses would be different ones there."""
     moved = pool("p", (0, 100), network="blue")
     assert Reason.INVALID is refusal(ChangePool("p", P, moved), P, networks=("blue",)).reason
 
@@ -135,7 +135,11 @@ def test_clashes_of_pools() -> None:
 
 
 def test_a_pool_needs_an_existing_network() -> None:
-    """The refusal has the command that creates it. The default network always exists."""
+    """
+    A pool in a missing network is rejected, with the command that creates the network.
+
+    The default network always exists.
+    """
     red = pool("r", (0, 100), network="red")
     refused = refusal(ChangePool("r", None, red), P)
     assert Reason.NOT_FOUND is refused.reason
@@ -144,7 +148,7 @@ def test_a_pool_needs_an_existing_network() -> None:
 
 
 def test_networks_are_created_and_deleted() -> None:
-    """Creating an existing one and deleting a missing one need no decision."""
+    """Networks are created and deleted by a decision, unless they are already in the requested state."""
     assert DecisionRequest(open=("red",)) == requested(ChangeNetwork("red", exists=True))
     assert DecisionRequest(close=("red",)) == requested(
         ChangeNetwork("red", exists=False), P, networks=("red",)
@@ -155,7 +159,7 @@ def test_networks_are_created_and_deleted() -> None:
 
 
 def test_a_network_with_pools_is_not_deleted() -> None:
-    """The refusal names the pools. The default network is never deleted."""
+    """Deleting a network with pools is rejected, naming the pools. The default network is never deleted."""
     red = pool("r", (0, 100), network="red")
     refused = refusal(ChangeNetwork("red", exists=False), red, networks=("red",))
     assert (Reason.IN_USE, "network red has pools: r; delete them first") == (
@@ -166,7 +170,7 @@ def test_a_network_with_pools_is_not_deleted() -> None:
 
 
 def test_the_number_of_networks_is_limited() -> None:
-    """A further one is refused."""
+    """A network beyond the limit is rejected."""
     names = tuple(f"n{number}" for number in range(NETWORKS_MAX))
     assert Reason.CONFLICT is refusal(ChangeNetwork("red", exists=True), networks=names).reason
 
@@ -180,7 +184,7 @@ TOP, NET = nested("top", 256, 512, "aggregate"), nested("net", 256, 320, "networ
 
 
 def test_a_nested_pool_takes_addresses_of_its_parent() -> None:
-    """They are not new, but none may be in use. The same holds if the inner pool is deleted."""
+    """Creating or deleting a nested pool adds no addresses, but requires that none of its own are in use."""
     found = requested(ChangePool("net", None, NET), P, TOP)
     assert DecisionRequest(put=(NET,), vacates=(RingRanges(RING, (Range(256, 320),)),)) == found
     found = requested(ChangePool("net", NET, None), P, TOP, NET)
@@ -188,7 +192,7 @@ def test_a_nested_pool_takes_addresses_of_its_parent() -> None:
 
 
 def test_a_pool_can_be_created_around_others() -> None:
-    """Only addresses that are in no inner pool are new."""
+    """A pool that is created around others adds only the addresses that are in no inner pool."""
     wide = nested("wide", 0, 1024, "aggregate")
     found = requested(ChangePool("wide", None, wide), TOP, NET)
     assert (
@@ -206,7 +210,7 @@ def test_exclusions_do_not_concern_inner_pools() -> None:
 
 
 def test_a_pool_with_inner_pools_is_not_deleted() -> None:
-    """The refusal names the inner pools."""
+    """Deleting a pool that contains other pools is rejected, naming the inner pools."""
     refused = refusal(ChangePool("top", TOP, None), TOP, NET)
     assert Reason.IN_USE is refused.reason
     assert "0.0.1.0/24 'top' contains 0.0.1.0/26 'net' (network)" in refused.detail
@@ -215,13 +219,13 @@ def test_a_pool_with_inner_pools_is_not_deleted() -> None:
 
 
 def test_a_pool_keeps_its_kind() -> None:
-    """Its clients have requested addresses of this kind."""
+    """A pool's kind cannot change, because its clients have requested addresses of that kind."""
     refused = refusal(ChangePool("net", NET, replace(NET, kind="pool")), TOP, NET)
     assert (Reason.INVALID, True) == (refused.reason, "net is of kind network" in refused.detail)
 
 
 def test_nested_pools_obey_the_rules_of_their_kinds() -> None:
-    """A sentence names the broken rule and the network. Other pools never contain each other."""
+    """Invalid nesting is rejected, naming the rule and the network. Pools without a kind never nest."""
     assert [] == clashes([P, TOP, NET])
     (sentence,) = clashes([TOP, replace(NET, kind="")])
     assert "pools net (0.0.1.0/26) and top (0.0.1.0/24) overlap" in sentence
@@ -234,14 +238,14 @@ def test_nested_pools_obey_the_rules_of_their_kinds() -> None:
 
 
 def test_a_pool_with_an_unknown_kind_can_be_deleted() -> None:
-    """It comes from a later release, so it cannot be created or changed here."""
+    """A pool whose kind comes from a later release can be deleted, but not created or changed."""
     odd = nested("odd", 0, 64, "fabric")
     assert "there is no kind fabric" in refusal(ChangePool("odd", None, odd)).detail
     assert ("odd",) == requested(ChangePool("odd", odd, None), odd).drop
 
 
 def test_the_number_of_pools_and_ranges_is_limited() -> None:
-    """A cluster that has more already can still change its pools."""
+    """The number of pools and ranges is limited, but a cluster above the limit can still change its pools."""
     refused = refusal(ChangePool("n", None, replace(P, name="n", ranges=P.ranges * (RANGES_MAX + 1))))
     assert Reason.CONFLICT is refused.reason
     assert f"A cluster has at most {RANGES_MAX}" in refused.detail

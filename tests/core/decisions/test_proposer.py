@@ -1,4 +1,4 @@
-"""The proposer of a member, with others that answer as a test says."""
+"""A member's proposer, with other members whose replies the test controls."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ from weaveipam.core.state.settings import AllocationSettings
 
 ME, B, C, DEAD = Peer("a", 1), Peer("b", 1), Peer("c", 1), Peer("dead", 1)
 GONE = Peer("gone", 1)
-"""Whom this member does not know, or not any more."""
+"""A member that this member does not know, or no longer knows."""
 RING = RingId("default", Family.V4)
 BIRTH = ClusterGenesis(
     bytes(16),
@@ -42,7 +42,7 @@ SETTINGS = AllocationSettings(repeat_s=1.0, member_check_s=100.0, recently_heard
 
 
 class Desk:
-    """A proposer, and the states of members that answer when a test lets them. Decisions need all of them."""
+    """A proposer, and other members that reply when the test lets them. Decisions need all members."""
 
     def __init__(self) -> None:
         members = self.members = Members(ME, Endpoint("a", 1), 0.0)
@@ -129,7 +129,7 @@ def test_a_decision_takes_two_phases() -> None:
 
 
 def test_a_repeated_request_begins_no_ballot() -> None:
-    """Another member to remove begins one."""
+    """A repeated removal request begins no ballot, but a request to remove another member does."""
     desk = Desk()
     first = prepare_of(desk.remove())
 
@@ -141,7 +141,7 @@ def test_a_repeated_request_begins_no_ballot() -> None:
 
 
 def test_silent_members_are_asked_again() -> None:
-    """The pauses double up to a limit. Members that have answered are not asked."""
+    """Only members that have not replied are asked again, after pauses that double up to a limit."""
     desk = Desk()
     asked = prepare_of(desk.remove())
     desk.promises(B, asked)
@@ -155,7 +155,7 @@ def test_silent_members_are_asked_again() -> None:
 
 
 def test_a_member_that_was_heard_is_not_removed() -> None:
-    """The proposer declines its own ballot, and begins when it is asked again later."""
+    """The proposer declines to remove a member that it has just heard, but begins when asked again later."""
     desk = Desk()
     desk.acceptor.hear(DEAD, 0.0)
     assert [] == desk.remove(1.0)
@@ -167,7 +167,7 @@ def test_a_member_that_was_heard_is_not_removed() -> None:
 
 
 def test_a_member_that_runs_is_not_removed() -> None:
-    """The request is dropped, as it may be a mistake."""
+    """A request to remove a running member is dropped, because it may be a mistake."""
     desk = Desk()
     assert [] == desk.it.remove([DEAD], None, 100.0, forced=False)
     assert "dead is still running" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
@@ -177,7 +177,7 @@ def test_a_member_that_runs_is_not_removed() -> None:
 
 
 def test_a_removal_can_be_forced() -> None:
-    """That also holds for an earlier request, and for a member that was heard."""
+    """A removal can be forced, even after an unforced request, and even if the member was just heard."""
     desk = Desk()
     desk.acceptor.hear(DEAD, 0.0)
     desk.remove(1.0)
@@ -195,7 +195,7 @@ def test_only_the_named_members_are_forced() -> None:
 
 
 def test_a_new_ballot_names_all_fenced_members() -> None:
-    """A member that knows of more of them objects."""
+    """After a member objects that it knows more fenced members, the next ballot names all of them."""
     desk = Desk()
     asked = prepare_of(desk.remove())
     objection = Declined(1, asked.ballot, Objection.CLOSED, None, (C, DEAD))
@@ -206,7 +206,7 @@ def test_a_new_ballot_names_all_fenced_members() -> None:
 
 
 def test_an_objection_to_another_ballot_is_ignored() -> None:
-    """It is late."""
+    """A late objection to another ballot is ignored."""
     desk = Desk()
     asked = prepare_of(desk.remove())
     late = Declined(1, asked.ballot._replace(round=9), Objection.CLOSED, None, (C,))
@@ -216,7 +216,11 @@ def test_an_objection_to_another_ballot_is_ignored() -> None:
 
 
 def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
-    """It begins after a random time, so that two proposers do not keep blocking each other."""
+    """
+    The next ballot is higher than all known ones.
+
+    It begins after a random delay, so that two proposers do not keep blocking each other.
+    """
     desk = Desk()
     asked = prepare_of(desk.remove())
     higher = Ballot(1, 7, B)
@@ -231,7 +235,7 @@ def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
 
 
 def test_an_accepted_command_is_proposed_again() -> None:
-    """It replaces the request of this member, whoever proposed it."""
+    """An accepted command is proposed again in place of this member's request, whoever proposed it."""
     desk = Desk()
     other = Desk()
     asked = prepare_of(other.remove())
@@ -251,7 +255,7 @@ def test_an_accepted_command_is_proposed_again() -> None:
 
 
 def test_the_first_elector_finishes_an_abandoned_ballot() -> None:
-    """The proposer that this member has promised is gone."""
+    """The first elector finishes a ballot that it has promised if the proposer is gone."""
     desk = Desk()
     desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, DEAD), (DEAD,), 1, (), 0), ()))
     asked: dict[str, object] = {}
@@ -264,7 +268,7 @@ def test_the_first_elector_finishes_an_abandoned_ballot() -> None:
 
 
 def test_housekeeping_is_left_to_a_higher_ballot() -> None:
-    """A request of an operator is proposed again instead."""
+    """Housekeeping is left to a higher ballot, whereas an operator's request is proposed again."""
     for asked_for in (False, True):
         desk = Desk()
         desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, ME), (DEAD,), 1, (), 0), ()))
@@ -279,7 +283,7 @@ def test_housekeeping_is_left_to_a_higher_ballot() -> None:
 
 
 def test_housekeeping_begins_again_after_an_admission() -> None:
-    """The new member must promise too, and no other member proposes anything."""
+    """Housekeeping restarts after an admission, since the new member must promise and no other proposes."""
     desk = Desk()
     desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, ME), (DEAD,), 1, (), 0), ()))
     asked = prepare_of(desk.it.wake(desk.it.wake_at))
@@ -292,7 +296,7 @@ def test_housekeeping_begins_again_after_an_admission() -> None:
 
 
 def test_housekeeping_is_not_left_to_a_dead_proposer() -> None:
-    """The proposer of the higher ballot cannot finish it."""
+    """Housekeeping is not left to a higher ballot whose proposer is dead, and so cannot finish it."""
     desk = Desk()
     desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, ME), (DEAD,), 1, (), 0), ()))
     desk.members.hear(Rumour(C, Endpoint("c", 1), MemberState.DEAD, 0), 0.0)
@@ -305,7 +309,11 @@ def test_housekeeping_is_not_left_to_a_dead_proposer() -> None:
 
 @pytest.mark.parametrize("accepted", [False, True])
 def test_a_new_ballot_frees_addresses_of_an_abandoned_one(accepted: bool) -> None:
-    """Otherwise they would be withheld until all awaited members are there. The request is kept."""
+    """
+    A new ballot frees the addresses of an abandoned ballot, and the request is kept.
+
+    Otherwise they would be withheld until all awaited members are back.
+    """
     desk = Desk()
     desk.members.hear(Rumour(C, Endpoint("c", 1), MemberState.DEAD, 0), 0.0)
     asked = prepare_of(desk.remove(forced=True))
@@ -324,7 +332,11 @@ def test_a_new_ballot_frees_addresses_of_an_abandoned_one(accepted: bool) -> Non
 
 
 def test_a_member_that_just_left_is_not_added_to_a_request() -> None:
-    """This member heard it a moment ago. So it would decline its own ballot, and drop the request."""
+    """
+    A member that has just left is not added to a removal request.
+
+    The proposer heard it a moment ago, so it would decline its own ballot and drop the request.
+    """
     desk = Desk()
     desk.promises(B, prepare_of(desk.remove(forced=True)))
     desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 9, GONE), (DEAD,), 1, (), 0), ()))
@@ -338,7 +350,7 @@ def test_a_member_that_just_left_is_not_added_to_a_request() -> None:
 
 
 def test_a_request_outlives_its_ballot() -> None:
-    """A late answer arrives after this member has promised another ballot."""
+    """A request is kept if a late reply arrives after this member has promised another ballot."""
     desk = Desk()
     asked = prepare_of(desk.remove(forced=True))
     desk.promises(B, asked)
@@ -352,7 +364,7 @@ def test_a_request_outlives_its_ballot() -> None:
 
 
 def test_a_withdrawn_change_withholds_no_addresses() -> None:
-    """Its client has gone while a member was missing. The next client gets the addresses."""
+    """A change whose client left while a member was missing withholds no addresses from the next client."""
     desk = Desk()
     (pool,) = BIRTH.pools
     asked = prepare_of(desk.it.change(1, ChangePool("p", pool, None, wait_s=900.0), 0.0))
@@ -368,7 +380,7 @@ def test_a_withdrawn_change_withholds_no_addresses() -> None:
 
 
 def test_a_late_change_is_withdrawn_before_its_timer() -> None:
-    """The next request may be handled before the timer that ends the first one."""
+    """A change that has timed out is withdrawn even if the next request is handled before its timer fires."""
     desk = Desk()
     (pool,) = BIRTH.pools
     asked = prepare_of(desk.it.change(1, ChangePool("p", pool, None, drain=True, wait_s=5.0), 0.0))
@@ -382,7 +394,11 @@ def test_a_late_change_is_withdrawn_before_its_timer() -> None:
 
 
 def test_an_accepted_change_is_not_refused() -> None:
-    """A second client that wants the same would read "not done", and then it would be done."""
+    """
+    An accepted change is not rejected.
+
+    Otherwise a second client would be told that the change had failed, and then see it made.
+    """
     desk = Desk()
     fresh = ChangePool("q", None, OTHER, wait_s=5.0)
     everybody = (B, C, DEAD)
@@ -398,7 +414,11 @@ def test_an_accepted_change_is_not_refused() -> None:
 
 
 def test_a_mistaken_removal_is_dropped_while_a_change_waits() -> None:
-    """Otherwise the daemon could be removed when it restarts a week later."""
+    """
+    A mistaken removal is dropped even while a change waits.
+
+    Otherwise the daemon could be removed when it restarts a week later.
+    """
     desk = Desk()
     desk.it.remove((B,), None, 0.0, forced=False)
 
@@ -406,7 +426,11 @@ def test_a_mistaken_removal_is_dropped_while_a_change_waits() -> None:
 
 
 def test_a_repeated_removal_shows_that_an_accepted_proposal_needs_survivors() -> None:
-    """That proposal makes the removed member the only elector. Another ballot would hide the question."""
+    """
+    A repeated removal begins no new ballot, which would hide that an accepted proposal needs survivors.
+
+    That proposal makes the removed member the only elector.
+    """
     desk = Desk()
     earlier = Prepare(1, Ballot(0, 1, B), (), 1, (), 0)
     desk.keep(desk.acceptor.state.promise(earlier, ()))
@@ -421,7 +445,7 @@ def test_a_repeated_removal_shows_that_an_accepted_proposal_needs_survivors() ->
 
 
 def test_a_removed_member_is_no_survivor() -> None:
-    """A request to it would look like proof that its last vote was decided."""
+    """A removed member is no survivor: a request to it would look like proof that its vote was decided."""
     desk = Desk()
     asked = prepare_of(desk.remove())
     desk.promises(B, asked)
@@ -435,7 +459,7 @@ def test_a_removed_member_is_no_survivor() -> None:
 
 
 def test_an_idle_proposer_only_checks_the_electors() -> None:
-    """No other timer is due."""
+    """An idle proposer has no timer apart from the periodic check of the electors."""
     desk = Desk()
     asked = prepare_of(desk.remove())
     desk.promises(B, asked)

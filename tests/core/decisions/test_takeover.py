@@ -25,7 +25,7 @@ def owners(ring: Ring) -> dict[int, str]:
 
 
 def test_remaining_members_get_the_addresses() -> None:
-    """They get all of them, and no others. The generation is the number of the decision."""
+    """The remaining members get exactly the removed addresses, with the decision number as the generation."""
     taken = takeover().removed_space(RING, SPLIT)
 
     assert set(range(8, 16)) == set(owners(taken))
@@ -34,7 +34,11 @@ def test_remaining_members_get_the_addresses() -> None:
 
 
 def test_an_address_in_use_goes_to_the_member_that_uses_it() -> None:
-    """So no other member can give it out.  The same holds for addresses that are new in a pool."""
+    """
+    An address in use goes to the member that uses it, so that no other member can allocate it.
+
+    This includes addresses that are new in a pool.
+    """
     taken = takeover(a=Range(9, 10), b=Range(10, 11)).removed_space(RING, SPLIT)
     new = takeover(b=Range(21, 22)).new_space(RingRanges(RING, (Range(20, 23),)), [A])
 
@@ -43,7 +47,7 @@ def test_an_address_in_use_goes_to_the_member_that_uses_it() -> None:
 
 
 def test_an_address_without_a_known_owner_is_taken_too() -> None:
-    """Only removed members can have owned it."""
+    """An address without a known owner is taken over, because only removed members can have owned it."""
     pool = Pool("p", "default", (PoolRange(Family.V4, Range(0, 20), 22),))
     rings = with_lost_owners({RING: SPLIT}, [pool], {DEAD})
 

@@ -20,7 +20,7 @@ class State(NamedTuple):
     heard: tuple[frozenset[tuple[Peer, Peer | None]], ...]
     won: frozenset[Peer]
     said: frozenset[tuple[Peer, Peer | None]]
-    """Every vote that was ever told: it may be heard at any time, again, or never."""
+    """Every vote that was ever sent. It may be received at any time, repeatedly, or never."""
 
 
 def after(
@@ -60,7 +60,7 @@ def beginning(peers: tuple[Peer, ...]) -> State:
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [2, 3])
 def test_no_order_of_events_makes_two_clusters(count: int) -> None:
-    """Votes may be late, repeated or lost, and daemons may restart."""
+    """Two clusters never form, even if votes are late, repeated or lost, and daemons restart."""
     peers = (A, B, C)[:count]
     seen = {beginning(peers)}
     left = list(seen)
@@ -92,7 +92,7 @@ def test_one_daemon_wins(seed: int) -> None:
 
 
 def test_nobody_votes_before_a_majority_is_known() -> None:
-    """That is more than half, also of an even number."""
+    """No daemon votes until it knows more than half of the expected daemons, even of an even number."""
     one = FounderElection(A, 4)
 
     assert not one.vote_again({B: None})
@@ -105,7 +105,7 @@ def test_nobody_votes_before_a_majority_is_known() -> None:
 
 
 def test_a_vote_holds_until_its_candidate_gives_up() -> None:
-    """A daemon waits for a silent candidate, and its status names it."""
+    """A daemon keeps waiting for an unresponsive candidate that it voted for, and its status names it."""
     one = FounderElection(D, 4)
     one.vote_again({B: B, C: C})
     assert B == one.vote

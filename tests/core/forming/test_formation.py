@@ -42,7 +42,7 @@ def formation(me: Peer = A, seeds: tuple[str, ...] = SEEDS, join: tuple[str, ...
 
 
 def test_all_other_endpoints_are_asked_again() -> None:
-    """The daemon leaves out its own endpoint."""
+    """A daemon keeps asking all endpoints except its own."""
     one = formation()
     first = one.wake(0.0)
     assert one.wake(0.1) == []
@@ -54,7 +54,7 @@ def test_all_other_endpoints_are_asked_again() -> None:
 
 
 def test_only_the_first_seed_decides() -> None:
-    """With the same answers, the first seed forms the cluster, and the second one waits."""
+    """Given the same replies, the first seed forms the cluster, and the second seed waits."""
     first, second = formation(A), formation(B)
     first.receive_reply(header(B), InquiryReply(A, None, SEEDS, None), 0.0)
     second.receive_reply(header(A), InquiryReply(B, None, SEEDS, None), 0.0)
@@ -75,7 +75,11 @@ def test_only_the_first_seed_decides() -> None:
     ],
 )
 def test_what_prevents_a_cluster(reply: InquiryReply | None, expected: str) -> None:
-    """A silent seed, another list, or a known earlier identity. The status has the reason."""
+    """
+    An unresponsive seed, a different seed list or a known earlier identity prevents a cluster.
+
+    The status gives the reason.
+    """
     one = formation()
     if reply is not None:
         one.receive_reply(header(B), reply, 0.0)
@@ -85,7 +89,7 @@ def test_what_prevents_a_cluster(reply: InquiryReply | None, expected: str) -> N
 
 
 def test_an_identity_is_stored_before_it_is_answered() -> None:
-    """The first answer follows a durable write. Later ones need none."""
+    """An identity is persisted before the first reply to it, and later replies need no write."""
     one = formation(B)
     first = one.answer(header(A), ASKING, None, in_use=False)
     second = one.answer(header(A), ASKING, None, in_use=False)
@@ -99,7 +103,7 @@ def test_an_identity_is_stored_before_it_is_answered() -> None:
 
 
 def test_a_single_seed_first_asks_other_endpoints() -> None:
-    """It forms a cluster after they had time to answer."""
+    """A single seed forms a cluster only after the other endpoints have had time to reply."""
     one = formation(A, ("a",), ("b",))
     decided = []
     for _ in range(INQUIRIES_BEFORE_ALONE):
@@ -111,7 +115,7 @@ def test_a_single_seed_first_asks_other_endpoints() -> None:
 
 
 def test_two_clusters_with_the_same_options_differ() -> None:
-    """Each cluster has a nonce."""
+    """Two clusters that are formed with the same options differ, because each has its own nonce."""
     one = formation(A, ("a",), ())
 
     assert one.decide(LATER_S) != one.decide(LATER_S)
@@ -137,12 +141,12 @@ OVER = PoolRange(Family.V4, Range(7, 9), 32)
 def test_invalid_data_of_a_cluster_are_refused(
     seeds: tuple[Peer, ...], pools: tuple[Pool, ...], expected: bool
 ) -> None:
-    """There must be seeds, and pools with different names and addresses."""
+    """A cluster is invalid without seeds, or if its pools share names or addresses."""
     assert expected is is_sound(ClusterGenesis(bytes(16), seeds, pools))
 
 
 def test_two_identities_of_each_name_are_stored() -> None:
-    """That is enough to know that there was an earlier one."""
+    """Two identities are stored for each name, which is enough to know that there was an earlier one."""
     one = formation(B)
     disk: set[object] = set()
     for incarnation in range(1, 30):
@@ -156,7 +160,7 @@ def test_two_identities_of_each_name_are_stored() -> None:
 
 
 def test_an_identity_without_room_is_not_answered() -> None:
-    """A daemon in a cluster answers nevertheless."""
+    """A daemon does not reply to an identity that it has no room to store, unless it is in a cluster."""
     one = formation(B)
     one.restore(KnownPeer(Peer(f"n{index}", 1), endpoint("n")) for index in range(IDENTITIES_MAX))
     genesis = ClusterGenesis(bytes(16), (B,), ())
@@ -167,7 +171,7 @@ def test_an_identity_without_room_is_not_answered() -> None:
 
 
 def test_endpoints_without_a_member_are_contacted() -> None:
-    """These are endpoints of the options and of known identities, but never its own."""
+    """A daemon contacts configured and known endpoints that have no member, but never its own."""
     one = formation(A, SEEDS, ("a", "b", "d"))
     one.known.store(Peer("c", 1), endpoint("c"))
     greeted = {place for _ in range(50) for place in one.endpoints_to_greet(frozenset())}
@@ -178,7 +182,7 @@ def test_endpoints_without_a_member_are_contacted() -> None:
 
 
 def test_a_lost_founder_is_contacted() -> None:
-    """Otherwise it would form another cluster. In a large cluster only some members do so."""
+    """Members contact a lost founder, so that it forms no second cluster. In a large cluster only some do."""
     one = formation(B, (), ("a",))
     for number in range(100):
         one.known.store(Peer(f"gone{number}", 1), endpoint(f"gone{number}"))
@@ -191,7 +195,7 @@ def test_a_lost_founder_is_contacted() -> None:
 
 
 def test_a_single_seed_asks_the_senders_of_packets() -> None:
-    """They may know a cluster. Of many senders only some are asked."""
+    """A single seed asks some of the daemons that sent it packets, because they may know a cluster."""
     alone, named = formation(A, ("a",), ()), formation(A, SEEDS)
     alone.wake(0.0)
     for daemon in (alone, named):
@@ -207,7 +211,7 @@ def test_a_single_seed_asks_the_senders_of_packets() -> None:
 
 @pytest.mark.slow
 def test_the_number_of_noted_daemons_is_limited() -> None:
-    """Further ones are reported. There is always room for a seed."""
+    """Daemons beyond the limit are reported instead of recorded, but there is always room for a seed."""
     one = formation()
     for number in range(OTHERS_MAX):
         one.receive_reply(header(Peer(f"n{number}", 1)), InquiryReply(A, None, (), None), 0.0)
@@ -233,7 +237,7 @@ def test_a_vote_survives_other_options() -> None:
 
 
 def test_a_daemon_that_knows_a_cluster_forms_none() -> None:
-    """It does not do so later either, when it may join that cluster."""
+    """A daemon that knows of a cluster never forms one, not even later, when it may join that cluster."""
     one, other = formation(seeds=()), formation(seeds=())
     taken = InquiryReply(A, ClusterGenesis(b"", (B,), ()), (), Peer("a", 0), in_use=True)
     assert one.check_name(taken, 0.0)

@@ -13,7 +13,7 @@ HERE, THERE = Endpoint("here", 1), Endpoint("there", 1)
 
 
 def test_the_last_two_identities_of_a_daemon_are_kept() -> None:
-    """That is enough to know the one before the latest.  Older ones are deleted from disk."""
+    """A daemon's last two identities are kept, so its previous one is known. Older ones are deleted."""
     known = KnownIdentities(ME)
     for incarnation in (1, 2):
         known.store(Peer("a", incarnation), HERE)
@@ -27,7 +27,7 @@ def test_the_last_two_identities_of_a_daemon_are_kept() -> None:
 
 
 def test_an_identity_is_written_once_for_each_endpoint() -> None:
-    """This also holds after a restart."""
+    """An identity is written only once for each endpoint, even across a restart."""
     known = KnownIdentities(ME)
     known.restore(KnownPeer(Peer("a", 1), HERE))
 
@@ -37,7 +37,7 @@ def test_an_identity_is_written_once_for_each_endpoint() -> None:
 
 
 def test_the_own_identity_is_another_one_of_its_name() -> None:
-    """It is known without being stored."""
+    """A daemon's own identity counts among the identities of its name without being stored."""
     known = KnownIdentities(ME)
 
     assert not known.store(ME, HERE)

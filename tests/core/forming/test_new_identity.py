@@ -11,7 +11,7 @@ from weaveipam.core.protocol.records import Identity, RecordKey
 
 
 def test_the_next_identity_is_later_than_all_others() -> None:
-    """It has the same name."""
+    """The next identity has the same name, and is later than all known identities."""
     identities = [Peer("a", 7 << 20), Peer("a", 9 << 20 | 5), Peer("a", 8 << 20)]
     after = new_identity.next_identity(identities, Random(1))
 
@@ -20,14 +20,14 @@ def test_the_next_identity_is_later_than_all_others() -> None:
 
 
 def test_two_copies_take_different_identities() -> None:
-    """The chance of equal ones is one in a million."""
+    """Two copies of a daemon take different identities, except with a chance of one in a million."""
     old = Peer("a", 7 << 20)
 
     assert 100 == len({new_identity.next_identity([old], Random(seed)) for seed in range(100)})
 
 
 def test_a_new_identity_is_one_write() -> None:
-    """It also deletes the records of the earlier identity, on stable storage."""
+    """One synced write stores the new identity and deletes the records of the earlier one."""
     identity, gone = Peer("a", 8), (RecordKey("Resting", "x"), RecordKey("Outgoing", "y"))
     persist = new_identity.take_identity(identity, gone)
 

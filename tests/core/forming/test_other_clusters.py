@@ -20,7 +20,7 @@ def header(cluster_id: bytes = THEIRS, name: str = "x") -> Header:
 
 @pytest.mark.parametrize(("theirs", "ours"), [(UNFORMED, OURS), (OURS, OURS), (THEIRS, UNFORMED)])
 def test_only_other_clusters_are_reported(theirs: bytes, ours: bytes) -> None:
-    """Daemons without a cluster are not, and a daemon without a cluster reports none."""
+    """A packet is reported only if its sender and its receiver belong to different clusters."""
     strangers = OtherClusters()
 
     assert [] == strangers.heard(header(theirs), SOURCE, ours, 0.0)
@@ -28,7 +28,7 @@ def test_only_other_clusters_are_reported(theirs: bytes, ours: bytes) -> None:
 
 
 def test_reports_are_limited() -> None:
-    """The first packet is reported, and then one in a while, with the number of the others."""
+    """The first packet of another cluster is reported, then one per interval, with a count of the rest."""
     strangers = OtherClusters()
     (first,) = strangers.heard(header(), SOURCE, OURS, 0.0)
     assert [] == strangers.heard(header(), SOURCE, OURS, REPORT_INTERVAL_S - 1)
@@ -41,7 +41,7 @@ def test_reports_are_limited() -> None:
 
 
 def test_a_cluster_is_shown_while_it_is_heard() -> None:
-    """The sentence names both clusters."""
+    """Another cluster is shown while its packets arrive, in a message that names both clusters."""
     strangers = OtherClusters()
     strangers.heard(header(), SOURCE, OURS, 0.0)
     strangers.heard(header(name="y"), SOURCE, OURS, 10.0)
@@ -53,7 +53,7 @@ def test_a_cluster_is_shown_while_it_is_heard() -> None:
 
 
 def test_the_number_of_shown_clusters_is_limited() -> None:
-    """Anybody can invent clusters."""
+    """The number of other clusters that are shown is limited, because anybody can invent clusters."""
     strangers = OtherClusters()
     for number in range(3 * CLUSTERS_MAX):
         strangers.heard(header(bytes((number + 1,)) * 8), SOURCE, OURS, 0.0)

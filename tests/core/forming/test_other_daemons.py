@@ -11,12 +11,12 @@ SEEDS = Init(("a", "b"))
 
 
 def test_options_are_shown_as_for_the_command() -> None:
-    """The text is a value of `--init`."""
+    """A daemon's options are shown as a value for `--init`."""
     assert ["seeds=a,b", "consensus=3"] == [str(SEEDS), str(Init(consensus=3))]
 
 
 def test_an_answer_counts_for_one_identity() -> None:
-    """The options of an identity can change."""
+    """A reply counts for one identity only, and still counts if that identity's options change."""
     heard = OtherDaemons()
     heard.note(header(Peer("b", 1)), NOT_TO_FORM, needed=False)
     heard.others["b"].answered = True
@@ -28,7 +28,7 @@ def test_an_answer_counts_for_one_identity() -> None:
 
 
 def test_an_endpoint_is_asked_several_times() -> None:
-    """Then a cluster can be formed without its answer."""
+    """An endpoint is asked several times before a cluster can be formed without its reply."""
     heard = OtherDaemons()
     b, c = Endpoint("b", 1), Endpoint("c", 1)
     heard.note(header(Peer("b", 1)), SEEDS, needed=False)
@@ -41,7 +41,7 @@ def test_an_endpoint_is_asked_several_times() -> None:
 
 
 def test_daemons_with_other_options_are_named() -> None:
-    """Only those that may form a cluster, sorted by name."""
+    """Daemons with different options are listed by name, if they are allowed to form a cluster."""
     heard = OtherDaemons()
     for name, init in (("d", Init(consensus=3)), ("c", Init(consensus=5)), ("b", SEEDS), ("e", NOT_TO_FORM)):
         heard.note(header(Peer(name, 1)), init, needed=False)
@@ -50,7 +50,7 @@ def test_daemons_with_other_options_are_named() -> None:
 
 
 def test_silent_endpoints_are_named() -> None:
-    """Each one was asked several times, and none has answered. Of many only some are named."""
+    """Endpoints that have not replied to several requests are listed, up to a limit."""
     heard = OtherDaemons()
     places = [Endpoint("192.0.2.1", number) for number in range(1, 9)]
     for _ in range(INQUIRIES_BEFORE_ALONE):

@@ -1,4 +1,4 @@
-"""Marks, which show that a disk went back in time."""
+"""Rollback marks, which reveal that a disk was restored to an earlier state."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ SETTINGS = AllocationSettings(rollback_mark_s=1.0)
 
 @dataclass
 class World:
-    """A daemon, and members that answer when a test lets them."""
+    """A daemon, and members that reply when the test lets them."""
 
     names: tuple[str, ...] = ("a", "b", "c", "d", "e")
     me: Peer = ME
@@ -57,13 +57,13 @@ class World:
     def answer(
         self, name: str, mark: int, proven: int = 0, before: int | None = None
     ) -> list[TakeNewIdentity]:
-        """A member answers with the mark that it has stored."""
+        """Lets a member reply with the mark that it has stored."""
         told = WitnessReply(self.me, mark, 0, proven, before)
         return self.marks.receive_reply(header(Peer(name, 1)), told, serving=True)
 
 
 def test_allocations_raise_the_mark_once_in_a_while() -> None:
-    """The mark is on stable storage before it is sent."""
+    """Allocations raise the mark periodically, and the mark is on stable storage before it is sent."""
     it = World()
     it.marks.raise_soon(10.0)
     it.marks.raise_soon(10.5)
@@ -79,7 +79,7 @@ def test_allocations_raise_the_mark_once_in_a_while() -> None:
 
 
 def test_the_mark_is_sent_until_it_is_confirmed() -> None:
-    """Witnesses that have confirmed it get it only once."""
+    """The mark is resent only to witnesses that have not confirmed it."""
     it = World()
     it.marks.raise_soon(0.0)
     first, *others = sorted(it.told(it.marks.wake(1.0)))
@@ -92,7 +92,7 @@ def test_the_mark_is_sent_until_it_is_confirmed() -> None:
 
 
 def test_more_members_are_asked_after_a_restart() -> None:
-    """Some witnesses may have been away when the mark was sent."""
+    """A restarted daemon asks more members, because witnesses may have been down when the mark was sent."""
     it = World(tuple("abcdefghij"))
     it.marks.restore([RollbackMark(ME, 7)], 0.0)
     asked = it.told(it.marks.ask(WITNESSES_ASKED))
@@ -106,7 +106,7 @@ def test_more_members_are_asked_after_a_restart() -> None:
 
 
 def test_a_new_witness_gets_the_mark() -> None:
-    """A member replaces a dead witness, also if nothing was allocated since."""
+    """A member that replaces a dead witness gets the mark, even if nothing was allocated since."""
     it = World()
     it.marks.raise_soon(0.0)
     witnesses = it.told(it.marks.wake(1.0))
@@ -121,7 +121,11 @@ def test_a_new_witness_gets_the_mark() -> None:
 
 
 def test_the_witnesses_follow_from_names() -> None:
-    """So the next process asks the same ones. Different daemons have different witnesses."""
+    """
+    Each daemon's witnesses are derived from the names, so its next process asks the same ones.
+
+    Different daemons have different witnesses.
+    """
     asked = [World(me=Peer(f"n{number}", 1)).marks.ask() for number in range(20)]
     again = [World(me=Peer(f"n{number}", 1)).marks.ask() for number in range(20)]
 
@@ -130,7 +134,7 @@ def test_the_witnesses_follow_from_names() -> None:
 
 
 def test_a_restart_restores_the_marks() -> None:
-    """The own mark counts only for this identity."""
+    """A restart restores the marks, but the daemon's own mark counts only for the same identity."""
     it = World()
     it.marks.restore([RollbackMark(ME, 7), RollbackMark(Peer("a", 1), 3, 3, 5)], 0.0)
     other = World(me=Peer("me", 6))
@@ -184,7 +188,7 @@ def test_marks_without_witnesses_hide_no_rollback() -> None:
 
 
 def test_confirmed_marks_are_proven() -> None:
-    """The next process learns the last proven one."""
+    """A confirmed mark is proven, and the next process learns the last proven mark."""
     it = World()
     it.marks.restore([RollbackMark(ME, 7, 7)], 0.0)
     assert not it.marks.confirmed
@@ -201,7 +205,7 @@ def test_confirmed_marks_are_proven() -> None:
 
 
 def test_marks_are_proven_once_all_witnesses_answer() -> None:
-    """So a daemon that was alone for a while is protected again."""
+    """Marks are proven once all witnesses reply, so a daemon that was isolated is protected again."""
     it = World()
     assert RollbackMark(ME, 1, 0) == raised(it.marks, 0.0)
     it.answer("a", 1)
@@ -213,7 +217,7 @@ def test_marks_are_proven_once_all_witnesses_answer() -> None:
 
 
 def test_a_witness_sends_the_mark_from_before_this_process() -> None:
-    """It repeats that for the same process. After its own restart it does not know it."""
+    """A witness keeps replying with the mark from before the asking process, until it restarts itself."""
     it, a = World(), Peer("a", 1)
 
     def before(marks: RollbackWitness, mark: int, process: int) -> int | None:
@@ -231,7 +235,11 @@ def test_a_witness_sends_the_mark_from_before_this_process() -> None:
 
 
 def test_a_late_mark_of_an_earlier_process_is_harmless() -> None:
-    """The next process would take its own marks for those of another one."""
+    """
+    A witness ignores an earlier process's late mark.
+
+    Otherwise the next process would mistake its own marks for those of another process.
+    """
     it, a = World(), Peer("a", 1)
     for mark, process in ((3, 8), (3, 9), (5, 9), (3, 8)):
         it.marks.receive_mark(header(a), WitnessRequest(mark, mark, process, "me"))
@@ -242,7 +250,7 @@ def test_a_late_mark_of_an_earlier_process_is_harmless() -> None:
 
 
 def test_a_later_identity_matters_before_serving() -> None:
-    """A daemon that serves already ignores it."""
+    """News of a later identity ends this identity only if the daemon is not serving yet."""
     it, later = World(), Peer("me", 9)
     told = WitnessReply(later, 0, 0)
 
@@ -252,7 +260,7 @@ def test_a_later_identity_matters_before_serving() -> None:
 
 
 def test_a_witness_stores_the_highest_mark() -> None:
-    """A later identity replaces it, and an earlier identity gets no answer."""
+    """A witness stores the highest mark. A later identity replaces it, and an earlier one gets no reply."""
     it, a = World(), Peer("a", 1)
     for mark, known in ((3, 3), (2, 3), (5, 5)):
         *noted, tell = it.marks.receive_mark(header(a), WitnessRequest(mark, 0, 8, "me"))
@@ -264,12 +272,12 @@ def test_a_witness_stores_the_highest_mark() -> None:
 
 
 def test_a_mark_for_another_witness_is_ignored() -> None:
-    """A packet that arrives at the wrong member would look like news later."""
+    """A mark that is addressed to another witness is ignored, because it would look like news later."""
     assert [] == World().marks.receive_mark(header(Peer("a", 1)), WitnessRequest(3, 0, 8, "b"))
 
 
 def test_the_number_of_stored_marks_is_limited() -> None:
-    """Further daemons get no answer, and are reported."""
+    """The number of stored marks is limited. Further daemons get no reply, and are reported."""
     it = World()
     it.marks.restore((RollbackMark(Peer(f"n{number}", 1), 1) for number in range(NOTED_MAX)), 0.0)
     (report,) = it.marks.receive_mark(header(Peer("a", 1)), WitnessRequest(1, 0, 8, "me"))

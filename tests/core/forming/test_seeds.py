@@ -15,7 +15,7 @@ SEEDS = Init(("a", "b"))
 
 
 def answered(peer: Peer, init: Init = SEEDS) -> OtherDaemons:
-    """Another daemon that has answered."""
+    """Another daemon that has replied."""
     heard = OtherDaemons()
     heard.note(Header(UNFORMED, peer, Endpoint(peer.name, 1)), init, needed=True)
     heard.others[peer.name].answered = True
@@ -23,7 +23,7 @@ def answered(peer: Peer, init: Init = SEEDS) -> OtherDaemons:
 
 
 def test_the_identities_that_answered_form_the_cluster() -> None:
-    """The first seed decides, and the second one never does."""
+    """The first seed forms the cluster from the identities that replied, and the second seed never does."""
     genesis = Seeds(A, SEEDS, (), answered(B), Random(1)).decide(())
 
     assert genesis is not None
@@ -32,7 +32,7 @@ def test_the_identities_that_answered_form_the_cluster() -> None:
 
 
 def test_a_seed_with_another_option_prevents_the_cluster() -> None:
-    """It was started with a number instead of the list, and the reason names it."""
+    """A seed that was started with a number instead of the list prevents the cluster, and is named."""
     one = Seeds(A, SEEDS, (), answered(B, Init(consensus=2)), Random(1))
 
     assert one.decide(()) is None
@@ -40,7 +40,7 @@ def test_a_seed_with_another_option_prevents_the_cluster() -> None:
 
 
 def test_a_single_seed_first_asks_other_endpoints() -> None:
-    """It forms a cluster after they had time to answer."""
+    """A single seed forms a cluster only after the other endpoints have had time to reply."""
     heard, other = OtherDaemons(), Endpoint("c", 1)
     one = Seeds(A, Init(("a",)), (), heard, Random(1))
     assert one.decide([other]) is None

@@ -10,7 +10,7 @@ from weaveipam.core.state.readiness import Readiness
 
 
 def test_a_reason_is_logged_when_it_changes() -> None:
-    """It is repeated once a minute."""
+    """The reason for waiting is logged when it changes, and repeated once a minute."""
     readiness, why = Readiness(), ["seed b is silent"]
     reasons = WaitingReasons(readiness, lambda _now: Refusal(Reason.NOT_READY, why[-1]))
 
@@ -24,13 +24,13 @@ def test_a_reason_is_logged_when_it_changes() -> None:
 
 
 def test_a_daemon_that_allocates_logs_no_reason() -> None:
-    """It does not even compute one."""
+    """A daemon that can allocate neither logs nor computes a reason for waiting."""
     reasons = WaitingReasons(Readiness(serving=True, admitted=True), lambda _now: 1 / 0)  # type: ignore[arg-type, return-value]
 
     assert [] == reasons.say(0)
 
 
 def test_remaining_seconds_do_not_change_a_reason() -> None:
-    """Other numbers do."""
+    """A different number of remaining seconds does not make a reason new, but other numbers do."""
     assert same_reason("serves alone in 4.8 s if", "serves alone in 0.3 s if")
     assert not same_reason("waits for node-1", "waits for node-2")

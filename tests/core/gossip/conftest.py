@@ -1,4 +1,4 @@
-"""Clusters of gossip in virtual time. The network delays, loses and blocks really encoded packets."""
+"""Gossip clusters in virtual time, on a network that delays, drops and blocks real encoded packets."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Host:
 
 @dataclass
 class Packet:
-    """A datagram under way."""
+    """A datagram in flight."""
 
     sent_at: float
     source: Endpoint
@@ -112,7 +112,7 @@ class Network:
             self._hear(target, self._header(source), self.hosts[source].gossip.members.rumours())
 
     def kill(self, name: str) -> None:
-        """Stop a daemon for good."""
+        """Stop a daemon permanently."""
         self.hosts[name].running = False
 
     def leave(self, name: str) -> None:
@@ -129,7 +129,7 @@ class Network:
         self._arm(name)
 
     def slow(self, name: str, seconds: float, *, deaf: bool = False) -> None:
-        """Pause a daemon. If it is `deaf`, its timers go on, and packets wait."""
+        """Pause a daemon. If it is `deaf`, its timers keep running, and only packets wait."""
         host = self.hosts[name]
         if deaf:
             host.deaf_until = self.now + seconds
@@ -248,5 +248,5 @@ class Network:
 
 @pytest.fixture
 def make_network() -> Callable[..., Network]:
-    """Creates networks."""
+    """A factory for networks."""
     return Network

@@ -22,7 +22,7 @@ def header(peer: Peer) -> Header:
 
 
 class Survivor:
-    """The gossip of one daemon. The other members answer only if a test does it for them."""
+    """The gossip of one daemon. The other members reply only if a test does it for them."""
 
     def __init__(self, others_count: int) -> None:
         self.now = 0.0
@@ -48,7 +48,7 @@ class Survivor:
 
 @pytest.mark.parametrize("count", [12, pytest.param(1000, marks=pytest.mark.slow)])
 def test_named_members_are_dead_after_16_seconds(count: int) -> None:
-    """Neither their number nor a repeated request delays that."""
+    """Probed members are dead after 16 seconds, however many there are, even if the request is repeated."""
     survivor = Survivor(count)
     for _ in range(16):
         survivor.gossip.probe_at_once(survivor.others, survivor.now)
@@ -58,7 +58,7 @@ def test_named_members_are_dead_after_16_seconds(count: int) -> None:
 
 
 def test_one_late_answer_keeps_a_member() -> None:
-    """Its own packet counts, and so does an ack that a helper relays."""
+    """One late reply keeps a member alive, whether it is the member's own packet or a relayed ack."""
     survivor = Survivor(12)
     helper, hidden = survivor.others[:2]
     survivor.gossip.probe_at_once(survivor.others, survivor.now)
@@ -71,7 +71,7 @@ def test_one_late_answer_keeps_a_member() -> None:
 
 
 def test_silent_members_are_tried_on_other_paths() -> None:
-    """Each gets a ping by stream, and one through a member that is not named."""
+    """An unresponsive member is also pinged over a stream, and through a member that is not being probed."""
     survivor = Survivor(12)
     helper, *named = survivor.others
     survivor.gossip.probe_at_once(named, survivor.now)
@@ -84,7 +84,7 @@ def test_silent_members_are_tried_on_other_paths() -> None:
 
 
 def test_a_stall_takes_no_time_from_members() -> None:
-    """The daemon could not read their answers meanwhile."""
+    """A stall does not count against the probed members, because the daemon could not read their replies."""
     survivor = Survivor(12)
     survivor.gossip.probe_at_once(survivor.others, survivor.now)
     survivor.run(2)
@@ -104,7 +104,11 @@ def test_failed_probes_begin_no_bulk_probe() -> None:
 
 @pytest.mark.parametrize(("answering", "is_dead"), [(0, False), (1, False), (2, True)])
 def test_pings_count_only_while_helpers_answer(answering: int, *, is_dead: bool) -> None:
-    """A daemon that is cut off from most of the remaining members is no quicker than without a removal."""
+    """
+    Unanswered pings count only while helpers reply.
+
+    A daemon that is isolated from most remaining members is therefore no quicker than without a removal.
+    """
     survivor = Survivor(12)
     named = survivor.others[3:]
     for _ in range(70):
@@ -117,7 +121,7 @@ def test_pings_count_only_while_helpers_answer(answering: int, *, is_dead: bool)
 
 
 def test_a_probe_without_a_result_ends() -> None:
-    """One request does not make a daemon that is cut off send pings for minutes."""
+    """A bulk probe without a result ends, so that an isolated daemon does not send pings for minutes."""
     survivor = Survivor(40)
     survivor.gossip.probe_at_once(survivor.others[3:], survivor.now)
     survivor.run(31)

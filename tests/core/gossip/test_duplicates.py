@@ -61,7 +61,7 @@ def member() -> Process:
 
 
 def deny(at: Process, asker: Process) -> dict[Endpoint, object]:
-    """The answer of a member to a process that asks to join."""
+    """Returns a member's reply to a process that asks to join."""
     holder = at.duplicates.holder(asker.header)
     assert holder is not None
     steps = at.duplicates.refuse(asker.header, holder, asker.number, serves=asker.serving)
@@ -105,7 +105,7 @@ def test_the_copy_takes_a_new_identity(
 
 
 def test_a_daemon_that_moved_is_not_accused() -> None:
-    """A daemon at a new endpoint waits while nothing answers at the old one, and says why."""
+    """A daemon at a new endpoint waits while nothing replies at the old one, and reports why."""
     at, moved = member(), Process(A, AWAY, 2, serving=False)
     said = deny(at, moved)
 
@@ -160,7 +160,7 @@ def test_two_processes_without_other_members_wait() -> None:
 
 
 def test_its_own_echo_proves_nothing() -> None:
-    """A daemon's own packet from another address is not a duplicate."""
+    """A daemon's own packet from another address is not taken for a duplicate."""
     original = Process(A, HOME, 1)
     (call,) = original.duplicates.query_endpoint(AWAY, 1.0)
     here = sent(original.hear(original, call.message))[HOME]

@@ -102,7 +102,7 @@ def test_lost_packets_cause_no_failures(make_network: MakeNetwork, count: int, l
 @pytest.mark.slow
 @pytest.mark.parametrize("deaf", [False, True])
 def test_slow_members_are_not_taken_for_dead(make_network: MakeNetwork, *, deaf: bool) -> None:
-    """Members that pause for up to 5 s now and then are not declared dead."""
+    """Members that occasionally pause for up to 5 s are not declared dead."""
     network = make_network(1)
     names = network.cluster(15)
     well_from = dict.fromkeys(names[:5], network.now)
@@ -146,7 +146,7 @@ def test_a_late_beginning_is_no_stall() -> None:
 
 @pytest.mark.slow
 def test_helpers_prevent_suspicions(make_network: MakeNetwork) -> None:
-    """Without helpers the same losses cause several times as many suspicions."""
+    """Without helpers, the same packet loss causes several times as many suspicions."""
     suspects = []
     for helpers in (3, 0):
         network = make_network(1, loss=0.1, streams=False)
@@ -159,7 +159,7 @@ def test_helpers_prevent_suspicions(make_network: MakeNetwork) -> None:
 
 
 def test_streams_prevent_suspicions(make_network: MakeNetwork) -> None:
-    """A member that only streams reach answers the ping by stream."""
+    """A member that is reachable only by stream is not suspected, because it acks the ping by stream."""
     network = make_network(1, loss=1.0)
     names = network.cluster(5)
     network.run(30)
@@ -265,7 +265,7 @@ def test_a_restart_is_known_within_seconds(make_network: MakeNetwork) -> None:
 
 @pytest.mark.slow
 def test_dead_members_are_dropped(make_network: MakeNetwork) -> None:
-    """They are dropped after their time, and rumours about them end."""
+    """Dead members are dropped after their retention time, and rumours about them end."""
     network = make_network(1)
     network.settings = GossipSettings(remember_s=60.0)
     names = network.cluster(6)
@@ -286,7 +286,7 @@ def test_dead_members_are_dropped(make_network: MakeNetwork) -> None:
 
 
 def test_the_table_does_not_grow_with_old_names(make_network: MakeNetwork) -> None:
-    """It is limited by the members that left recently."""
+    """The member table does not grow with old names, beyond the members that left recently."""
     network = make_network(1)
     network.settings = GossipSettings(remember_s=30.0)
     names = network.cluster(4)
@@ -342,7 +342,7 @@ def test_a_member_can_return_after_it_left(make_network: MakeNetwork) -> None:
 
 
 def test_after_leaving_only_acks_are_sent() -> None:
-    """A daemon that has left answers pings, but probes nobody and needs no timer."""
+    """A daemon that has left acks pings, but probes nobody and needs no timer."""
     mine = gossip()
     mine.receive_header(HIS, 100.0)
     (notice,) = mine.leave(101.0)
@@ -354,7 +354,7 @@ def test_after_leaving_only_acks_are_sent() -> None:
 
 
 def test_a_daemon_that_left_is_not_in_its_own_table() -> None:
-    """The tables of all others do not have it either."""
+    """A daemon that has left is absent from its own table, as it is from the tables of all others."""
     mine = gossip()
     mine.receive_header(HIS, 100.0)
     mine.leave(101.0)
@@ -366,7 +366,7 @@ def test_a_daemon_that_left_is_not_in_its_own_table() -> None:
 
 
 def test_a_new_identity_replaces_the_earlier_one(make_network: MakeNetwork) -> None:
-    """The new one is alive to all members, and the earlier one is dead."""
+    """All members see a daemon's new identity as alive, and its earlier identity as dead."""
     network = make_network(1)
     names = network.cluster(6)
     network.run(2)
@@ -381,7 +381,7 @@ def test_a_new_identity_replaces_the_earlier_one(make_network: MakeNetwork) -> N
 
 
 def test_a_restart_with_a_new_address_is_found(make_network: MakeNetwork) -> None:
-    """The same identity at another endpoint is alive there to all, once the old one is dead."""
+    """All members see an identity as alive at its new endpoint, once the old endpoint is dead."""
     network = make_network(1)
     names = network.cluster(4)
     network.run(2)
@@ -399,7 +399,7 @@ def test_a_restart_with_a_new_address_is_found(make_network: MakeNetwork) -> Non
 
 
 def test_both_daemons_report_a_duplicate_name(make_network: MakeNetwork) -> None:
-    """They report it once, and do not answer each other forever."""
+    """Two daemons with the same name each report it once, and do not reply to each other forever."""
     network = make_network(1)
     names = network.cluster(4)
     network.start(names[0], 9, contact=names[1], at="namesake")
@@ -430,7 +430,7 @@ def test_packets_with_this_name_are_reported(other: Peer) -> None:
 
 
 def test_rumours_of_a_duplicate_are_not_answered() -> None:
-    """Otherwise the two would refute each other forever."""
+    """A daemon does not reply to its duplicate's rumours, or the two would refute each other forever."""
     mine = gossip()
     clone = Header(b"cluster1", ME, ELSEWHERE)
 
@@ -438,7 +438,7 @@ def test_rumours_of_a_duplicate_are_not_answered() -> None:
 
 
 def test_a_rumour_of_a_newer_identity_is_reported() -> None:
-    """The newer identity has this daemon's name, and another endpoint. Nothing changes."""
+    """A rumour of a newer identity with this daemon's name at another endpoint is only reported."""
     mine = gossip()
     report, word = mine.receive(HIS, Rumour(Peer("me", 6), ELSEWHERE, ALIVE, 0), DIGEST, 100.0)
 
@@ -449,7 +449,7 @@ def test_a_rumour_of_a_newer_identity_is_reported() -> None:
 
 
 def test_a_rumour_of_the_earlier_identity_is_corrected() -> None:
-    """The answer has the present identity."""
+    """A daemon replies to a rumour about its earlier identity with its current identity."""
     mine = gossip()
 
     assert [SendMessage(THERE, Rumour(ME, HERE, ALIVE, 0))] == mine.receive(
@@ -458,7 +458,7 @@ def test_a_rumour_of_the_earlier_identity_is_corrected() -> None:
 
 
 def test_own_packets_are_ignored() -> None:
-    """They can come back to their sender."""
+    """A daemon ignores its own packets, which can come back to it."""
     assert gossip().receive_header(Header(b"cluster1", ME, HERE), 100.0) == []
 
 
@@ -466,7 +466,7 @@ def test_own_packets_are_ignored() -> None:
 
 
 def test_a_ping_for_another_identity_gets_no_ack() -> None:
-    """The answer is the rumour of the daemon at this endpoint."""
+    """A ping for another identity gets no ack, but a rumour about the daemon at this endpoint."""
     for target in (Peer("me", 4), Peer("other", 5)):
         assert [SendMessage(THERE, Rumour(ME, HERE, ALIVE, 0))] == gossip().receive(
             HIS, Ping(1, target, 7), DIGEST, 100.0
@@ -474,7 +474,7 @@ def test_a_ping_for_another_identity_gets_no_ack() -> None:
 
 
 def test_an_old_suspicion_is_corrected() -> None:
-    """A suspicion that was refuted already is answered with the refutation."""
+    """The reply to a suspicion that was already refuted is the refutation."""
     mine = gossip()
     accusation = Rumour(ME, HERE, SUSPECT, 0)
     first = mine.receive(HIS, accusation, DIGEST, 100.0)
@@ -486,7 +486,7 @@ def test_an_old_suspicion_is_corrected() -> None:
 
 @pytest.mark.parametrize("state", [SUSPECT, DEAD])
 def test_a_suspect_that_sends_a_packet_is_pinged(state: MemberState) -> None:
-    """It also gets the rumour, once, and stays suspect until it refutes."""
+    """A suspect that sends a packet gets a ping and, once, the rumour. It stays suspect until it refutes."""
     mine = gossip()
     mine.receive(HIS, Rumour(HIM, THERE, state, 0), DIGEST, 100.0)
 
@@ -499,7 +499,7 @@ def test_a_suspect_that_sends_a_packet_is_pinged(state: MemberState) -> None:
 
 
 def test_an_earlier_identity_gets_the_newer_one() -> None:
-    """Its packet changes nothing."""
+    """A packet from an earlier identity changes nothing, and its sender is told of the newer identity."""
     mine = gossip()
     mine.receive_header(HIS, 100.0)
 
@@ -509,7 +509,7 @@ def test_an_earlier_identity_gets_the_newer_one() -> None:
 
 
 def test_an_unknown_sender_becomes_a_member() -> None:
-    """It is reported, and other members learn of it."""
+    """An unknown sender becomes a member and is reported, and other members learn of it."""
     mine = gossip()
     (report,) = mine.receive_header(HIS, 100.0)
 
@@ -521,7 +521,7 @@ def test_an_unknown_sender_becomes_a_member() -> None:
 
 
 def test_the_latest_hints_are_stored() -> None:
-    """They come with pings and acks."""
+    """A daemon stores the latest hints that arrive with pings and acks."""
     mine = gossip()
     mine.receive_header(HIS, 100.0)
     few, many = ((FreeHint("default", Family.V4, bucket),) for bucket in (3, 9))
@@ -537,7 +537,7 @@ def test_the_latest_hints_are_stored() -> None:
 
 
 def test_different_fingerprints_start_anti_entropy() -> None:
-    """The interval limits how often."""
+    """Different fingerprints start anti-entropy, at most once per interval."""
     mine = gossip()
     times = []
     for eighth in range(10):
@@ -548,7 +548,7 @@ def test_different_fingerprints_start_anti_entropy() -> None:
 
 
 def test_equal_fingerprints_start_no_exchange() -> None:
-    """Acks start none either: of two daemons only the one that was pinged begins."""
+    """Equal fingerprints start no exchange. Nor do acks, so only the daemon that was pinged begins one."""
     mine = gossip()
     answer = mine.receive(HIS, Ping(1, ME, DIGEST.fingerprint), DIGEST, 100.0)
 
@@ -557,7 +557,7 @@ def test_equal_fingerprints_start_no_exchange() -> None:
 
 
 def test_anti_entropy_finds_a_lost_push(make_network: MakeNetwork) -> None:
-    """It takes a few rounds."""
+    """Anti-entropy delivers a lost push within a few rounds."""
     network = make_network(1)
     names = network.cluster(3)
     network.run(1)
@@ -573,7 +573,7 @@ def test_anti_entropy_finds_a_lost_push(make_network: MakeNetwork) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("loss", "copies_max"), [(0.0, 12.5), (0.05, 12.5), (0.25, 20.5)])
 def test_a_push_reaches_fifty_members(make_network: MakeNetwork, loss: float, copies_max: float) -> None:
-    """It takes 0.4 s, and twelve copies a member, or twenty if many packets are lost."""
+    """A push reaches fifty members in 0.4 s, with twelve copies per member, or twenty under heavy loss."""
     network = make_network(1, loss=loss)
     names = network.cluster(50)
     network.run(3)
@@ -620,7 +620,7 @@ def test_rumours_count_dead_members_too() -> None:
 
 
 def test_each_of_many_rumours_is_sent_less_often() -> None:
-    """Anti-entropy delivers the rest."""
+    """When there are many rumours, each is sent less often, and anti-entropy delivers the rest."""
     mine = gossip()
     names = [f"n{index}" for index in range(1000)]
     for name in names:
@@ -637,7 +637,7 @@ def test_each_of_many_rumours_is_sent_less_often() -> None:
 
 
 def test_new_names_in_bulk_are_not_spread() -> None:
-    """Of many rumours at once, a daemon spreads only those about known members."""
+    """Of rumours that arrive in bulk, a daemon spreads only those about known members."""
     mine = gossip()
     known = Rumour(HIM, THERE, ALIVE, 0)
     mine.receive_rumour(HIS, known, 100.0)
@@ -652,7 +652,7 @@ def test_new_names_in_bulk_are_not_spread() -> None:
 
 
 def test_a_push_is_due_at_once() -> None:
-    """It goes to members that are alive."""
+    """A push is due immediately, and goes to live members."""
     mine = gossip()
     mine.receive_header(HIS, 100.0)
     mine.push(ownership(1))
@@ -668,7 +668,7 @@ def test_a_push_is_due_at_once() -> None:
 )
 @settings(max_examples=50, deadline=None)  # a shared machine may be slow now and then
 def test_added_messages_fit_into_the_packet(members: int, pushes: list[int], budgets: list[int]) -> None:
-    """They never exceed the given room."""
+    """Messages that are added to a packet never exceed the available room."""
     mine = gossip()
     for index in range(members):
         mine.receive_header(
@@ -682,7 +682,7 @@ def test_added_messages_fit_into_the_packet(members: int, pushes: list[int], bud
 
 
 def test_ownership_gets_half_of_a_packet() -> None:
-    """While pushes are under way, rumours take at most half of the room. Otherwise they may take all."""
+    """Rumours take at most half of a packet while pushes are in progress, and may fill it otherwise."""
     mine = gossip()
     for index in range(100):
         mine.receive_header(Header(b"cluster1", Peer(f"n{index}", 1), THERE), 100.0)
@@ -701,7 +701,7 @@ def test_ownership_gets_half_of_a_packet() -> None:
 
 
 def test_a_quiet_cluster_sends_little(make_network: MakeNetwork) -> None:
-    """Each member sends a ping and an ack a round, without rumours."""
+    """In a quiet cluster, each member sends one ping and one ack per round, without rumours."""
     network = make_network(1)
     network.cluster(10)
     network.run(30)
@@ -729,7 +729,7 @@ def test_a_seed_repeats_a_run(make_network: MakeNetwork) -> None:
 
 @pytest.mark.slow
 def test_the_number_of_members_is_limited() -> None:
-    """Rumours about further names are ignored and reported. Known members stay."""
+    """Rumours about names beyond the member limit are ignored and reported. Known members stay."""
     one = gossip()
     for number in range(MEMBERS_MAX):
         one.receive_rumour(HIS, Rumour(Peer(f"n{number}", 1), THERE, ALIVE, 0), 100.0)

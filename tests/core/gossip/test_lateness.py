@@ -1,4 +1,4 @@
-"""A daemon counts as late while its timers are late again and again."""
+"""A daemon counts as late while its timers repeatedly fire late."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from weaveipam.core.gossip.lateness import LATE_MAX_S, ON_TIME_S, Lateness
 
 
 def after(*delays_s: float) -> Lateness:
-    """The lateness after timers that ran so much too late, one in each second."""
+    """Returns the lateness after timers that fired with these delays, one per second."""
     lateness, now = Lateness(1.0), 0.0
     for delay_s in delays_s:
         due = now + 1.0
@@ -20,20 +20,20 @@ def after(*delays_s: float) -> Lateness:
 
 
 def test_a_daemon_on_time_needs_no_timer() -> None:
-    """Small delays do not count, and cause no further wake-ups."""
+    """Small timer delays do not count as lateness, and cause no further wake-ups."""
     lateness = after(*[ON_TIME_S / 2] * 10)
 
     assert (lateness.seconds, lateness.wake_at) == (0.0, math.inf)
 
 
 def test_one_stall_changes_nothing() -> None:
-    """A pause or a jump of the clock is no overload."""
+    """A single pause or clock jump does not count as overload."""
     assert after(0.0, 3600.0).seconds == 0.0
     assert after(0.0, 3600.0, 0.0, 5.0, 0.0).seconds == 0.0
 
 
 def test_lateness_follows_the_delay_up_to_a_limit() -> None:
-    """Time-outs and pauses grow with it."""
+    """Lateness follows the timer delay up to a limit, and timeouts and pauses grow with it."""
     lateness = after(*[0.3] * 10)
 
     assert lateness.seconds == pytest.approx(0.3 - ON_TIME_S, rel=0.01)
@@ -42,7 +42,7 @@ def test_lateness_follows_the_delay_up_to_a_limit() -> None:
 
 
 def test_lateness_ends_by_its_own_timer() -> None:
-    """It does not depend on the rounds of probes, which are long by then."""
+    """Lateness ends by its own timer, independently of the probe rounds, which are long by then."""
     lateness = after(*[60.0] * 10)
     began = now = lateness.wake_at
     while lateness.wake_at < math.inf:

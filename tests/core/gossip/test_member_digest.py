@@ -62,7 +62,7 @@ RUMOURS = st.lists(
 
 @given(RUMOURS)
 def test_the_digest_follows_each_change(rumours: list[Rumour]) -> None:
-    """Sums and counts are always those of the present members."""
+    """After each change, the digest's sums and counts are those of the current members."""
     table = Table("a")
     table.hear(*rumours)
     fresh = MemberDigest(table.members, digests)
@@ -75,7 +75,7 @@ def test_the_digest_follows_each_change(rumours: list[Rumour]) -> None:
 @pytest.mark.slow
 @given(RUMOURS, RUMOURS)
 def test_a_full_exchange_makes_tables_equal(one: list[Rumour], other: list[Rumour]) -> None:
-    """Afterwards both daemons know the same live members."""
+    """After a full exchange, both daemons know the same live members."""
     a, b = Table("a"), Table("b")
     a.hear(*one, said("b"))
     b.hear(*other, said("a"))
@@ -108,7 +108,7 @@ def test_only_live_members_count() -> None:
 
 
 def test_a_dead_member_in_a_share_is_corrected() -> None:
-    """The answer has it as a suspect, so that it can refute."""
+    """The reply to a share lists a member that is dead here as a suspect, so that it can refute."""
     a, b = Table("a"), Table("b")
     a.hear(said("b"), said("d", DEAD, refutation=3))
     b.hear(said("a"), said("d", ALIVE, refutation=3))
@@ -122,7 +122,7 @@ def test_a_dead_member_in_a_share_is_corrected() -> None:
 
 
 def test_an_exchange_about_a_dead_member_ends() -> None:
-    """A suspicion of a member that is dead here is not answered."""
+    """A suspicion about a member that is dead here gets no reply, so the exchange ends."""
     a = Table("a")
     a.hear(said("d", DEAD, refutation=3))
 
@@ -146,7 +146,7 @@ def test_parts_cover_the_whole_table() -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("no_collector")
 def test_the_cost_of_a_part_depends_on_its_members() -> None:
-    """It does not depend on the size of the cluster."""
+    """The cost of a part depends on its members, and not on the size of the cluster."""
     table = Table("a")
     table.hear(*(said(f"n{number}") for number in range(5000)))
     began_s = process_time()
@@ -157,7 +157,7 @@ def test_the_cost_of_a_part_depends_on_its_members() -> None:
 
 
 def test_a_place_is_shared_whole() -> None:
-    """It does not matter how many members it has."""
+    """All members that hash to the same place are shared together, however many there are."""
     names = [name for name in map(str, range(30_000)) if digests(Peer(name, 1), Endpoint(name, 1), 0)[0] == 7]
     one, other = Table(names[0]), Table(names[0])
     one.hear(*map(said, names[1:12]))

@@ -98,7 +98,7 @@ def test_wrong_rumours_about_this_daemon_are_refuted(told: list[Rumour]) -> None
 
 
 def test_a_refutation_is_one_higher_than_the_rumour() -> None:
-    """The same rumour is refuted only once."""
+    """A refutation is one higher than the rumour, and the same rumour is refuted only once."""
     members = table()
 
     change = members.hear(Rumour(ME, HERE, SUSPECT, 3), 1.0)
@@ -128,7 +128,7 @@ def test_having_left_is_not_refuted() -> None:
 
 
 def test_a_later_identity_replaces_the_earlier_one() -> None:
-    """The earlier identity is dead, and rumours about it are ignored."""
+    """When a later identity appears, the earlier one is dead, and rumours about it are ignored."""
     members = table()
     members.hear(Rumour(HIM, THERE, ALIVE, 7), 1.0)
 
@@ -143,7 +143,7 @@ def test_a_later_identity_replaces_the_earlier_one() -> None:
 
 @given(st.permutations([Rumour(HIM, THERE, LEFT, 0), Rumour(Peer("him", 6), THERE, ALIVE, 0)]))
 def test_an_earlier_identity_has_left(told: list[Rumour]) -> None:
-    """A daemon knows that, also if it heard of the next identity first."""
+    """A daemon knows that an earlier identity has left, even if it heard of the next identity first."""
     members = table()
     for rumour in told:
         members.hear(rumour, 1.0)
@@ -168,7 +168,7 @@ def test_deaths_of_unknown_members_are_not_spread() -> None:
 
 
 def test_dead_members_are_dropped_in_order() -> None:
-    """Those that died or left by a time are dropped with their hints. Those that came back stay."""
+    """Members that died or left before a given time are dropped with their hints, unless they came back."""
     members = table()
     hints = (FreeHint("default", Family.V4, 9),)
     for at, name in enumerate("abcd"):
@@ -189,7 +189,7 @@ def test_dead_members_are_dropped_in_order() -> None:
 
 
 def test_the_number_of_dead_members_is_limited() -> None:
-    """If there are too many, the oldest are dropped."""
+    """If there are too many dead members, the oldest are dropped."""
     members = table()
     for index in range(GONE_MAX + 2):
         members.hear(Rumour(Peer(f"n{index}", 1), THERE, DEAD, 0), 1.0)
@@ -198,7 +198,7 @@ def test_the_number_of_dead_members_is_limited() -> None:
 
 
 def test_a_sample_has_live_and_suspect_members() -> None:
-    """They are different ones, or all if there are few."""
+    """A sample consists of distinct live and suspect members, or of all of them if there are few."""
     members = table()
     for index, state in enumerate(MemberState):
         for copy in range(3):
@@ -243,7 +243,7 @@ def test_since_is_the_last_change_of_state_or_identity() -> None:
 
 
 def test_a_refutation_above_the_limit_is_ignored() -> None:
-    """This daemon could not refute it, as a higher one does not fit into a packet."""
+    """A rumour with a refutation above the limit is ignored, because no higher one would fit in a packet."""
     members = table()
 
     assert members.hear(Rumour(ME, HERE, DEAD, REFUTATIONS_MAX + 1), 1.0) is None
@@ -272,7 +272,7 @@ def test_hints_are_of_one_identity() -> None:
 
 
 def test_the_number_of_hints_is_limited() -> None:
-    """Only as many are stored as a datagram could have."""
+    """No more hints are stored than fit into a datagram."""
     members = table()
     members.hear(Rumour(HIM, THERE, ALIVE, 0), 0.0)
     hints = tuple(FreeHint(f"p{number}", Family.V4, 1) for number in range(HINTS_MAX + 5))

@@ -37,7 +37,7 @@ def sealed(key: Key) -> bytes:
 
 
 def test_a_packet_with_another_key_is_reported() -> None:
-    """Its sender gets a short notice. The same holds for unencrypted packets."""
+    """A packet with another key, or with none, is reported, and its sender gets a short notice."""
     for packet, event in ((sealed(NEW), "unknown-key"), (codec.plain_packet(CONTENT), "unsealed-packet")):
         report, notify, hang_up, send = refused(guard(OLD), packet)
 
@@ -50,7 +50,7 @@ def test_a_packet_with_another_key_is_reported() -> None:
 
 
 def test_notices_are_limited() -> None:
-    """There is at most one in an interval. All refused packets are counted."""
+    """At most one notice is sent per interval, but all rejected packets are counted."""
     one = guard(OLD)
     flood = [refused(one, sealed(NEW), now=number / 100) for number in range(200)]
 
@@ -59,7 +59,7 @@ def test_notices_are_limited() -> None:
 
 
 def test_a_flood_causes_one_warning_a_minute() -> None:
-    """Of each kind of packet one in a minute is a warning. The others are only counted."""
+    """A flood causes one warning a minute for each kind of packet. The other packets are only counted."""
     one = guard(OLD)
     reports = [
         refused(one, packet, now=float(second))[0]
@@ -73,7 +73,7 @@ def test_a_flood_causes_one_warning_a_minute() -> None:
 
 
 def test_other_packets_are_not_answered() -> None:
-    """Notices, forged, replayed and invalid packets are only reported."""
+    """Notices and forged, replayed or invalid packets are reported, but get no reply."""
     one = guard(OLD)
     packet = sealed(OLD)
     one.open(packet)

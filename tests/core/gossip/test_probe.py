@@ -66,13 +66,13 @@ class Prober:
         return self.probe.pings(DIGEST, self.now)
 
     def ack(self, tells: list[SendMessage]) -> None:
-        """Answer every ping."""
+        """Acks every ping."""
         for tell in tells:
             if isinstance(tell.message, Ping):
                 self.probe.acked(Ack(tell.message.probe, tell.message.target, 7), self.now)
 
     def pinged(self, rounds: int) -> list[str]:
-        """The members that are pinged in this many wake-ups. All of them answer."""
+        """Returns the members that are pinged in this many wake-ups. All of them ack."""
         names = []
         for _ in range(rounds):
             tells = self.wake()
@@ -88,7 +88,7 @@ class Prober:
 
 
 def test_each_member_is_probed_once_a_traversal() -> None:
-    """The next traversal has another order."""
+    """Each member is probed once per traversal, and the next traversal has a different order."""
     prober = Prober(8)
     first, second = prober.pinged(8), prober.pinged(8)
 
@@ -97,7 +97,7 @@ def test_each_member_is_probed_once_a_traversal() -> None:
 
 
 def test_a_returning_member_is_probed_once_a_traversal() -> None:
-    """It died and came back while it waited for its turn."""
+    """A member that dies and returns while it waits for its turn is still probed once per traversal."""
     prober = Prober(6)
     prober.pinged(1)
     for state, refutation in ((DEAD, 0), (ALIVE, 1), (DEAD, 1), (ALIVE, 2)):
@@ -122,7 +122,7 @@ def test_rounds_keep_their_interval() -> None:
 
 
 def test_a_missing_ack_leads_to_a_suspicion() -> None:
-    """The member is pinged again, also by three helpers, and is suspect at the end of the round."""
+    """A member that does not ack is pinged again, also by three helpers, and is suspect after the round."""
     prober = Prober(6)
     (tell,) = prober.wake()
     ping, started = tell.message, prober.now
@@ -143,7 +143,7 @@ def test_a_missing_ack_leads_to_a_suspicion() -> None:
 
 
 def test_both_pings_carry_the_suspicion() -> None:
-    """The first datagram may be lost."""
+    """Both pings of a suspect carry the suspicion, because the first datagram may be lost."""
     prober = Prober(6)
     for index in range(6):
         prober.hear(index, SUSPECT)
@@ -185,7 +185,7 @@ def test_other_acks_do_not_count(wrong: str) -> None:
 
 
 def test_a_late_ack_still_counts() -> None:
-    """It ends the probe also after helpers were asked, directly or through a helper."""
+    """A late ack, direct or relayed, ends the probe even after helpers were asked."""
     prober = Prober(4)
     tells = prober.wake()
     prober.wake()
@@ -196,7 +196,7 @@ def test_a_late_ack_still_counts() -> None:
 
 
 def test_the_accuser_pings_a_suspect_in_each_round() -> None:
-    """The pings carry the suspicion, until the member is dead."""
+    """The accuser pings a suspect in each round, with the suspicion, until the member is dead."""
     prober = Prober(8)
     accusation = Rumour(Peer("n0", 1), endpoint(0), SUSPECT, 0)
     told: list[float] = []
@@ -211,7 +211,7 @@ def test_the_accuser_pings_a_suspect_in_each_round() -> None:
 
 
 def test_a_refutation_ends_the_suspicion() -> None:
-    """The member does not die at the deadline of the old suspicion."""
+    """A member that has refuted a suspicion is not declared dead at that suspicion's deadline."""
     prober = Prober(1)
     prober.hear(0, SUSPECT)
     prober.hear(0, ALIVE, 1)
@@ -221,7 +221,7 @@ def test_a_refutation_ends_the_suspicion() -> None:
 
 
 def test_members_that_left_are_not_pinged() -> None:
-    """Neither in rounds, nor on request."""
+    """Members that have left are not pinged, either in rounds or on request."""
     prober = Prober(2)
     prober.hear(0, LEFT)
     prober.probe.ping_soon("n0", prober.now)
@@ -246,7 +246,7 @@ def test_dead_members_are_pinged_now_and_then() -> None:
 
 
 def test_a_lone_daemon_pings_a_dead_member_each_round() -> None:
-    """It has no live member to ping."""
+    """A daemon without any live member pings a dead member in each round."""
     prober = Prober(3)
     for index in range(3):
         prober.hear(index, DEAD)
@@ -256,7 +256,7 @@ def test_a_lone_daemon_pings_a_dead_member_each_round() -> None:
 
 @pytest.mark.parametrize(("count", "expected"), [(3, 2), (10, 4), (200, HEALING_PROBES_MAX)])
 def test_a_returning_member_starts_a_search_for_others(count: int, expected: int) -> None:
-    """All members of one side together ping all dead ones."""
+    """When a dead member returns, the members on one side of a partition together ping all dead members."""
     prober = Prober(count)
     for index in range(count):
         prober.hear(index, DEAD)
@@ -270,7 +270,7 @@ def test_a_returning_member_starts_a_search_for_others(count: int, expected: int
 
 
 def test_a_new_member_joins_the_present_traversal() -> None:
-    """It is pinged before any member is pinged twice."""
+    """A new member joins the current traversal, and is pinged before any member is pinged twice."""
     prober = Prober(6)
     prober.pinged(2)
     prober.hear(6, ALIVE)
@@ -279,7 +279,7 @@ def test_a_new_member_joins_the_present_traversal() -> None:
 
 
 def test_a_stalled_daemon_suspects_nobody() -> None:
-    """After a long pause it does not count missing acks and refutations."""
+    """After a long stall, a daemon does not count missing acks and refutations."""
     prober = Prober(3)
     prober.hear(0, SUSPECT)
     prober.wake()
@@ -319,7 +319,7 @@ def test_missed_acks_show_packet_loss(lost: float, lossy: bool) -> None:
 
 
 def test_missed_acks_of_dead_members_do_not_count() -> None:
-    """Neither helpers nor streams reach these members, so it is not the network that loses packets."""
+    """Missed acks of members that neither helpers nor streams reach do not count as packet loss."""
     prober = Prober(30)
     for _ in range(100):
         prober.wake()
@@ -328,7 +328,7 @@ def test_missed_acks_of_dead_members_do_not_count() -> None:
 
 
 def test_a_helper_relays_an_ack_once() -> None:
-    """It pings with its own number, and relays the ack with that of the asker."""
+    """A helper pings with its own sequence number, and relays the ack once with the requester's number."""
     prober = Prober(2)
     asker = Header(b"cluster1", Peer("n1", 1), endpoint(1))
     target = Peer("n0", 1)
@@ -345,7 +345,7 @@ def test_a_helper_relays_an_ack_once() -> None:
 
 
 def test_the_number_of_relays_is_limited() -> None:
-    """If there are too many, the oldest is dropped, and that is reported."""
+    """If there are too many relays, the oldest is dropped, and that is reported."""
     prober = Prober(2)
     asker = Header(b"cluster1", Peer("n1", 1), endpoint(1))
     request = PingRequest(5, Peer("n0", 1), endpoint(0))
@@ -362,7 +362,7 @@ def test_the_number_of_relays_is_limited() -> None:
 
 
 def test_a_lone_daemon_continues_its_rounds() -> None:
-    """Members may join or come back."""
+    """A lone daemon continues its rounds, because members may join or come back."""
     prober = Prober(0)
 
     assert prober.pinged(3) == []
@@ -370,7 +370,7 @@ def test_a_lone_daemon_continues_its_rounds() -> None:
 
 
 def test_few_members_of_a_large_cluster_ping_a_dead_one() -> None:
-    """All together send it two pings a second, so that it can recover if it is only overloaded."""
+    """A large cluster sends a dead member two pings a second in total, so it can recover from overload."""
     prober = Prober(400)
     prober.hear(0, DEAD)
     began = prober.now
@@ -381,7 +381,7 @@ def test_few_members_of_a_large_cluster_ping_a_dead_one() -> None:
 
 
 def test_a_member_that_has_just_refuted_gets_a_respite() -> None:
-    """For some rounds its missing acks cause neither further pings nor a suspicion. Then they do again."""
+    """For a few rounds after a member refutes, its missing acks cause no further pings and no suspicion."""
     prober = Prober(1)
     prober.hear(0, SUSPECT)
     prober.hear(0, ALIVE, refutation=1)
@@ -398,7 +398,7 @@ def test_a_member_that_has_just_refuted_gets_a_respite() -> None:
 
 
 def test_a_late_daemon_waits_longer_for_an_ack() -> None:
-    """It asks for help only after the time that an answer may take."""
+    """A daemon whose timers are late waits longer for an ack before it asks helpers."""
     prober = Prober(5)
     for _ in range(10):
         prober.now = prober.probe.wake_at + 0.25

@@ -28,7 +28,7 @@ def seen(made: Cluster, of: str, by: str = NAMES) -> set[bytes]:
 
 
 def test_a_change_is_pushed(made: Cluster) -> None:
-    """It arrives although no fingerprints are compared. An empty profile replaces the last one too."""
+    """A changed profile, even an empty one, is pushed without any comparison of fingerprints."""
     made.lose(ProfileSum, ProfileQuery)
     for content in (b"b", b"a" * 20_000, b""):
         made.answer("a", SetProfile(content))
@@ -38,7 +38,7 @@ def test_a_change_is_pushed(made: Cluster) -> None:
 
 
 def test_lost_pushes_are_pulled(made: Cluster) -> None:
-    """The fingerprint on acks shows the difference."""
+    """A lost push is pulled, because the fingerprint on acks shows the difference."""
     made.lose(ProfileNews)
     made.answer("a", SetProfile(b"one"))
     made.answer("b", SetProfile(b"two"))
@@ -49,7 +49,7 @@ def test_lost_pushes_are_pulled(made: Cluster) -> None:
 
 @pytest.mark.parametrize("content", [None, b"a", b"z"])
 def test_a_restart(made: Cluster, content: bytes | None) -> None:
-    """The last profile stays, until the new process publishes one with a version that begins again."""
+    """After a restart, the old profile stays until the new process publishes one with a reset version."""
     made.answer("a", SetProfile(b"m"))
     made.run(1)
     made.crash("a")

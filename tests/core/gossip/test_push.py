@@ -48,7 +48,7 @@ def _is_ownership(tell: SendMessage) -> bool:
 
 
 def test_a_push_is_sent_three_times() -> None:
-    """It goes to four members at once, and to four after 100 and after 200 ms."""
+    """A push goes to four members immediately, and to four more after 100 ms and after 200 ms."""
     push = queue()
     push.add(ownership(1))
     bursts = []
@@ -77,7 +77,7 @@ def test_packet_loss_causes_more_repeats() -> None:
 
 
 def test_each_burst_goes_to_other_members() -> None:
-    """The receivers are random."""
+    """Each burst goes to a new random choice of members."""
     push = queue()
     push.add(ownership(1))
     chosen = [{tell.target for tell in push.burst(MEMBERS, now)} for now in (11.0, 11.1, 11.2)]
@@ -99,7 +99,7 @@ def test_pushes_share_bursts() -> None:
 
 
 def test_a_burst_fits_into_a_datagram() -> None:
-    """It has the newest pushes that fit. The others wait."""
+    """A burst has the newest pushes that fit into a datagram, and the others wait."""
     push = queue(budget_bytes=100)
     for index in range(10):
         push.add(ownership(index))
@@ -111,7 +111,7 @@ def test_a_burst_fits_into_a_datagram() -> None:
 
 
 def test_the_number_of_pushes_is_limited() -> None:
-    """The oldest ones are dropped and counted."""
+    """If there are too many pushes, the oldest are dropped and counted."""
     push = queue(push_queue_max=3)
 
     assert [push.add(ownership(index)) for index in range(5)] == [0, 0, 0, 1, 1]
@@ -119,7 +119,7 @@ def test_the_number_of_pushes_is_limited() -> None:
 
 
 def test_a_large_push_is_divided() -> None:
-    """Each part fits into a datagram, and together they have all runs."""
+    """A large push is divided into parts that each fit into a datagram, and together have all runs."""
     push = queue(budget_bytes=300)
     push.add(ownership(0, 100))
     said: list[Ownership] = []
@@ -134,7 +134,7 @@ def test_a_large_push_is_divided() -> None:
 
 @pytest.mark.parametrize("runs", [0, RUNS_MAX + 1])
 def test_very_large_pushes_are_left_to_anti_entropy(runs: int) -> None:
-    """An empty message is not pushed either."""
+    """A very large message is left to anti-entropy, and an empty message is not pushed either."""
     push = queue()
     push.add(ownership(0, runs))
 
@@ -142,7 +142,7 @@ def test_very_large_pushes_are_left_to_anti_entropy(runs: int) -> None:
 
 
 def test_a_push_without_members_ends() -> None:
-    """Anti-entropy delivers it later."""
+    """A push ends if there are no members to send it to. Anti-entropy delivers it later."""
     push = queue()
     push.add(ownership(1))
 
@@ -151,7 +151,7 @@ def test_a_push_without_members_ends() -> None:
 
 
 def test_pushes_also_travel_on_other_packets() -> None:
-    """Those of the latest burst do not, as the packet may have them already."""
+    """Pushes also travel on other packets, except for the latest burst's, which the packet may contain."""
     push = queue()
     push.add(ownership(1))
     assert [ownership(1)] == [message for message, _ in push.offered()]
@@ -165,7 +165,7 @@ def test_pushes_also_travel_on_other_packets() -> None:
 
 
 def test_a_run_too_long_for_a_datagram_is_dropped() -> None:
-    """Otherwise it would wake the daemon forever. Anti-entropy delivers it."""
+    """A run that is too long for a datagram is left to anti-entropy, or it would wake the daemon forever."""
     push = queue(budget_bytes=20)
     push.add(ownership(1))
 
@@ -173,7 +173,11 @@ def test_a_run_too_long_for_a_datagram_is_dropped() -> None:
 
 
 def test_a_late_daemon_sends_each_push_once_and_seldom() -> None:
-    """Pushes that are added during the longer pause share one burst, and travel on no other packet."""
+    """
+    A daemon whose timers are late sends each push only once.
+
+    Pushes that are added during the longer pause share one burst, and travel on no other packet.
+    """
     push = queue()
     push.pause_s = 1.0
     push.add(ownership(1))

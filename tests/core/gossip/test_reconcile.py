@@ -34,11 +34,11 @@ class Side:
 
     @property
     def table(self) -> RingTable:
-        """The present table."""
+        """The current table."""
         return RingTable(V4, self.ring, DIGEST)
 
     def hear(self, told: TableDigest | reconcile.Share) -> list[TableDigest | reconcile.Share]:
-        """The answers to one message."""
+        """Returns the replies to one message."""
         answers: list[TableDigest | reconcile.Share] = []
         if isinstance(told, TableDigest):
             answers += reconcile.answer(told, self.table)
@@ -53,7 +53,7 @@ class Side:
 
 
 def walk(one: Side, other: Side) -> int:
-    """Exchange messages from the first digest to the last answer. Returns the number of rounds."""
+    """Exchanges messages from the first digest to the last reply, and returns the number of rounds."""
     one.said = [*reconcile.begin([(V4, one.table)])]
     pending: list[TableDigest | reconcile.Share] = list(one.said)
     here, there, rounds = other, one, 0
@@ -110,7 +110,7 @@ def test_two_rings_become_equal(mine: list[Cell], theirs: list[Cell]) -> None:
 
 
 def test_equal_tables_need_no_answer() -> None:
-    """The exchange ends after the first digest."""
+    """If the tables are equal, the exchange ends after the first digest."""
     ring = ring_of(1000, Random(1))
 
     assert walk(Side(ring), Side(ring)) == 1
@@ -119,7 +119,7 @@ def test_equal_tables_need_no_answer() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("runs", [10, 1000, 5000, pytest.param(100_000, marks=pytest.mark.nightly)])
 def test_one_lost_run_costs_little(runs: int) -> None:
-    """It takes a few rounds and some hundred bytes, however large the ring is."""
+    """Repairing one lost run takes a few rounds and a few hundred bytes, however large the ring is."""
     for seed in range(4):
         rng = Random(seed)
         ring = ring_of(runs, rng)
@@ -149,7 +149,7 @@ def test_the_cost_depends_on_the_difference() -> None:
 
 
 def test_an_empty_table_is_filled_in_two_rounds() -> None:
-    """The daemon gets everything."""
+    """A daemon with an empty table gets the whole ring in two rounds."""
     full, empty = Side(ring_of(1000, Random(3))), Side(Ring.of(()))
     (outline,) = reconcile.sync([(V4, empty.table)])
     shares = reconcile.shares(outline, full.table)
@@ -163,7 +163,7 @@ def test_an_empty_table_is_filled_in_two_rounds() -> None:
 
 @pytest.mark.slow
 def test_a_returning_daemon_gets_mostly_changes() -> None:
-    """It gets little more than what changed."""
+    """A returning daemon receives little more than the runs that have changed."""
     rng = Random(4)
     ring = ring_of(20_000, rng)
     ahead, behind = Side(changed(ring, 20, rng)), Side(ring)
@@ -180,7 +180,7 @@ def test_a_returning_daemon_gets_mostly_changes() -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("no_collector")
 def test_a_fine_digest_is_answered_quickly() -> None:
-    """It takes well under a second for a large ring."""
+    """Replying to a fine-grained digest of a large ring takes well under a second."""
     table = Side(ring_of(100_000, Random(6))).table
     (outline,) = reconcile.sync([(V4, table)])
     began_s = process_time()
@@ -191,7 +191,7 @@ def test_a_fine_digest_is_answered_quickly() -> None:
 
 
 def test_an_exchange_can_follow_random_parts() -> None:
-    """If all parts differ, only some are followed. Otherwise all that differ are."""
+    """If all parts of a digest differ, only some are followed. Otherwise every differing part is."""
     table, rng = Side(ring_of(2000, Random(7))).table, Random(7)
     (whole,) = reconcile.begin([(V4, table)])
     (finer,) = reconcile.answer(replace(whole, prints=bytes(PRINT_BYTES)), table)
@@ -208,7 +208,7 @@ def test_an_exchange_can_follow_random_parts() -> None:
 
 @given(st.integers(0, 1 << 33), st.lists(st.integers(1, 1 << 32), min_size=1, max_size=8), st.binary())
 def test_invalid_digests_are_harmless(low: int, lengths: list[int], prints: bytes) -> None:
-    """They can have places that the table does not have, or too many parts."""
+    """A digest with too many parts, or with places that the table does not have, does no harm."""
     side = Side(ring_of(40, Random(5)))
     padded = (prints + bytes(len(lengths) * 6))[: len(lengths) * 6]
     for message in reconcile.answer(TableDigest(V4, low, tuple(lengths), padded), side.table):

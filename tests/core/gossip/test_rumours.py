@@ -25,7 +25,7 @@ def names(told: tuple[Rumour, ...]) -> str:
 
 
 def test_a_rumour_is_sent_a_limited_number_of_times() -> None:
-    """Then it is dropped."""
+    """A rumour is dropped after it has been sent a limited number of times."""
     rumours = Rumours(encoded_size)
     rumours.add(rumour("a"))
 
@@ -34,7 +34,7 @@ def test_a_rumour_is_sent_a_limited_number_of_times() -> None:
 
 
 def test_new_rumours_come_first() -> None:
-    """Those that were sent least often are chosen, and of these the newest."""
+    """The rumours that were sent least often are chosen first, and among these the newest."""
     rumours = Rumours(encoded_size)
     for name in "abc":
         rumours.add(rumour(name))
@@ -44,7 +44,7 @@ def test_new_rumours_come_first() -> None:
 
 
 def test_a_newer_rumour_replaces_the_older_one() -> None:
-    """It counts as not sent yet."""
+    """A newer rumour replaces the older one about the same member, and counts as not yet sent."""
     rumours = Rumours(encoded_size)
     rumours.add(rumour("a"))
     rumours.fill(BIG, 2)
@@ -54,7 +54,7 @@ def test_a_newer_rumour_replaces_the_older_one() -> None:
 
 
 def test_a_smaller_cluster_needs_fewer_packets() -> None:
-    """Rumours that were sent often enough for the present members are dropped."""
+    """When the cluster shrinks, rumours that were sent often enough for its new size are dropped."""
     rumours = Rumours(encoded_size)
     rumours.add(rumour("a"))
     for _ in range(4):
@@ -65,7 +65,7 @@ def test_a_smaller_cluster_needs_fewer_packets() -> None:
 
 
 def test_a_large_rumour_does_not_block_small_ones() -> None:
-    """A limited number of rumours that do not fit is skipped."""
+    """A limited number of rumours that do not fit are skipped, so that they do not block smaller ones."""
     rumours = Rumours(encoded_size)
     rumours.add(rumour("a"))
     for name in "bcdefghijklm"[:MISSES_MAX]:
@@ -75,7 +75,7 @@ def test_a_large_rumour_does_not_block_small_ones() -> None:
 
 
 def test_a_burst_begins_with_the_first_rumour() -> None:
-    """It counts as sent once for each packet, and travels on no other packet before the next burst."""
+    """A burst's first rumour counts as sent once per packet, and is not sent again before the next burst."""
     rumours = Rumours(encoded_size)
     for name in "ab":
         rumours.add(rumour(name))
@@ -88,7 +88,7 @@ def test_a_burst_begins_with_the_first_rumour() -> None:
 
 
 def test_a_newer_rumour_after_a_burst_is_not_delayed() -> None:
-    """It is about the same member as the first rumour of the burst."""
+    """A newer rumour about the same member as a burst's first rumour is not delayed."""
     rumours = Rumours(encoded_size)
     rumours.add(rumour("a"))
     rumours.lead(1, 4)
@@ -98,7 +98,7 @@ def test_a_newer_rumour_after_a_burst_is_not_delayed() -> None:
 
 
 def test_a_burst_respects_the_limit() -> None:
-    """It does not begin with a rumour that was sent often enough."""
+    """A burst does not begin with a rumour that was already sent often enough."""
     rumours = Rumours(encoded_size)
     rumours.add(rumour("a"))
     for _ in range(4):
@@ -111,7 +111,7 @@ def test_a_burst_respects_the_limit() -> None:
 @given(st.lists(st.integers(-10, 400), max_size=20), st.lists(st.sampled_from("abcdefgh"), max_size=12))
 @settings(max_examples=50, deadline=None)  # a shared machine may be slow now and then
 def test_rumours_fit_into_the_room(budgets: list[int], told: list[str]) -> None:
-    """None of them is returned twice."""
+    """The chosen rumours fit into the available room, and none is returned twice."""
     rumours = Rumours(encoded_size)
     for index, name in enumerate(told):
         rumours.add(rumour(name, index, "h" * (1 + 7 * index)))

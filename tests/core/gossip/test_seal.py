@@ -32,7 +32,7 @@ def other(*keys: Key) -> Seal:
 
 
 def event(receiver: Seal, packet: bytes) -> str:
-    """The event of a refused packet. Empty: it was opened."""
+    """Returns the event for a rejected packet, or an empty string if the packet was opened."""
     try:
         receiver.open(packet)
     except UnopenedError as error:
@@ -49,7 +49,7 @@ def sealed(sender: Seal, count: int) -> Sequence[bytes]:
 
 @given(st.binary(max_size=2000), st.sampled_from([OLD, NEW]), st.booleans())
 def test_round_trip(content: bytes, key: Key, stream: bool) -> None:
-    """The content and the key are returned. A packet is at most 32 bytes longer than its content."""
+    """Opening a packet returns its content and key. A packet is at most 32 bytes longer than its content."""
     packet = one(key).seal(content, stream=stream)
 
     assert (content, key) == other(NEW, OLD).open(packet)
@@ -58,7 +58,7 @@ def test_round_trip(content: bytes, key: Key, stream: bool) -> None:
 
 @given(st.binary(min_size=1, max_size=200).map(lambda tail: CONTENT[:1] + tail))
 def test_without_a_key_there_is_a_checksum(content: bytes) -> None:
-    """Unencrypted packets are not longer than encrypted ones."""
+    """Without a key, a packet has a checksum, and is no longer than an encrypted packet."""
     packet = Seal(UNSEALED, b"").seal(content, stream=False)
 
     assert codec.plain_packet(content) == packet
@@ -68,7 +68,7 @@ def test_without_a_key_there_is_a_checksum(content: bytes) -> None:
 
 @pytest.mark.parametrize("key", [OLD, NEW])
 def test_every_flipped_bit_is_refused(key: Key) -> None:
-    """Afterwards the correct packet is still opened."""
+    """A packet with any flipped bit is rejected, and the correct packet can still be opened afterwards."""
     packet = one(key).seal(CONTENT, stream=False)
     receiver = other(key, PLAIN)
     for bit in range(8 * len(packet)):
@@ -79,7 +79,7 @@ def test_every_flipped_bit_is_refused(key: Key) -> None:
 
 
 def test_a_packet_of_another_length_is_refused() -> None:
-    """It lacks some bytes, or has more."""
+    """A packet with missing or additional bytes is rejected."""
     packet = one().seal(CONTENT, stream=False)
     receiver = other()
 
@@ -89,7 +89,7 @@ def test_a_packet_of_another_length_is_refused() -> None:
 
 
 def test_a_packet_above_the_limit_is_refused() -> None:
-    """Only its length is looked at."""
+    """A packet above the size limit is rejected by its length alone."""
     head = one().seal(CONTENT, stream=True)[:16]
 
     assert "forged-packet" == event(other(), head + bytes(STREAM_BYTES_MAX))
@@ -97,7 +97,7 @@ def test_a_packet_above_the_limit_is_refused() -> None:
 
 @pytest.mark.parametrize(("first", "copies"), [(bytes((seal.SEALED,)) + OLD.tag, 1), (b"\x01", 0)])
 def test_a_large_invalid_packet_is_not_copied(first: bytes, copies: int) -> None:
-    """Memory is needed only for its content, if it names a known key."""
+    """A large invalid packet is not copied. Only its content needs memory, if it names a known key."""
     garbage, receiver = first + bytes(1 << 20), other()
     tracemalloc.start()
     try:
@@ -109,14 +109,14 @@ def test_a_large_invalid_packet_is_not_copied(first: bytes, copies: int) -> None
 
 @given(st.binary(max_size=100), st.booleans())
 def test_any_bytes_are_opened_or_refused(garbage: bytes, sealed_first: bool) -> None:
-    """No other error is raised."""
+    """Arbitrary bytes are either opened or rejected, and raise no other error."""
     first = bytes((seal.SEALED,)) + OLD.tag if sealed_first else b""
 
     assert event(other(), first + garbage)
 
 
 def test_another_key_is_refused() -> None:
-    """The error names the key that is missing."""
+    """A packet with an unknown key is rejected with an error that names the key."""
     packet = one(NEW).seal(CONTENT, stream=False)
 
     assert "unknown-key" == event(other(OLD), packet)
@@ -141,7 +141,7 @@ def test_unencrypted_packets_need_the_key_plain() -> None:
 
 
 def test_a_packet_is_opened_once() -> None:
-    """A repeated packet is refused, at once and after many others."""
+    """A repeated packet is rejected, both immediately and after many other packets."""
     sender, receiver = one(), other()
     packets = sealed(sender, 10)
     for packet in packets:
@@ -181,7 +181,7 @@ def test_a_forgery_moves_no_window() -> None:
 
 
 def test_streams_have_their_own_counters() -> None:
-    """Thousands of datagrams may overtake a stream."""
+    """Streams have their own counters, because thousands of datagrams may overtake a stream."""
     sender, receiver = one(), other()
     late = sender.seal(CONTENT, stream=True)
     for packet in sealed(sender, 2 * WINDOW):
@@ -192,7 +192,7 @@ def test_streams_have_their_own_counters() -> None:
 
 
 def test_a_restart_begins_another_session() -> None:
-    """The counters begin again, with another derived key."""
+    """A restart begins a new session, with new counters and another derived key."""
     before, after = one(session=b"first..."), one(session=b"second..")
     packets = [each.seal(CONTENT, stream=False) for each in (before, after)]
     receiver = other()
@@ -204,7 +204,7 @@ def test_a_restart_begins_another_session() -> None:
 
 @pytest.mark.parametrize(("limit", "value"), [("_counter", seal.PACKETS_MAX), ("_blocks", seal.BLOCKS_MAX)])
 def test_a_session_is_limited(limit: str, value: int) -> None:
-    """The next packet begins another one, so that no counter repeats."""
+    """When a session reaches its limit, the next packet begins a new one, so that no counter repeats."""
     sender, receiver = one(), other()
     first = sender.seal(CONTENT, stream=False)
     setattr(sender._datagrams, limit, value - 1)
@@ -217,7 +217,7 @@ def test_a_session_is_limited(limit: str, value: int) -> None:
 
 
 def test_a_new_key_keeps_the_session() -> None:
-    """Packets that were opened under the old key are still refused."""
+    """After a key change, replays of packets that were opened under the old key are still rejected."""
     sender, receiver = one(OLD, NEW), other(OLD, NEW)
     before = sender.seal(CONTENT, stream=False)
     assert not event(receiver, before)
@@ -232,7 +232,7 @@ def test_a_new_key_keeps_the_session() -> None:
 
 
 def test_a_forged_packet_begins_no_session() -> None:
-    """It does not displace a session whose counters are stored."""
+    """A forged packet does not displace a session whose counters are stored."""
     receiver = other()
     packet = one().seal(CONTENT, stream=False)
 
@@ -243,7 +243,7 @@ def test_a_forged_packet_begins_no_session() -> None:
 
 
 def test_a_key_needs_a_session() -> None:
-    """Otherwise the daemon would use counters twice."""
+    """A key cannot be used without a session, because the daemon would use counters twice."""
     with pytest.raises(AssertionError):
         Seal(KeyRing((OLD,)), b"")
     unsealed = Seal(UNSEALED, b"")

@@ -10,12 +10,12 @@ from weaveipam.errors import ConfigError
 
 @pytest.mark.parametrize("name", ["lan", "wan", "test"])
 def test_presets_exist(name: str) -> None:
-    """The documentation names these presets."""
+    """The presets that the documentation names exist."""
     assert GossipSettings.preset(name).fan_out == 4
 
 
 def test_an_unknown_preset_is_refused() -> None:
-    """The error lists the presets."""
+    """An unknown preset is rejected with an error that lists the presets."""
     with pytest.raises(ConfigError, match="expected lan, wan or test"):
         GossipSettings.preset("lann")
 
@@ -38,13 +38,13 @@ def test_retransmissions_grow_with_the_logarithm(members: int, packets: int) -> 
 
 @pytest.mark.parametrize(("members", "seconds"), [(1, 6.0), (1000, 6.0), (10000, 8.0)])
 def test_suspicions_grow_with_the_logarithm(members: int, seconds: float) -> None:
-    """Above a thousand members, ten times as many give a suspect two more rounds."""
+    """Above a thousand members, ten times as many members give a suspect two more rounds."""
     assert GossipSettings().suspicion_s(members, 3) == pytest.approx(seconds)
 
 
 @pytest.mark.parametrize(("members", "confirmations"), [(1, 0), (2, 0), (4, 0), (5, 3), (5000, 3)])
 def test_small_clusters_need_no_confirmations(members: int, confirmations: int) -> None:
-    """Otherwise a suspicion waits for three members."""
+    """A suspicion waits for confirmations from three members, except in small clusters."""
     settings = GossipSettings()
 
     assert settings.confirmations(members) == confirmations
@@ -53,7 +53,7 @@ def test_small_clusters_need_no_confirmations(members: int, confirmations: int) 
 
 @pytest.mark.parametrize("preset", ["lan", "wan", "test"])
 def test_confirmations_shorten_a_suspicion(preset: str) -> None:
-    """The time falls with each of them, from the longest to the shortest."""
+    """Each confirmation shortens a suspicion, from the longest timeout to the shortest."""
     times = [GossipSettings.preset(preset).suspicion_s(100, confirmed) for confirmed in range(5)]
 
     assert times[:4] == sorted(set(times), reverse=True)

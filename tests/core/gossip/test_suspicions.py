@@ -1,4 +1,4 @@
-"""The time that suspects have. `tests/core/papers` compares it with Lifeguard."""
+"""Suspicion timeouts. `tests/core/papers` compares them with Lifeguard."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ def suspicions(*names: str) -> Suspicions:
 
 
 def test_without_suspects_there_is_no_deadline() -> None:
-    """Nothing is due."""
+    """Without suspects there is no deadline, and nothing is due."""
     assert suspicions().wake_at == math.inf
     assert suspicions().due(1e9, ill=False) == []
 
 
 def test_suspects_are_due_in_the_order_of_their_deadlines() -> None:
-    """Each is returned once."""
+    """Suspects become due in the order of their deadlines, and each is returned once."""
     made = suspicions("a", "b", "c")
     made.expire_soon("c", 1.0)
 
@@ -41,7 +41,7 @@ def test_suspects_are_due_in_the_order_of_their_deadlines() -> None:
 
 
 def test_a_suspicion_can_end() -> None:
-    """Afterwards it is neither due nor confirmed."""
+    """A suspicion that has ended neither becomes due nor can be confirmed."""
     made = suspicions("a", "b")
     made.end("a")
     made.end("unknown")
@@ -51,7 +51,7 @@ def test_a_suspicion_can_end() -> None:
 
 
 def test_a_new_suspicion_has_the_longest_time() -> None:
-    """Earlier accusers of the same member count again."""
+    """A new suspicion has the longest timeout, and earlier accusers of the same member count again."""
     made = suspicions("a")
     for accuser in "xyz":
         made.confirm("a", accuser, 1.0)
@@ -62,7 +62,7 @@ def test_a_new_suspicion_has_the_longest_time() -> None:
 
 
 def test_an_unnamed_accuser_does_not_count() -> None:
-    """The first accuser with a name is no confirmation either."""
+    """An unnamed accuser does not count, so the first named accuser is not a confirmation either."""
     made = Suspicions(SETTINGS)
     made.begin("a", "", 100, 0.0)
 
@@ -98,7 +98,7 @@ def test_a_late_confirmation_causes_no_missed_deadline() -> None:
 
 
 def test_an_ill_daemon_waits_longer() -> None:
-    """Suspects have the longest time, whatever confirmations there are."""
+    """A daemon with a bad health score gives suspects the longest timeout, despite any confirmations."""
     made = suspicions("a")
     made.expire_soon("a", 1.0)
     now = 0.0
@@ -123,7 +123,7 @@ STEPS = st.lists(
 @given(STEPS)
 @settings(max_examples=50, deadline=None)  # a shared machine may be slow now and then
 def test_the_next_deadline_is_the_earliest(steps: list[tuple[str, str, str]]) -> None:
-    """It always belongs to a suspect, and all of them become due."""
+    """The next deadline is always that of a suspect, and all suspects eventually become due."""
     made, running = suspicions(), set()
     for at, (kind, name, accuser) in enumerate(steps):
         if kind == "begin":
@@ -146,7 +146,7 @@ def test_the_next_deadline_is_the_earliest(steps: list[tuple[str, str, str]]) ->
 
 
 def test_outdated_deadlines_do_not_pile_up() -> None:
-    """A member that is suspected again and again needs no more memory than one suspicion."""
+    """A member that is suspected repeatedly needs no more memory than one suspicion."""
     made = suspicions()
     for at in range(10_000):
         made.begin("a", "x", 100, at)

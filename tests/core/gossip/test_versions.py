@@ -32,7 +32,7 @@ def version_for(versions: Versions, name: str) -> int:
 
 
 def test_an_unknown_peer_gets_the_version_before() -> None:
-    """It gets this daemon's own version once it shows that it supports that."""
+    """An unknown peer gets the previous wire version until it shows that it supports the current one."""
     versions = Versions(SECOND)
     assert version_for(versions, "a") == 1
 
@@ -43,7 +43,7 @@ def test_an_unknown_peer_gets_the_version_before() -> None:
 
 
 def test_a_downgraded_peer_gets_the_version_before() -> None:
-    """Its next packet shows the version that it supports."""
+    """A downgraded peer gets the previous wire version as soon as its next packet shows the downgrade."""
     versions = Versions(SECOND)
     for name in ("a", "b"):
         versions.heard(header(name, 2))
@@ -53,7 +53,7 @@ def test_a_downgraded_peer_gets_the_version_before() -> None:
 
 
 def test_the_first_version_has_none_before() -> None:
-    """All peers get it."""
+    """With the first wire version, all peers get that version, because there is no earlier one."""
     versions = Versions(FIRST)
     versions.heard(header("a", 2))
 
@@ -61,7 +61,7 @@ def test_the_first_version_has_none_before() -> None:
 
 
 def test_the_number_of_stored_endpoints_is_limited() -> None:
-    """The others get the version before."""
+    """The number of stored endpoints is limited, and further endpoints get the previous wire version."""
     versions = Versions(SECOND)
     for number in range(KNOWN_MAX + 1):
         versions.heard(header(f"n{number}", 2))
@@ -72,7 +72,7 @@ def test_the_number_of_stored_endpoints_is_limited() -> None:
 
 
 def test_a_newer_peer_learns_the_versions_of_this_daemon() -> None:
-    """It gets an answer once in a while."""
+    """A newer peer periodically gets a reply from which it learns this daemon's wire versions."""
     versions = Versions(SECOND)
     newer = header("a", 3)
 
@@ -85,7 +85,11 @@ def test_a_newer_peer_learns_the_versions_of_this_daemon() -> None:
 
 
 def test_a_peer_without_a_common_version_is_reported() -> None:
-    """The report comes once a minute, and so does the answer that lets an older peer report it too."""
+    """
+    A peer without a common version is reported once a minute.
+
+    It also gets a reply once a minute, so that an older peer can report the mismatch too.
+    """
     for wire, speaks in ((SECOND, 4), (THIRD, 1)):
         versions = Versions(wire)
         far = header("a", speaks)
@@ -102,7 +106,7 @@ def test_a_peer_without_a_common_version_is_reported() -> None:
 
 
 def test_answers_to_many_names_are_limited() -> None:
-    """So are reports."""
+    """Both replies and reports are limited if many peers have an unsupported version."""
     versions = Versions(SECOND)
     near = [versions.not_understood(header(f"n{number}", 3), 10.0)[0] for number in range(1000)]
     far = [versions.not_understood(header(f"n{number}", 9), 10.0)[1] for number in range(1000)]

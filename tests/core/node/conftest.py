@@ -9,13 +9,13 @@ from support.cluster import Cluster, MakeCluster, MakePool, pool
 
 @pytest.fixture
 def cluster() -> MakeCluster:
-    """How to make a cluster."""
+    """A factory for clusters."""
     return Cluster
 
 
 @pytest.fixture
 def make_pool() -> MakePool:
-    """How to make a pool of one CIDR."""
+    """A factory for pools with one CIDR."""
     return pool
 
 
@@ -30,7 +30,7 @@ def three(cluster: MakeCluster) -> Cluster:
 
 @pytest.fixture
 def upgraded(cluster: MakeCluster) -> Cluster:
-    """As `three`, a moment after an upgrade from 0.1.0. So the next decision needs all members."""
+    """The cluster `three` just after an upgrade from 0.1.0, so that the next decision needs all members."""
     it = cluster()
     it.form("abc", pool("p", "10.0.0.0/24"))
     it.run(5)

@@ -72,7 +72,7 @@ def held(made: Cluster) -> Addresses:
 
 @pytest.mark.parametrize("adopted", [0, 4, 12, 20])
 def test_a_restarted_heir_finishes(made: Cluster, machines: Addresses, adopted: int) -> None:
-    """It ends with all allocations, and with every other inherited address available."""
+    """A restarted heir ends up with all allocations, and with every other inherited address available."""
     remove_until(made, adopted)
     made.lose_power("a")
     made.start("a")
@@ -84,7 +84,7 @@ def test_a_restarted_heir_finishes(made: Cluster, machines: Addresses, adopted: 
 
 
 def test_only_pods_are_served_during_an_adoption(made: Cluster, machines: Addresses) -> None:
-    """A pod gets no inherited address. Requests that depend on the inherited keys wait, in their order."""
+    """During an adoption, pods get no inherited address, and requests for inherited keys wait in order."""
     remove_until(made, 4)
     key, (address,) = list(machines.items())[-1]
     exact = Allocate("cni/exact", wants=(Want(address.family, within=(address.range,)),))

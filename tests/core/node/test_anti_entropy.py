@@ -48,7 +48,7 @@ def five(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
 
 
 def fingerprints(cluster: Cluster) -> set[int]:
-    """The fingerprints of all nodes. There is one if they know the same."""
+    """Returns the set of all nodes' fingerprints, which has one element if they know the same."""
     exchanges: list[AntiEntropy] = [host.node._anti_entropy for host in cluster.hosts.values()]
     return {exchange.fingerprint for exchange in exchanges}
 
@@ -103,7 +103,7 @@ def test_lost_rumours_of_a_member_are_repaired(five: Cluster, make_pool: MakePoo
 
 
 def test_idle_nodes_send_no_more_than_pings(five: Cluster) -> None:
-    """Nodes that know the same compare nothing, and use no stream."""
+    """Nodes that are in sync send only pings: they compare nothing, and use no stream."""
     five.run(5)
     five.sent.clear()
     five.run(5)
@@ -114,7 +114,7 @@ def test_idle_nodes_send_no_more_than_pings(five: Cluster) -> None:
 
 
 def test_a_restarted_node_learns_what_it_missed_before_it_serves(five: Cluster) -> None:
-    """It knows all transfers that happened while it was down."""
+    """Before it serves, a restarted node learns all transfers that happened while it was down."""
     five.crash("e")
     move_space(five)
     for index in range(80):
@@ -127,7 +127,7 @@ def test_a_restarted_node_learns_what_it_missed_before_it_serves(five: Cluster) 
 
 
 def test_a_restarted_node_finds_the_only_member_that_runs(five: Cluster) -> None:
-    """It serves with that member's news, though most members and all its witnesses are gone."""
+    """A restarted node syncs with the only running member and serves, although all its witnesses are gone."""
     for number in range(2000):
         gone = KnownPeer(Peer(f"gone{number}", 1), Endpoint(f"gone{number}", 1))
         five.hosts["e"].disk[gone.record_key] = codec.encode_record(gone)
@@ -143,7 +143,11 @@ def test_a_restarted_node_finds_the_only_member_that_runs(five: Cluster) -> None
 
 @pytest.mark.slow
 def test_a_late_denial_of_its_name_does_not_keep_a_node_from_serving(five: Cluster) -> None:
-    """Members that saw a node at its old endpoint deny its name first, and one denial comes late."""
+    """
+    A node at a new endpoint serves although a denial of its name arrives late.
+
+    The members that saw the node at its old endpoint deny its name at first.
+    """
     for name in NAMES:
         five.allocate(name, name)
     five.run(3)
@@ -166,7 +170,7 @@ def test_a_late_denial_of_its_name_does_not_keep_a_node_from_serving(five: Clust
 
 @pytest.mark.slow
 def test_an_isolated_node_goes_on_working(five: Cluster) -> None:
-    """It knows thousands of members, asks a few at a time for news, and pings some others."""
+    """An isolated node that knows thousands of members asks a few at a time for news, and pings others."""
     for number in range(5000):
         met = KnownPeer(Peer(f"met{number}", 1), Endpoint(f"met{number}", 1))
         five.hosts["e"].disk[met.record_key] = codec.encode_record(met)
@@ -185,7 +189,7 @@ def test_an_isolated_node_goes_on_working(five: Cluster) -> None:
 
 
 def test_a_newcomer_asks_less_often_while_answers_are_slow(five: Cluster, make_pool: MakePool) -> None:
-    """Otherwise members would send it the same again and again."""
+    """A newcomer asks less often while replies are slow, or members would keep sending it the same data."""
     five.drop = says(Synced)
     five.add("f", join="a,b", pools=(make_pool("blue", "10.0.0.0/24"),))
     five.sent.clear()
@@ -195,7 +199,7 @@ def test_a_newcomer_asks_less_often_while_answers_are_slow(five: Cluster, make_p
 
 
 def test_an_answer_to_an_earlier_process_does_not_count(five: Cluster) -> None:
-    """A late answer to a question from before a restart does not let a node serve."""
+    """A late reply to a request from before a restart does not let a node serve."""
     five.crash("e")
     five.drop = says(Synced)
     five.start("e")
@@ -214,7 +218,7 @@ def test_an_answer_to_an_earlier_process_does_not_count(five: Cluster) -> None:
 
 
 def test_a_newcomer_never_says_that_its_answer_is_complete(five: Cluster, make_pool: MakePool) -> None:
-    """It shares the birth of the cluster, which is all that it knows, without a `Synced`."""
+    """A newcomer shares the cluster's genesis, which is all that it knows, without a `Synced`."""
     five.drop = says(Synced)
     five.add("f", join="a", pools=(make_pool("blue", "10.0.0.0/24"),))
     five.run(2)
@@ -230,7 +234,7 @@ def test_a_newcomer_never_says_that_its_answer_is_complete(five: Cluster, make_p
 
 
 def test_nodes_that_restart_together_serve_without_waiting(five: Cluster) -> None:
-    """Each one sends the others what was on its disk."""
+    """Nodes that restart together send each other what was on their disks, and serve without waiting."""
     for name in NAMES:
         five.crash(name)
     for name in NAMES:
@@ -339,7 +343,11 @@ def test_corrupted_statements_in_memory_are_repaired(five: Cluster) -> None:
     ],
 )
 def test_a_corrupted_member_in_memory_is_learned_again(five: Cluster, change: dict[str, Any]) -> None:
-    """The node sends it to nobody: a wrong incarnation would replace the real one."""
+    """
+    A node learns a corrupted member entry again, and never sends it.
+
+    A wrong incarnation would replace the real one.
+    """
     members = five.hosts["e"].node._gossip.members
     wrong = replace(members.get("a"), **change)
     members._others["a"] = wrong
@@ -355,7 +363,7 @@ def test_a_corrupted_member_in_memory_is_learned_again(five: Cluster, change: di
 
 @pytest.mark.slow
 def test_corrupted_sums_in_memory_are_corrected(five: Cluster) -> None:
-    """Otherwise the node would compare its members with others for ever."""
+    """A node corrects corrupted sums in memory, or it would compare its members with others forever."""
     digest = five.hosts["e"].node._gossip.member_digest
     digest.fingerprint ^= 1 << 7
     digest._totals[500] ^= 1 << 7
@@ -377,7 +385,7 @@ def test_corrupted_sums_in_memory_are_corrected(five: Cluster) -> None:
     ],
 )
 def test_the_answer_to_one_packet_is_bounded(five: Cluster, asked: Message) -> None:
-    """Asking for the same many times in one packet does not multiply the answer."""
+    """Repeating a request many times in one packet does not multiply the reply."""
     move_space(five)
     sent = packets(five, *[asked] * 4000)
 
@@ -386,7 +394,7 @@ def test_the_answer_to_one_packet_is_bounded(five: Cluster, asked: Message) -> N
 
 
 def test_an_unknown_outline_is_answered_in_parts(five: Cluster) -> None:
-    """If all of an outline differs, a part of the members is answered, and all of a ring."""
+    """If an entire outline differs, the reply covers part of the members, but the whole of a ring."""
     wrong = [TableDigest(of, 0, (1 << bits,) * 16, b"differ" * 16) for of, bits in ((None, 6), (V4, 28))]
     answers = [
         [
@@ -410,7 +418,7 @@ def test_an_unknown_outline_is_answered_in_parts(five: Cluster) -> None:
     ],
 )
 def test_many_answers_go_into_valid_packets(five: Cluster, told: Message) -> None:
-    """A packet full of questions is answered with packets that can be decoded."""
+    """The replies to a packet full of requests go into packets that can be decoded."""
     for packet in packets(five, *[told] * codec.MESSAGES_MAX):
         assert codec.decode_packet(packet.packet)
 

@@ -92,7 +92,7 @@ async def test_every_key_counts_or_is_refused(
 
 
 async def test_a_gateway_named_beside_pools_is_given_to_nobody(cluster: MakeCluster) -> None:
-    """All ADDs with one configuration have the same answer, and no other client gets the gateway."""
+    """A gateway that is configured beside pools is in every ADD result, and no client is allocated it."""
     runtime = Runtime(cluster(), "pods=10.22.0.0/29")
     gateway = {"type": "weaveipam", "gateway": "10.22.0.1"}
 
@@ -120,9 +120,9 @@ async def test_the_main_plugin_has_the_gateway_that_it_needs(
     cluster: MakeCluster, plugin: dict[str, Any]
 ) -> None:
     """
-    If the pool has no gateway, it is the first address of the subnet.
+    For the main plugin, a pool without a gateway uses the subnet's first address.
 
-    The result has it, and no pod gets it.
+    The result contains that gateway, and no pod gets it.
     """
     runtime = Runtime(cluster(), "pods=10.22.0.0/24,fd00::/64")
     printed = [
@@ -139,7 +139,7 @@ async def test_the_main_plugin_has_the_gateway_that_it_needs(
 async def test_ranges_without_a_gateway_have_one_if_it_is_needed(
     cluster: MakeCluster, ipam: dict[str, Any]
 ) -> None:
-    """The same holds for ranges. For a plugin that needs no gateway, the result has none."""
+    """Ranges without a gateway get one if the plugin needs it. Otherwise the result has no gateway."""
     runtime = Runtime(cluster(), "pods=10.22.0.0/24")
     needed = await runtime.call("ADD", "c1", {"type": "weaveipam", **ipam}, type="ptp")
     await runtime.call("DEL", "c1", {"type": "weaveipam", **ipam})
@@ -149,7 +149,7 @@ async def test_ranges_without_a_gateway_have_one_if_it_is_needed(
 
 
 async def test_a_container_does_not_get_its_pools_gateway(cluster: MakeCluster) -> None:
-    """A router may claim the reserved address. A container with it would be its own gateway."""
+    """A router may claim a pool's gateway address, but a container may not: it would be its own gateway."""
     a = cluster()
     runtime = Runtime(a)
     (family, what, length), address = parse_cidr("10.22.0.0/24"), parse_cidr("10.22.0.1/32")[1]
@@ -161,7 +161,7 @@ async def test_a_container_does_not_get_its_pools_gateway(cluster: MakeCluster) 
 
 
 async def test_a_subnet_without_room_for_a_gateway_is_refused(cluster: MakeCluster) -> None:
-    """The error names the pool, and nothing stays allocated."""
+    """A subnet without room for a gateway is rejected, naming the pool, and nothing stays allocated."""
     runtime = Runtime(cluster(), "pods=10.22.0.8/31")
     error = await runtime.call("ADD", "c", {"type": "weaveipam"}, type="ptp")
 
@@ -174,7 +174,7 @@ async def test_a_subnet_without_room_for_a_gateway_is_refused(cluster: MakeClust
     [("10.22.5.30", "10.22.5.30"), ("10.22.5.31", "10.22.5.30/31"), ("10.22.5.32", "10.22.5.30-10.22.5.32")],
 )
 async def test_a_full_range_is_named(cluster: MakeCluster, end: str, shown: str) -> None:
-    """The error names the range, even if it has only one address that the client did not request."""
+    """The error names a full range, even if it has only one address, which the client did not request."""
     runtime = Runtime(cluster(), "pods=10.22.0.0/16")
     ipam = {"type": "weaveipam", "subnet": "10.22.5.0/24", "rangeStart": "10.22.5.30", "rangeEnd": end}
     for number in range(30, int(end[-2:]) + 1):
@@ -197,11 +197,7 @@ async def test_a_full_range_is_named(cluster: MakeCluster, end: str, shown: str)
 async def test_an_address_of_one_family_brings_the_other(
     cluster: MakeCluster, ips: list[str], expected: list[str]
 ) -> None:
-    """
-    A request for an address also gets the other families that it would otherwise have.
-
-    This includes repeats.
-    """
+    """A request for a specific address also gets the other usual families, even when it is repeated."""
     runtime = Runtime(cluster(), "pods=10.60.0.0/24,fd00::/64")
     answers = [await runtime.add("c", {"type": "weaveipam"}, runtimeConfig={"ips": ips}) for _ in range(2)]
 
@@ -209,7 +205,7 @@ async def test_an_address_of_one_family_brings_the_other(
 
 
 async def test_a_pool_of_ipv6_alone_changes_nothing(cluster: MakeCluster) -> None:
-    """A pool that is created later adds no family to pods, so they still start when it is full."""
+    """An IPv6-only pool that is created later adds no family to pods, so they still start when it is full."""
     runtime = Runtime(cluster(), "pods=10.60.0.0/24")
     runtime.cluster.run(10)
     new = Pool("new", "default", (PoolRange(*parse_cidr("fd00::/127")),))
@@ -225,7 +221,7 @@ async def test_a_pool_of_ipv6_alone_changes_nothing(cluster: MakeCluster) -> Non
 async def test_an_ipv6_pool_serves_pods_as_in_the_release_that_created_it(
     cluster: MakeCluster, release: str, families: int
 ) -> None:
-    """This also holds after a change of the pool, and at a node that joins later."""
+    """An IPv6 pool serves pods as in the release that created it, even after a change and at a new node."""
     more = {"gateway": "none"} if release == "0.1.0" else {}
     four = parse_pool({"name": "four", "ranges": ["10.60.0.0/24"], **more})
     six = parse_pool({"name": "six", "ranges": ["fd00::/64"], "gateway": "fd00::1"})
@@ -250,7 +246,11 @@ async def test_an_ipv6_pool_serves_pods_as_in_the_release_that_created_it(
 
 
 async def test_a_change_that_only_excludes_the_gateway_is_stored(cluster: MakeCluster) -> None:
-    """Every member has it, so a later change of the gateway does not give the address out."""
+    """
+    A change that only excludes the gateway reaches every member.
+
+    A later change of the gateway therefore does not make the old address allocatable.
+    """
     before = parse_pool({"name": "p", "ranges": ["10.65.0.0/29"], "gateway": "10.65.0.1"})
     after = patched(before, {"exclude": "10.65.0.1"})
     runtime = Runtime(cluster(), before, nodes="ab")
@@ -284,7 +284,7 @@ STICKY_POOLS = ("old=10.1.0.0/24,fd01::/64", "new=10.2.0.0/24", "names=100::/64"
 
 
 async def test_a_pod_moves_to_its_networks_new_pool(cluster: MakeCluster) -> None:
-    """Its address in the old pool is released, and it keeps the new one from then on."""
+    """A pod whose network has a new pool releases its old address, and keeps the new one from then on."""
     runtime = Runtime(cluster(), *STICKY_POOLS)
     assert ["10.1.0.0/24"] == await runtime.add("c1", sticky("old"), pod="web-0")
     await runtime.call("DEL", "c1", sticky("old"))
@@ -296,7 +296,7 @@ async def test_a_pod_moves_to_its_networks_new_pool(cluster: MakeCluster) -> Non
 
 
 async def test_a_pod_moves_to_another_node_and_pool_at_once(cluster: MakeCluster) -> None:
-    """Its address at the first node is released, and the second node has the name from then on."""
+    """A pod that changes both node and pool releases its old address, and its name moves to the new node."""
     runtime = Runtime(cluster(), *STICKY_POOLS, nodes="abc")
     runtime.cluster.run(5)
     (before,) = await runtime.add("c1", sticky("old"), pod="web-0")
@@ -312,7 +312,7 @@ async def test_a_pod_moves_to_another_node_and_pool_at_once(cluster: MakeCluster
 
 
 async def test_a_pod_keeps_what_still_fits(cluster: MakeCluster) -> None:
-    """The pod keeps its address, and gets one of a second family."""
+    """A pod keeps an address that still fits its network, and gets one of a second family."""
     runtime = Runtime(cluster(), *STICKY_POOLS)
     await runtime.add("other", sticky("old"), pod="web-1")
     assert ["10.1.0.1/24"] == await runtime.add("c1", sticky("old"), pod="web-0")
@@ -324,7 +324,7 @@ async def test_a_pod_keeps_what_still_fits(cluster: MakeCluster) -> None:
 
 
 async def test_a_full_new_pool_takes_nothing_from_a_pod(cluster: MakeCluster) -> None:
-    """The old address stays reserved for the pod until it has a new one."""
+    """If the new pool is full, a pod's old address stays reserved for it until it has a new one."""
     runtime = Runtime(cluster(), "old=10.1.0.0/24", "new=10.2.0.0/32", "names=100::/64")
     await runtime.add("c1", sticky("old"), pod="web-0")
     await runtime.call("DEL", "c1", sticky("old"))
@@ -336,7 +336,7 @@ async def test_a_full_new_pool_takes_nothing_from_a_pod(cluster: MakeCluster) ->
 
 
 async def test_each_interface_of_a_pod_has_its_addresses_back(cluster: MakeCluster) -> None:
-    """This holds for any pools, and for each new container of the pod."""
+    """Each interface of a pod gets its addresses back in each new container, whatever the pools are."""
     runtime = Runtime(cluster(), *STICKY_POOLS)
     interfaces = {"eth0": sticky("old"), "net1": sticky("new"), "net2": sticky("old")}
     seen = []
@@ -360,7 +360,7 @@ async def test_each_interface_of_a_pod_has_its_addresses_back(cluster: MakeClust
 
 
 async def test_a_pod_that_runs_elsewhere_is_not_served_twice(cluster: MakeCluster) -> None:
-    """The new container waits until the old one has released the addresses."""
+    """A pod's new container waits until the old container on another node has released the addresses."""
     runtime = Runtime(cluster(), *STICKY_POOLS)
     await runtime.add("c1", sticky("old"), pod="web-0")
 
@@ -379,7 +379,7 @@ def range_set(*subnets: str) -> dict[str, Any]:
 async def test_a_set_of_ranges_is_used_in_its_order(
     cluster: MakeCluster, pools: list[str], starts: tuple[int, int]
 ) -> None:
-    """Neither the gateways nor the names of the pools change the order."""
+    """A range set is used in its listed order, regardless of gateways and pool names."""
     runtime = Runtime(cluster(), *pools)
     ipam = range_set(*(f"10.1.0.{start}/29" for start in starts))
 
@@ -389,7 +389,7 @@ async def test_a_set_of_ranges_is_used_in_its_order(
 
 
 async def test_each_network_has_its_own_position(cluster: MakeCluster) -> None:
-    """Pods of other networks, and requests for one address, do not move it."""
+    """A network's position in its ranges is not moved by other networks, or by requests for one address."""
     runtime = Runtime(cluster(), "p=10.1.0.0/16")
     first, second = range_set("10.1.1.0/24", "10.1.3.0/24"), range_set("10.1.2.0/24")
     found = []
@@ -403,7 +403,7 @@ async def test_each_network_has_its_own_position(cluster: MakeCluster) -> None:
 
 
 async def test_a_network_stays_in_its_subnet_after_a_restart(cluster: MakeCluster) -> None:
-    """It goes on after its newest address, although an earlier range has a free one."""
+    """After a restart, a network continues after its newest address, though an earlier range has room."""
     runtime = Runtime(cluster(), "p=10.1.0.0/24")
     ipam = range_set("10.1.0.0/30", "10.1.0.8/29")
     assert [["10.1.0.2/30"], ["10.1.0.10/29"]] == [await runtime.add(name, ipam) for name in "xy"]
@@ -416,7 +416,7 @@ async def test_a_network_stays_in_its_subnet_after_a_restart(cluster: MakeCluste
 
 
 async def test_a_node_without_addresses_of_a_set_gets_those_of_its_first_range(cluster: MakeCluster) -> None:
-    """The donor follows the order too."""
+    """A node without addresses of a range set gets some of its first range, as the donor keeps the order."""
     runtime = Runtime(cluster(), "p=10.1.0.0/16", nodes="ab")
     runtime.cluster.run(3)
     runtime.node = "b"
@@ -442,7 +442,11 @@ async def test_a_node_without_addresses_of_a_set_gets_those_of_its_first_range(c
 async def test_whereabouts_and_static_get_no_gateway_that_nobody_named(
     cluster: MakeCluster, ipam: dict[str, Any], named: dict[str, Any], main: str, gateway: str | None
 ) -> None:
-    """Other configurations get the default gateway of the pool, and so does a plugin that needs one."""
+    """
+    Configurations for whereabouts and static get no gateway unless they specify one.
+
+    Other configurations get the pool's default gateway, and so does a plugin that needs one.
+    """
     runtime = Runtime(cluster(), parse_pool({"name": "p", "ranges": ["10.1.0.0/24"], **named}))
 
     printed = await runtime.call("ADD", "c", {"type": "weaveipam", **ipam}, type=main)

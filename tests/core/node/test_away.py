@@ -1,4 +1,4 @@
-"""A node that is away stops nothing but its own addresses. Durations are those of `lan`."""
+"""A node that is down blocks only its own addresses. The tests use the timings of the `lan` preset."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ FIRST = ALL.range.start
 SOON_S = 2.0
 """The longest time for a change that needs no absent member."""
 NOTICED_S = 15.0
-"""After this time, gossip has found out that a member is away."""
+"""The time after which gossip has detected that a member is down."""
 MINUTE_S = 60.0
 
 RESERVED = (Range(FIRST + 240, FIRST + 250),)
@@ -63,7 +63,7 @@ TAKING_NOTHING: dict[str, Change] = {
     "reserved": ChangePool("p", P, replace(P, ranges=(replace(ALL, reserved=RESERVED),))),
 }
 SHRUNK = pool("p", "10.0.0.128/25")
-"""Of three daemons, it takes addresses from a and b."""
+"""A smaller pool p. Among three daemons, it takes addresses from a and b."""
 
 
 def formed(names: str, *pools: Pool, more: str = "", seed: int = 1, outdated: str = "") -> Cluster:
@@ -105,7 +105,7 @@ def becomes(it: Cluster, condition: Callable[[], object], within_s: float = MINU
 
 
 def progress(it: Cluster, name: str, *about: str) -> DecisionProgress:
-    """The answer of a daemon about decisions, and about the removal of some members."""
+    """Returns a daemon's response about the progress of decisions, and of the removal of some members."""
     answer = it.answer(name, GetDecisionProgress(about))
     assert isinstance(answer, DecisionProgress), answer
     return answer
@@ -188,7 +188,11 @@ def ballots(it: Cluster, seconds: float) -> int:
 @pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
 @pytest.mark.parametrize("change", TAKING_NOTHING)
 def test_a_change_that_takes_no_address_is_made_at_once(change: str, off_s: float) -> None:
-    """That also holds before gossip knows. The node learns of it when it is back, and keeps its identity."""
+    """
+    A change that takes no address is made immediately, even before gossip detects that a node is down.
+
+    The node learns of the change when it is back, and keeps its identity.
+    """
     it = formed("abc")
     held, identity = it.allocate("c", "mine"), it.status("c").peer
     switch_off(it, "c", off_s)
@@ -204,7 +208,11 @@ def test_a_change_that_takes_no_address_is_made_at_once(change: str, off_s: floa
 
 @pytest.mark.parametrize(("off", "proposer"), [("a", "b"), ("a", "d"), ("d", "c")])
 def test_any_member_makes_changes_without_any_other(off: str, proposer: str) -> None:
-    """The absent member gets no share of a new pool, so all its addresses can be allocated."""
+    """
+    Any member can create a pool while any other is down.
+
+    The absent member gets no share of the pool, so all its addresses can be allocated.
+    """
     it = formed("abc", more="d")
     small = replace(pool("q", "10.9.0.0/28"), manual=True)
     switch_off(it, off, 0.0)
@@ -214,7 +222,7 @@ def test_any_member_makes_changes_without_any_other(off: str, proposer: str) -> 
 
 
 def test_only_the_first_change_waits_for_a_silent_member() -> None:
-    """Otherwise a hundred new pools would take a minute."""
+    """Only the first change waits for an unresponsive member, or a hundred new pools would take a minute."""
     it = formed("abc")
     switch_off(it, "c", 0.0)
     assert is_made(it, "a", ChangePool("q", None, Q), 1.0)
@@ -223,7 +231,7 @@ def test_only_the_first_change_waits_for_a_silent_member() -> None:
 
 
 def test_a_minority_decides_nothing() -> None:
-    """The refusal names the electors that are missing, and the change is not made later."""
+    """A minority rejects a change, naming the missing electors, and the change is not made later."""
     it = formed("abc")
     it.cut = {"c"}
     refusal = it.answer("c", ChangePool("q", None, Q, wait_s=3))
@@ -239,7 +247,7 @@ def test_a_minority_decides_nothing() -> None:
 
 @pytest.mark.parametrize("seed", range(1, 9))
 def test_two_proposers_make_their_changes_at_once(seed: int) -> None:
-    """Each needs the promise of the other one."""
+    """Two proposers make their changes promptly, although each needs the other's promise."""
     it = formed("abc", seed=seed)
     switch_off(it, "c", 0.0 if seed % 2 else NOTICED_S)
     asked = [it.ask(name, ChangePool(new.name, None, new)) for name, new in (("a", Q), ("b", R))]
@@ -250,7 +258,7 @@ def test_two_proposers_make_their_changes_at_once(seed: int) -> None:
 
 
 def test_a_change_is_finished_without_its_proposer() -> None:
-    """A majority has accepted it, and only the proposer knew that."""
+    """The other members finish a change that a majority accepted, even if only its dead proposer knew."""
     it = formed("abc")
     it.lose(Decided)
     assert is_made(it, "c", ChangePool("q", None, Q), 0.01)
@@ -263,7 +271,7 @@ def test_a_change_is_finished_without_its_proposer() -> None:
 
 
 def test_a_vote_that_was_not_decided_is_dropped() -> None:
-    """Its member returns after the others have made another decision with the same number."""
+    """A returning member drops its vote if the others have made another decision with the same number."""
     it = formed("abc")
     it.lose(Accept)
     it.ask("c", ChangePool("q", None, Q), 0.1)
@@ -281,7 +289,7 @@ def test_a_vote_that_was_not_decided_is_dropped() -> None:
 
 @pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
 def test_a_pool_loses_addresses_of_present_members_at_once(off_s: float) -> None:
-    """It is shrunk, and another one is deleted."""
+    """Shrinking or deleting a pool succeeds immediately if only reachable members own the addresses."""
     it, small = formed("abc"), pool("q", "10.9.0.0/26")  # a larger one is divided among all three
     it.lose(SpaceRequest, of="c")
     assert is_made(it, "a", ChangePool("q", None, small))
@@ -297,7 +305,7 @@ def test_a_pool_loses_addresses_of_present_members_at_once(off_s: float) -> None
 
 @pytest.mark.parametrize(("inner", "is_free"), [("10.0.0.0/28", True), ("10.0.0.240/28", False)])
 def test_a_nested_pool_needs_only_its_owner(inner: str, is_free: bool) -> None:
-    """The outer pool loses these addresses."""
+    """Creating a nested pool needs only the owner of the addresses that the outer pool loses."""
     it = formed("abc", replace(P, kind="aggregate"))
     switch_off(it, "c")
 
@@ -306,7 +314,7 @@ def test_a_nested_pool_needs_only_its_owner(inner: str, is_free: bool) -> None:
 
 @pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
 def test_a_change_names_the_absent_owner_and_its_addresses(off_s: float) -> None:
-    """Meanwhile, all other addresses of the pool are given out."""
+    """A waiting change names the absent owner and its addresses. All other addresses can be allocated."""
     it = formed("abc")
     (run,) = [run for run in it.ring("a", RING).runs if run.owner.name == "c"]
     switch_off(it, "c", off_s)
@@ -326,7 +334,7 @@ def test_a_change_names_the_absent_owner_and_its_addresses(off_s: float) -> None
 @pytest.mark.parametrize("off_s", [0.0, NOTICED_S])
 @pytest.mark.parametrize("is_back", [True, False])
 def test_a_waiting_change_lets_others_pass(off_s: float, is_back: bool) -> None:
-    """It goes on by itself when the owner is back, or removed."""
+    """A waiting change lets other changes pass, and continues when the owner is back or removed."""
     it = formed("abc")
     switch_off(it, "c", off_s)
     number = it.ask("a", ChangePool("p", P, None, wait_s=600))
@@ -345,7 +353,7 @@ def test_a_waiting_change_lets_others_pass(off_s: float, is_back: bool) -> None:
 
 
 def test_a_waiting_change_is_refused_if_the_owner_uses_the_addresses() -> None:
-    """The owner is isolated, and allocates one meanwhile."""
+    """A waiting change is rejected if the isolated owner allocates one of its addresses meanwhile."""
     it = formed("abc")
     it.cut = {"c"}
     number = it.ask("a", ChangePool("p", P, None, wait_s=600), NOTICED_S)
@@ -357,7 +365,7 @@ def test_a_waiting_change_is_refused_if_the_owner_uses_the_addresses() -> None:
 
 
 def test_addresses_of_a_closed_member_stay_in_their_pool() -> None:
-    """It may have given some to the member that is away."""
+    """A closed member's addresses stay in their pool, as it may have granted some to the absent member."""
     it = formed("abcde")
     switch_off(it, "ae")
     remove(it, "b", "a")
@@ -368,7 +376,11 @@ def test_addresses_of_a_closed_member_stay_in_their_pool() -> None:
 
 
 def test_a_change_waits_quietly_for_a_grant_of_an_absent_member() -> None:
-    """The member was leaving. Its grant never came, and may have had allocations."""
+    """
+    A change waits, with few ballots, for the missing grant of a member that went down while leaving.
+
+    That grant may have contained allocations.
+    """
     it = formed("abc")
     it.allocate("c", "disk", Allocate("disk", durable=True))
     it.lose(Grant, of="c")
@@ -386,7 +398,7 @@ def test_a_change_waits_quietly_for_a_grant_of_an_absent_member() -> None:
 
 @pytest.mark.parametrize("off_s", [0.0, MINUTE_S])
 def test_a_minority_withholds_no_addresses(off_s: float) -> None:
-    """It could not make the decision after which they are given out again."""
+    """A minority withholds no addresses, because it could not make the decision that frees them again."""
     it = formed("abc")
     switch_off(it, "bc", off_s)
     smaller = replace(P, ranges=(replace(ALL, range=Range(FIRST + 64, ALL.range.stop)),))
@@ -398,7 +410,11 @@ def test_a_minority_withholds_no_addresses(off_s: float) -> None:
 
 
 def test_a_member_that_has_missed_an_exclusion_does_not_give_the_addresses_out() -> None:
-    """Their owner leaves, and transfers them to it before it has the configuration."""
+    """
+    A member that has missed an exclusion does not allocate the excluded addresses.
+
+    Their owner leaves, and transfers them to that member before it has the configuration.
+    """
     small, excluded = pool("p", "10.0.0.0/26"), Range(FIRST + 8, FIRST + 12)
     without = replace(small, ranges=(replace(small.ranges[0], excluded=(excluded,)),))
     it = formed("abc", small)
@@ -416,7 +432,7 @@ def test_a_member_that_has_missed_an_exclusion_does_not_give_the_addresses_out()
 
 
 def test_a_member_learns_of_a_pool_that_was_deleted_and_created_again() -> None:
-    """Its pools are the same as before, but the owners are not."""
+    """A member that missed the deletion and re-creation of a pool learns the new owners of the same pool."""
     it = formed("abc")
     small = pool("q", "10.9.0.0/28")
     it.lose(SpaceRequest, of="c")
@@ -437,7 +453,7 @@ def test_a_member_learns_of_a_pool_that_was_deleted_and_created_again() -> None:
 @pytest.mark.parametrize("seed", range(1, 9))
 @pytest.mark.parametrize("off", "ac")
 def test_an_absent_elector_is_replaced_within_a_minute(off: str, seed: int) -> None:
-    """So new members are admitted after the loss of another one of the first three."""
+    """An absent elector is replaced within a minute, so admission survives the loss of a second elector."""
     it = formed("abc", more="d", seed=seed)
     assert "abc" == electors(it, "d")
     switch_off(it, off, MINUTE_S)
@@ -450,7 +466,7 @@ def test_an_absent_elector_is_replaced_within_a_minute(off: str, seed: int) -> N
 
 
 def test_a_restarted_elector_stays() -> None:
-    """A restart causes no decision."""
+    """Restarting an elector causes no decision."""
     it = formed("abc", more="d")
     before = progress(it, "a")
     switch_off(it, "c", 10.0)
@@ -460,7 +476,11 @@ def test_a_restarted_elector_stays() -> None:
 
 
 def test_an_elector_is_replaced_by_a_member_that_the_first_one_has_not_admitted() -> None:
-    """Each member is on the rosters of most electors only."""
+    """
+    An elector can be replaced by a member that the first elector has not admitted.
+
+    A member is only guaranteed to be on the rosters of a majority of the electors.
+    """
     it = formed("abc")
     it.drop = lambda _name, send: send.target.host == "a" and AdmissionRequest in map(type, messages(send))
     it.add("d", join="b")
@@ -471,7 +491,7 @@ def test_an_elector_is_replaced_by_a_member_that_the_first_one_has_not_admitted(
 
 
 def test_all_members_are_replaced_and_none_is_removed() -> None:
-    """Each one is switched off a minute after a new one has joined."""
+    """All members can be replaced without a removal, each powered off a minute after a new one has joined."""
     it = formed("abc")
     for old, new, known in zip("abc", "def", "bcd", strict=True):
         it.add(new, join=known)
@@ -487,7 +507,7 @@ def test_all_members_are_replaced_and_none_is_removed() -> None:
 
 
 def test_nothing_waits_behind_a_removal() -> None:
-    """Its addresses are freed as soon as the absent member is back."""
+    """A pending removal blocks nothing, and frees its addresses as soon as the absent member is back."""
     it = formed("abcde")
     switch_off(it, "de")
     view = remove(it, "a", "e")
@@ -506,7 +526,7 @@ def test_nothing_waits_behind_a_removal() -> None:
 
 
 def test_the_removal_of_the_absent_member_frees_all_addresses() -> None:
-    """One decision takes the addresses of both."""
+    """Removing the absent member too frees the addresses of both members in one decision."""
     it = formed("abcde")
     switch_off(it, "de")
     remove(it, "a", "e")
@@ -518,7 +538,11 @@ def test_the_removal_of_the_absent_member_frees_all_addresses() -> None:
 
 
 def test_a_grant_of_a_closed_member_to_an_absent_one_counts() -> None:
-    """Nobody else has heard of it, and the receiver uses the addresses."""
+    """
+    A closed member's grant to an absent member counts.
+
+    No other member has heard of the grant, and the receiver uses the addresses.
+    """
     it = formed("abcde", pool("p", "10.0.0.0/26"))
     it.cut = {"d", "e"}
     it.run(NOTICED_S)
@@ -534,7 +558,11 @@ def test_a_grant_of_a_closed_member_to_an_absent_one_counts() -> None:
 
 
 def test_each_member_knows_a_closed_identity() -> None:
-    """A repeated removal may name it at any daemon, even if it owns nothing and the two have never met."""
+    """
+    A repeated removal can name a closed identity at any daemon.
+
+    This holds even if the identity owns nothing, and the two have never met.
+    """
     it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", outdated="d")  # so nobody is marked as absent
     identity = it.status("f").peer
     switch_off(it, "ef")
@@ -548,7 +576,7 @@ def test_each_member_knows_a_closed_identity() -> None:
 
 
 def test_a_daemon_knows_the_identities_that_its_removal_waits_for() -> None:
-    """It has learned of one from the electors' rosters alone."""
+    """A daemon knows the identities that its removal waits for, even from the electors' rosters alone."""
     it = formed("abcde", pool("p", "10.0.0.0/30"), more="f", outdated="d")  # so nobody is marked as absent
     identity = str(it.status("f").peer)
     it.lose_disk("f")
@@ -563,7 +591,11 @@ def test_a_daemon_knows_the_identities_that_its_removal_waits_for() -> None:
 
 
 def test_a_closed_daemon_comes_back_with_a_new_identity() -> None:
-    """It serves at once, and keeps its allocations when the addresses of its former identity are freed."""
+    """
+    A closed daemon returns with a new identity and serves immediately.
+
+    It keeps its allocations when the addresses of its former identity are freed.
+    """
     it = formed("abcde")
     held, identity = it.allocate("e", "mine"), it.status("e").peer
     switch_off(it, "de")
@@ -582,7 +614,7 @@ def test_a_closed_daemon_comes_back_with_a_new_identity() -> None:
 
 
 def test_a_member_leaves_while_another_one_is_away() -> None:
-    """Its addresses go to the others without a decision."""
+    """A member can leave while another is down, because its addresses are transferred without a decision."""
     it = formed("abcde")
     switch_off(it, "e")
     it.ask("d", Leave())
@@ -593,7 +625,7 @@ def test_a_member_leaves_while_another_one_is_away() -> None:
 
 
 def test_lost_electors_come_back_with_later_decisions() -> None:
-    """They take new identities, and only the decisions of the survivors count."""
+    """Lost electors that return with later decisions take new identities, and their decisions are void."""
     it = formed("abc", more="d")
     survivors = [it.status(name).peer for name in "cd"]
     it.cut = {"c", "d"}
@@ -621,7 +653,7 @@ def test_lost_electors_come_back_with_later_decisions() -> None:
 
 
 def test_a_majority_decides_once_all_daemons_of_0_1_are_back() -> None:
-    """Until then, a change waits for all members."""
+    """Changes need all members until every daemon upgraded from 0.1.0 is back, and then only a majority."""
     it = formed("abc")
     it.upgrade_from_0_1()
     switch_off(it, "c")
@@ -633,7 +665,11 @@ def test_a_majority_decides_once_all_daemons_of_0_1_are_back() -> None:
 
 
 def test_a_new_cluster_never_needs_all_members() -> None:
-    """A seed is gone as soon as it has answered the founder. It keeps its identity when it is back."""
+    """
+    A new cluster decides without a seed that went down right after it replied to the founder.
+
+    The seed keeps its identity when it is back.
+    """
     it = Cluster()
     it.form("abc", P)
     while "cluster-joined" not in it.events("a"):
@@ -659,7 +695,7 @@ def bytes_per_s(it: Cluster, seconds: float) -> float:
 
 @pytest.mark.parametrize(("more", "waiting"), [("", "nothing"), ("", "removal"), ("f", "change")])
 def test_a_cluster_rests_while_nodes_are_off(more: str, waiting: str) -> None:
-    """It begins no ballots, and its traffic stays low, also if a client asks again and again."""
+    """While nodes are down, the cluster begins no ballots and sends little, even if a client keeps asking."""
     it = formed("abcde", more=more)
     switch_off(it, "de")
     if waiting == "change":
@@ -679,7 +715,7 @@ def test_a_cluster_rests_while_nodes_are_off(more: str, waiting: str) -> None:
 
 
 def test_no_series_of_decisions_waits_for_a_silent_member() -> None:
-    """Gossip shows the member as alive, but its promises are lost."""
+    """A series of decisions does not wait for a member that seems alive but whose promises are lost."""
     it = formed("abcde")
     switch_off(it, "e", MINUTE_S)
     before = progress(it, "a").number

@@ -24,7 +24,7 @@ V4 = RingId("default", Family.V4)
 NET = 10 << 24
 QUIET_S = 30.0
 TELLING = (Grant, Ownership, RingShare)
-"""Messages that tell whose an address is."""
+"""The messages that announce the owner of an address."""
 
 
 @pytest.fixture
@@ -104,7 +104,7 @@ def test_a_block_that_cannot_be_assembled_moves_nothing(three: Any) -> None:
 
 
 def test_an_unreachable_owner_is_named_in_time(three: Any) -> None:
-    """The request fails before its deadline, and names the owner that does not answer."""
+    """A block request fails before its deadline, and names the owner that does not respond."""
     three.cut = {"c"}
     refusal = three.answer("a", block("net", 24, wait_s=8.0), wait_s=8.1)
 
@@ -184,7 +184,7 @@ def test_of_competing_daemons_one_gets_the_block(
 
 
 def test_a_cancelled_request_leaves_its_pieces_free(three: Any) -> None:
-    """The client goes away before the block is complete."""
+    """If the client disconnects before the block is complete, the collected pieces are free."""
     three.drop = lambda name, send: name == "a" and send.target.host == "c" and says(send, PieceRequest)
     number = three.ask("a", block("net", 24), wait_s=0.5)
     three.cancel("a", number)
@@ -203,7 +203,7 @@ def half_way(three: Any, wait_s: float = 30.0) -> int:
 
 
 def test_a_pool_may_grow_during_assembly(three: Any, make_pool: MakePool) -> None:
-    """Each collected address stays free once, and the block is assembled anew."""
+    """If the pool grows during assembly, no address is lost or duplicated, and the assembly restarts."""
     number = half_way(three)
     more = make_pool("blue", "10.0.0.0/23")
     changed = three.answer("b", ChangePool("blue", make_pool("blue", "10.0.0.0/24"), more))
@@ -220,7 +220,7 @@ def test_a_pool_may_grow_during_assembly(three: Any, make_pool: MakePool) -> Non
 
 
 def test_a_pool_may_be_deleted_during_assembly(three: Any, make_pool: MakePool) -> None:
-    """Collected pieces do not stop the deletion, and the waiting client is refused."""
+    """Collected pieces do not block the deletion of their pool, and the waiting client is rejected."""
     number = half_way(three)
     deleted = three.answer("b", ChangePool("blue", make_pool("blue", "10.0.0.0/24"), None))
     three.run(QUIET_S)
@@ -231,7 +231,7 @@ def test_a_pool_may_be_deleted_during_assembly(three: Any, make_pool: MakePool) 
 
 
 def test_a_pool_may_be_replaced_during_assembly(three: Any, make_pool: MakePool) -> None:
-    """The pieces belong to the new pool with the same addresses, and none is lost."""
+    """If the pool is replaced during assembly, the pieces belong to the new pool, and none is lost."""
     number = half_way(three)
     three.answer("c", ChangePool("blue", make_pool("blue", "10.0.0.0/24"), None))
     three.answer("c", ChangePool("red", None, make_pool("red", "10.0.0.0/24")))
@@ -243,7 +243,7 @@ def test_a_pool_may_be_replaced_during_assembly(three: Any, make_pool: MakePool)
 
 
 def test_a_pool_may_shrink_during_assembly(three: Any, make_pool: MakePool) -> None:
-    """No client gets addresses that the pool has lost."""
+    """If the pool shrinks during assembly, no client gets addresses that the pool has lost."""
     number = half_way(three)
     less = make_pool("blue", "10.0.0.128/25")
     change = ChangePool("blue", make_pool("blue", "10.0.0.0/24"), less, drain=True, wait_s=60.0)
@@ -257,7 +257,7 @@ def test_a_pool_may_shrink_during_assembly(three: Any, make_pool: MakePool) -> N
 
 
 def test_the_addresses_of_a_removed_daemon_are_collected(three: Any) -> None:
-    """They come from their new owners, and none goes back to the removed daemon."""
+    """A removed daemon's addresses are collected from their new owners, and none goes back to it."""
     number = half_way(three, wait_s=20.0)
     three.crash("c")
     three.run(20.0)
@@ -270,7 +270,7 @@ def test_the_addresses_of_a_removed_daemon_are_collected(three: Any) -> None:
 
 
 def test_a_newcomer_collects_pieces_once_admitted(three: Any) -> None:
-    """Before that it may own nothing."""
+    """A newcomer collects pieces only once it is admitted, because until then it may own nothing."""
     three.drop = lambda name, send: name == "d" and says(send, AdmissionRequest)
     three.add("d", join="a,b,c")
     number = three.ask("d", block("net", 24, wait_s=20.0), wait_s=5.0)
@@ -283,7 +283,7 @@ def test_a_newcomer_collects_pieces_once_admitted(three: Any) -> None:
 
 
 def test_many_owners_are_asked_in_parallel(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Twelve owners of small shares answer one survey each. The pieces are collected one by one."""
+    """Twelve owners of small shares are each surveyed once, in parallel. Pieces are collected one by one."""
     made = cluster()
     names = [f"n{i:02}" for i in range(12)]
     made.form(names, make_pool("blue", "10.0.0.0/24"))
@@ -298,7 +298,7 @@ def test_many_owners_are_asked_in_parallel(cluster: MakeCluster, make_pool: Make
 
 
 def test_the_ring_is_small_again_after_a_block_is_released(three: Any) -> None:
-    """Defragmenting joins its pieces again."""
+    """After a block is released, defragmentation joins its pieces, and the ring is small again."""
     three.allocate("a", "net", block("net", 25))
     three.answer("a", Release(key="net"))
     three.run(QUIET_S)

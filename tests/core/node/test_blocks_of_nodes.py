@@ -80,7 +80,7 @@ def test_seeds_take_the_lowest_blocks_in_order(cluster: MakeCluster, seed: int) 
 
 
 def test_a_newcomer_takes_the_next_block(cluster: MakeCluster) -> None:
-    """It gets the lowest free block. If there is none, its clients get the reason."""
+    """A newcomer gets the lowest free block. If there is none, its clients get the reason."""
     made = formed(cluster, "abc", SMALL)
     made.add("d", join="a")
     made.run(10)
@@ -96,7 +96,7 @@ def test_a_newcomer_takes_the_next_block(cluster: MakeCluster) -> None:
 
 
 def test_a_node_allocates_only_from_its_block(cluster: MakeCluster) -> None:
-    """It allocates all of it but the network, gateway and broadcast addresses."""
+    """A node allocates only from its block, all of it except the network, gateway and broadcast addresses."""
     made = formed(cluster, "abc", SMALL)
     (shown,) = made.status("b").pools
     assert (253, {"a", "b", "c"}) == (shown.free, {block.peer.name for block in shown.blocks})
@@ -171,7 +171,7 @@ def test_a_block_survives_a_loss_of_power(cluster: MakeCluster) -> None:
 
 @pytest.mark.slow
 def test_a_removed_node_gets_its_block_again(cluster: MakeCluster) -> None:
-    """Its pods still run there, and use the gateway of that block."""
+    """A removed node gets its block again, because its pods still run and use that block's gateway."""
     large = divided(["10.244.0.0/20"], 24)
     made = formed(cluster, "abcd", large)
     old = made.allocate("d", "old").addresses[0]
@@ -208,7 +208,7 @@ def test_a_new_pool_is_divided(cluster: MakeCluster, make_pool: MakePool) -> Non
 
 
 def test_nodes_take_other_blocks_when_a_range_is_removed(cluster: MakeCluster) -> None:
-    """Each node takes another block in the rest of the pool."""
+    """When a range is removed, each of its nodes takes another block in the rest of the pool."""
     wide = divided(["10.9.0.0/22"], 24)
     wide = replace(wide, ranges=(*wide.ranges, *SMALL.ranges))
     made = formed(cluster, "abc", wide)
@@ -221,7 +221,7 @@ def test_nodes_take_other_blocks_when_a_range_is_removed(cluster: MakeCluster) -
 
 
 def test_an_isolated_node_takes_a_block_of_its_own_share(cluster: MakeCluster) -> None:
-    """So its pods start without the other nodes."""
+    """An isolated node takes a block from its own share, so that its pods start without the other nodes."""
     large = divided(["10.244.0.0/16"], 24)
     made = cluster()
     made.drop = lambda name, send: (
@@ -242,7 +242,7 @@ def test_an_isolated_node_takes_a_block_of_its_own_share(cluster: MakeCluster) -
 
 
 def test_sticky_addresses_need_another_pool(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """The block of one node has no address for a pod that may move, also in exchange for another address."""
+    """A per-node block cannot provide a sticky address, even in exchange for another, as the pod may move."""
     names = Pool("names", "default", (PoolRange(Family.V6, NAMES, 64),))
     made = formed(cluster, "ab", SMALL, names, make_pool("other", "10.0.0.0/24"))
     asked = Allocate("k", name="pod", sticky=True, exchange=True, wants=(Want(pools=("pods",)),))
@@ -259,7 +259,7 @@ def test_sticky_addresses_need_another_pool(cluster: MakeCluster, make_pool: Mak
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_nodes_that_join_together_get_a_block_each(cluster: MakeCluster, seed: int) -> None:
-    """This also holds on a bad network."""
+    """Nodes that join concurrently get one block each, even on a lossy network."""
     large = divided(["10.244.0.0/20"], 24)
     made = cluster(seed, loss=0.1)
     made.form("abc", large)
@@ -275,7 +275,7 @@ def test_nodes_that_join_together_get_a_block_each(cluster: MakeCluster, seed: i
 
 
 def test_only_selected_nodes_have_a_block(cluster: MakeCluster) -> None:
-    """A request at another node that names the pool gets the reason."""
+    """Only selected nodes have a block. Other nodes reject requests for the pool, and give the reason."""
     chosen = replace(SMALL, node_selector="zone=x")
     made = cluster()
     made.form("ab", chosen)
@@ -293,7 +293,7 @@ def test_only_selected_nodes_have_a_block(cluster: MakeCluster) -> None:
 
 
 def test_a_grant_answers_no_client_before_the_node_serves(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A restarted node that gets a repeated grant may not know yet what else has changed meanwhile."""
+    """A repeated grant does not let a restarted node respond to clients before it has caught up."""
     made = cluster()
     made.lose(GrantAck, of="c")
     made.form("abc", SMALL, make_pool("other", "10.0.0.0/24"))
@@ -318,7 +318,7 @@ def test_a_grant_answers_no_client_before_the_node_serves(cluster: MakeCluster, 
 
 
 def test_an_address_in_use_in_a_block_is_refused_with_its_user(cluster: MakeCluster) -> None:
-    """The refusal names the key, not only the full block."""
+    """The refusal for an address in use in a block names its key, and not only the full block."""
     made = formed(cluster, "ab", SMALL)
     (address,) = made.allocate("a", "first").given
     refusal = made.answer("a", Allocate("k", wants=(Want(Family.V4, within=(address.range,)),)))
@@ -342,7 +342,7 @@ def test_blocks_without_a_usable_address_are_skipped(cluster: MakeCluster, key: 
 
 
 def test_a_node_replaces_a_block_that_becomes_excluded(cluster: MakeCluster) -> None:
-    """It keeps the new block after a restart."""
+    """A node replaces a block that becomes excluded, and keeps the new block after a restart."""
     pool, changed = parse_pool(TABLE), parse_pool({**TABLE, "exclude": ["10.244.1.0/24"]})
     made = formed(cluster, "abc", pool)
     assert isinstance(made.answer("a", ChangePool("pods", pool, changed)), PoolChanged)
@@ -357,7 +357,7 @@ def test_a_node_replaces_a_block_that_becomes_excluded(cluster: MakeCluster) -> 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_removed_node_gets_its_durable_keys_back_with_its_block(cluster: MakeCluster, seed: int) -> None:
-    """The heir refuses the block until it has returned the keys, so the node waits for it."""
+    """A removed node waits for its block, because the heir withholds it until the durable keys are back."""
     large = divided(["10.244.0.0/20"], 24)
     made = formed(cluster, "abcd", large, seed=seed)
     old = {key: made.allocate("d", key, Allocate(key, durable=True)).addresses for key in ("vm1", "vm2")}
@@ -377,7 +377,11 @@ def test_a_removed_node_gets_its_durable_keys_back_with_its_block(cluster: MakeC
 
 
 def test_an_heir_does_not_take_a_block_with_inherited_keys(cluster: MakeCluster) -> None:
-    """It could not return the keys without losing the block, so the block waits for the removed node."""
+    """
+    An heir does not claim a block with inherited keys, so the block waits for the removed node.
+
+    The heir could not return the keys without losing the block.
+    """
     two = divided(["10.244.0.0/23"], 24)
     made = formed(cluster, "abc", two)
     request = Allocate("vm", durable=True)
@@ -398,7 +402,7 @@ def test_an_heir_does_not_take_a_block_with_inherited_keys(cluster: MakeCluster)
 
 
 def test_a_held_block_waits_for_its_node(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Other nodes avoid it, a change of settings keeps the preference, and the end of the hold ends it."""
+    """Other nodes avoid a block that is held for a node until the hold ends, even if settings change."""
     made = formed(cluster, "ab", make_pool("p", "10.0.0.0/24"))
     pool = parse_pool({"name": "pods", "ranges": ["10.244.0.0/22"], "per_node": ["/24"]})
     pool = with_hold(pool, map(parse_range, ["10.244.0.5", "10.244.3.5"]))

@@ -48,7 +48,7 @@ def test_pods_of_earlier_boots_are_released(three: Cluster) -> None:
 
 
 def test_their_addresses_begin_a_cooldown(cluster: MakeCluster, make_pool: Any) -> None:
-    """No other pod gets one while there are others."""
+    """Addresses released by a reboot cool down, so no other pod gets one while others are free."""
     it = cluster()
     it.add("a", seeds="a", pools=(make_pool("p", "10.0.0.0/28"),))
     it.run(3)
@@ -60,7 +60,7 @@ def test_their_addresses_begin_a_cooldown(cluster: MakeCluster, make_pool: Any) 
 
 
 def test_other_allocations_stay(three: Cluster) -> None:
-    """These are keys of the API, durable and imported allocations, and addresses that are kept for names."""
+    """A reboot keeps API keys, durable and imported allocations, and addresses that are kept for names."""
     it = three
     requests = (
         Allocate("vm"),
@@ -75,7 +75,7 @@ def test_other_allocations_stay(three: Cluster) -> None:
 
 
 def test_a_sticky_name_keeps_the_addresses_of_its_pod(cluster: MakeCluster, make_pool: Any) -> None:
-    """The next pod with that name gets the same address."""
+    """After a reboot, the next pod with the same sticky name gets the same address."""
     it = cluster()
     names = Pool("names", "default", make_pool("names", "100::/64").ranges)
     it.add("a", seeds="a", pools=(names, make_pool("p", "10.0.0.0/28")))
@@ -90,7 +90,7 @@ def test_a_sticky_name_keeps_the_addresses_of_its_pod(cluster: MakeCluster, make
 
 
 def test_pods_of_an_earlier_release_belong_to_the_boot_of_the_upgrade(three: Cluster) -> None:
-    """Their records name no boot. They stay for now, and end with the next reboot."""
+    """Pods whose records come from an earlier release and name no boot stay until the next reboot."""
     it = three
     it.allocate("a", "cni/n/c/eth0", Allocate("cni/n/c/eth0", labels=POD))
     assert [] == reboot(it, "1")

@@ -1,4 +1,4 @@
-"""A daemon that has missed a decision catches up before it refuses. Durations are those of `lan`."""
+"""A daemon that has missed a decision catches up before it rejects a request. Timings are those of `lan`."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def decide_without(it: Cluster, name: str, *changes: Change) -> None:
 def test_what_was_just_created_elsewhere_serves(
     changes: list[Change], request_: Allocate, behind: str
 ) -> None:
-    """This holds at electors and other members."""
+    """A daemon, elector or not, serves a request that depends on a change just made at another daemon."""
     it = formed()
     decide_without(it, behind, *changes)
 
@@ -72,7 +72,11 @@ def test_what_was_just_created_elsewhere_serves(
 
 
 def test_a_full_pool_that_was_just_widened_serves() -> None:
-    """The refusal comes only after a search among the members, and waits too."""
+    """
+    A daemon allocates from a full pool that was just widened elsewhere.
+
+    A refusal that follows a search among the members also waits for the catch-up.
+    """
     it = formed()
     for index in range(8):
         it.allocate("c", f"pod-{index}")
@@ -83,7 +87,7 @@ def test_a_full_pool_that_was_just_widened_serves() -> None:
 
 
 def test_an_address_that_was_just_kept_for_another_name_serves_that_name() -> None:
-    """The daemon that is behind still has it as kept for the earlier name."""
+    """A daemon that still keeps an address for an earlier name catches up, and serves it to the new name."""
     old, new = (replace(Q, preallocations=(Preallocation(name, Family.V4, NEW),)) for name in ("old", "new"))
     it = formed()
     it.answer("a", ChangePool("q", None, old))
@@ -102,7 +106,7 @@ def test_an_address_that_was_just_kept_for_another_name_serves_that_name() -> No
     ],
 )
 def test_changes_follow_those_made_elsewhere(made: Change, request_: Request, names: list[str]) -> None:
-    """A list of pools does too, if it may wait."""
+    """A change, or a pool listing that may wait, takes changes made at other daemons into account."""
     it = formed()
     decide_without(it, "c", made)
 
@@ -111,7 +115,7 @@ def test_changes_follow_those_made_elsewhere(made: Change, request_: Request, na
 
 
 def test_a_network_that_was_just_created_elsewhere_is_deleted() -> None:
-    """The daemon does not take the deletion for done."""
+    """A daemon really deletes a network that was just created elsewhere, instead of assuming it is gone."""
     it = formed()
     decide_without(it, "c", ChangeNetwork("red", exists=True))
     it.answer("c", ChangeNetwork("red", exists=False))
@@ -121,7 +125,7 @@ def test_a_network_that_was_just_created_elsewhere_is_deleted() -> None:
 
 
 def test_an_elector_that_has_only_accepted_the_decision_is_no_proof() -> None:
-    """The first majority that answers has no member that knows the decision to be complete."""
+    """A daemon catches up even if no elector in the first majority knows that the decision is complete."""
     it = formed()
     it.drop = lambda name, send: (
         name == "a"
@@ -144,7 +148,7 @@ def test_an_elector_that_has_only_accepted_the_decision_is_no_proof() -> None:
     [("", 0, 0.1), ("a", 0, 0.1), ("c", 0, 2.1), ("c", 60, 0.6), ("ab", 60, 0.6)],
 )
 def test_a_typo_is_refused_quickly(cut: str, since_s: float, limit_s: float) -> None:
-    """This also holds if the daemon is cut off, or electors are."""
+    """A request with a typo is rejected quickly, even if the daemon or some electors are isolated."""
     it = formed()
     it.cut = set(cut)
     it.run(since_s)
@@ -154,7 +158,7 @@ def test_a_typo_is_refused_quickly(cut: str, since_s: float, limit_s: float) -> 
 
 
 def test_other_requests_do_not_wait() -> None:
-    """These are requests that the daemon can serve, and those that must not wait."""
+    """Requests do not wait for a catch-up if the daemon can serve them, or if they must not wait."""
     it = formed()
     it.cut = {"c"}
 
@@ -164,7 +168,7 @@ def test_other_requests_do_not_wait() -> None:
 
 @pytest.mark.parametrize("cancels", [False, True])
 def test_a_request_that_has_ended_allocates_nothing_later(*, cancels: bool) -> None:
-    """Its key was released, or its client has gone."""
+    """A waiting request allocates nothing after its key was released or its client has disconnected."""
     it = formed()
     decide_without(it, "c", CREATE)
     number = it.ask("c", FROM_Q)
@@ -181,7 +185,7 @@ def test_a_request_that_has_ended_allocates_nothing_later(*, cancels: bool) -> N
 @pytest.mark.parametrize("wait_s", [0.0, 5.0])
 @pytest.mark.parametrize("behind", "cd")
 def test_a_change_that_seems_made_needs_a_quorum(behind: str, wait_s: float) -> None:
-    """The daemon has missed the creation of a pool, so it sees nothing to delete."""
+    """A deletion that seems done needs a quorum, because the daemon may have missed the pool's creation."""
     it = formed()
     decide_without(it, behind, CREATE)
     it.cut = {behind}
@@ -195,7 +199,7 @@ def test_a_change_that_seems_made_needs_a_quorum(behind: str, wait_s: float) -> 
 
 @pytest.mark.parametrize("wait_s", [0.0, 5.0])
 def test_a_quorum_confirms_a_repeated_change(wait_s: float) -> None:
-    """It takes one round trip, even if one elector is down."""
+    """A quorum confirms a repeated change in one round trip, even if one elector is down."""
     it = formed()
     it.answer("d", CREATE)
     it.crash("a")

@@ -18,7 +18,7 @@ NAMES = ("a", "b", "c", "d")
 
 
 class Client:
-    """Asks random daemons, and records only their answers."""
+    """A client that sends requests to random daemons, and records only their responses."""
 
     def __init__(self, cluster: Cluster, rng: Random) -> None:
         self.cluster = cluster
@@ -45,7 +45,7 @@ class Client:
         self.asked[self.cluster.ask(name, Allocate(key, wait_s=3.0))] = (name, key)
 
     def collect(self) -> None:
-        """Note new answers. Two live keys must never have the same address."""
+        """Records new responses, and checks that two live keys never have the same address."""
         for number in [request_id for request_id in self.asked if request_id in self.cluster.responses]:
             at, key = self.asked.pop(number)
             answer = self.cluster.responses[number]
@@ -70,7 +70,7 @@ def owners_agree(cluster: Cluster) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_random_histories(seed: int, cluster: MakeCluster, make_pool: MakePool) -> None:
-    """All answers stay unique and durable. In the end all daemons agree, and no address is lost."""
+    """Under random faults, allocations stay unique and durable, all daemons converge, and nothing leaks."""
     rng = Random(seed)
     world = cluster(seed, loss=rng.choice((0.0, 0.05, 0.25)))
     pools = (make_pool("blue", "10.0.0.0/26"),)
@@ -101,7 +101,11 @@ def test_random_histories(seed: int, cluster: MakeCluster, make_pool: MakePool) 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_crashes_between_effects(seed: int, cluster: MakeCluster, make_pool: MakePool) -> None:
-    """The same holds if daemons crash between any two effects, and packets are lost, repeated or late."""
+    """
+    Allocations stay unique and durable if daemons crash between any two effects.
+
+    Packets are also lost, repeated or delayed.
+    """
     rng = Random(seed)
     world = cluster(seed, loss=rng.choice((0.0, 0.05, 0.25)))
     world.late = rng.choice((0.0, 0.1, 0.4))
@@ -138,7 +142,7 @@ def heal(world: Cluster) -> None:
 
 
 def all_is_well(world: Cluster, client: Client) -> None:
-    """Check that all daemons agree, each address has one owner, and all answers still hold."""
+    """Checks that all daemons agree, each address has one owner, and all responses still hold."""
     client.collect()
     rings = {world.ring(name, V4).runs for name in NAMES}
     assert len(rings) == 1

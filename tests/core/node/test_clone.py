@@ -49,7 +49,7 @@ def given(world: Cluster, *names: str) -> list[int]:
 
 
 def test_a_copy_of_a_running_daemon_does_not_serve(world: Cluster) -> None:
-    """The copy takes a new identity and waits for the name. The original goes on."""
+    """A copy of a running daemon takes a new identity and waits for the name. The original keeps serving."""
     identity = world.hosts["a"].peer
     copy(world, "a", "e")
     addresses = given(world, "a", "e")
@@ -66,7 +66,7 @@ def test_a_copy_of_a_running_daemon_does_not_serve(world: Cluster) -> None:
 
 @pytest.mark.slow
 def test_the_copy_takes_the_name_once_the_original_is_dead(world: Cluster) -> None:
-    """It has another identity then, which owns nothing of the first."""
+    """Once the original is dead, the copy takes its name, with a new identity that inherits nothing."""
     copy(world, "a", "e")
     world.run(5)
     world.crash("a")
@@ -82,7 +82,7 @@ def test_the_copy_takes_the_name_once_the_original_is_dead(world: Cluster) -> No
 
 @pytest.mark.slow
 def test_a_daemon_that_moved_goes_on(world: Cluster) -> None:
-    """A daemon at another endpoint keeps its identity once its old endpoint does not answer."""
+    """A daemon at another endpoint keeps its identity once its old endpoint does not respond."""
     identity = world.hosts["a"].peer
     world.crash("a")
     copy(world, "a", "e")
@@ -138,7 +138,7 @@ def test_copies_of_several_daemons_displace_none_of_them(world: Cluster) -> None
 
 @pytest.mark.slow
 def test_an_isolated_copy_that_was_denied_waits(world: Cluster) -> None:
-    """It has heard of its original, so it does not serve alone."""
+    """An isolated copy that has heard of its original does not serve alone."""
     world.drop = lambda name, send: name == "a" and send.target.host in "bcd"  # so that no call is answered
     copy(world, "a", "e")
     world.run(0.3)
@@ -155,7 +155,7 @@ def test_an_isolated_copy_that_was_denied_waits(world: Cluster) -> None:
 
 @pytest.mark.slow
 def test_a_waiting_daemon_does_not_take_the_name_of_a_restarting_member(world: Cluster) -> None:
-    """The member keeps its name, however long it is away."""
+    """A restarting member keeps its name against a waiting daemon, however long it is down."""
     settings = replace(
         world.hosts["b"].settings, endpoint=Endpoint("e", 1), seeds=(), join=(Endpoint("a", 1),)
     )
@@ -176,7 +176,7 @@ def test_a_waiting_daemon_does_not_take_the_name_of_a_restarting_member(world: C
 
 @pytest.mark.slow
 def test_two_copies_without_other_members_both_wait(world: Cluster) -> None:
-    """They were started from one image, and wait until one of them is gone."""
+    """Two copies of one image without other members both wait until one of them is gone."""
     for name in NAMES:
         world.crash(name)
     world.run(30)

@@ -1,4 +1,4 @@
-"""A key can be the same one at every daemon of the cluster."""
+"""Cluster-wide keys, which refer to the same allocation at every daemon."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ def named(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
 
 
 def ask(made: Cluster, at: str, key: str = "claim", **more: Any) -> Allocated | Refusal:
-    """The answer to a request for a key that is unique in the cluster."""
+    """Returns the response to a request for a cluster-wide key."""
     answer = made.answer(at, Allocate(key, cluster_wide=True, durable=True, **more))
     assert isinstance(answer, Allocated | Refusal)
     return answer
 
 
 def test_each_daemon_gives_the_same(named: Cluster) -> None:
-    """The first request allocates, and the others say which daemon has it."""
+    """Every daemon returns the same allocation for a key, and the others name the daemon that has it."""
     answers = [ask(named, name) for name in "abcab"]
 
     assert {answer.allocation.addresses for answer in answers if isinstance(answer, Allocated)} == {
@@ -45,7 +45,7 @@ def test_each_daemon_gives_the_same(named: Cluster) -> None:
 
 @pytest.mark.slow
 def test_requests_at_the_same_time_get_one_allocation(named: Cluster) -> None:
-    """Three daemons are asked at once, ten times."""
+    """Concurrent requests for one key at three daemons get one allocation, in each of ten rounds."""
     for number in range(10):
         request = Allocate(f"claim-{number}", cluster_wide=True)
         numbers = [named.ask(name, request) for name in "abc"]
@@ -80,7 +80,7 @@ def exactly(key: str, had: Allocation) -> Allocate:
 
 @pytest.mark.parametrize("later_s", [0.0, 1.0], ids=["request-open", "request-given-up"])
 def test_a_late_answer_does_not_answer_a_later_client(named: Cluster, later_s: float) -> None:
-    """The key was released before that client asked, and another key has its address."""
+    """A late response does not reach a later client, after the key was released and its address reused."""
     first = named.allocate("a", "vip", Allocate("vip", cluster_wide=True))
     named.run(1)
     named.lose(SpaceRefusal, of="a")
@@ -104,7 +104,7 @@ def test_a_late_answer_does_not_answer_a_later_client(named: Cluster, later_s: f
 
 
 def test_a_removed_daemon_does_not_answer_with_an_address_of_another_key(named: Cluster) -> None:
-    """It comes back with its disk, and gets the name of the key again, but not its address."""
+    """A removed daemon that returns with its disk gets a key's name back, but not its reused address."""
     first = named.allocate("c", "vip", Allocate("vip", cluster_wide=True))
     named.crash("c")
     named.run(10)
@@ -121,7 +121,7 @@ def test_a_removed_daemon_does_not_answer_with_an_address_of_another_key(named: 
 
 
 def test_another_daemon_makes_a_key_durable(named: Cluster) -> None:
-    """The daemon with the allocation stores that before the client has its answer."""
+    """When another daemon makes a key durable, the key's daemon persists that before the response."""
     named.allocate("a", "vip", Allocate("vip", cluster_wide=True))
 
     assert not named.allocate("b", "vip", Allocate("vip", cluster_wide=True)).durable
@@ -133,7 +133,7 @@ def test_another_daemon_makes_a_key_durable(named: Cluster) -> None:
 
 
 def test_a_released_key_can_be_used_elsewhere(named: Cluster) -> None:
-    """Nothing of it stays behind, and the next daemon allocates anew."""
+    """A released key leaves nothing behind, and the next daemon makes a new allocation for it."""
     ask(named, "a")
     named.answer("a", Release(key="claim"))
 
@@ -144,7 +144,7 @@ def test_a_released_key_can_be_used_elsewhere(named: Cluster) -> None:
 
 
 def test_it_is_refused_while_its_daemon_is_away(named: Cluster) -> None:
-    """It may be in use there. Once that daemon is removed, it is free."""
+    """A key is rejected until its unreachable daemon is removed, because it may be in use there."""
     ask(named, "c")
     named.crash("c")
     named.run(10)

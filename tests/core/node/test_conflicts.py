@@ -79,7 +79,11 @@ def contested(three: Cluster) -> tuple[Any, int]:
 
 
 def test_a_token_with_two_owners_leaves_one_owner(contested: tuple[Any, int]) -> None:
-    """All members name the same owner. Both users are listed until one of them is released."""
+    """
+    If one token has two owners, all members choose the same owner.
+
+    Both users are listed until one of them is released.
+    """
     world, address = contested
     keeper = owner(world, "a", address)
     assert [keeper] * 3 == [owner(world, name, address) for name in "abc"]
@@ -98,7 +102,7 @@ def test_a_token_with_two_owners_leaves_one_owner(contested: tuple[Any, int]) ->
 
 
 def test_there_is_nothing_to_decide(contested: tuple[Any, int]) -> None:
-    """The command that once decided between two owners says which one has the address."""
+    """The command that used to decide between two owners only reports which one has the address."""
     world, address = contested
     keeper = owner(world, "a", address)
     answers = {name: resolve(world, "a", address, name) for name in "bc"}
@@ -122,7 +126,7 @@ def take(world: Cluster, to: str, at: int, times: int = 1) -> None:
 
 
 def test_an_address_in_use_comes_back_to_its_users_daemon(three: Cluster) -> None:
-    """The user's daemon gets exactly that address from its owner."""
+    """A daemon that uses an address gets exactly that address from its owner."""
     address = three.ring("a", V4).runs[0].start + 8
     claim(three, "a", "web", address)
     for times, to in enumerate("bc", 1):
@@ -137,7 +141,7 @@ def test_an_address_in_use_comes_back_to_its_users_daemon(three: Cluster) -> Non
 
 
 def test_a_returning_daemon_that_is_not_admitted_loses_no_address(three: Cluster) -> None:
-    """No other pod gets its pods' addresses, though the pool is full. Once it is admitted, it owns them."""
+    """A returning daemon keeps its pods' addresses in a full pool, and owns them once it is admitted."""
     address = three.ring("c", V4).runs[-1].stop - 8
     claim(three, "c", "web", address)
     three.crash("c")
@@ -189,7 +193,11 @@ def test_a_loan_follows_its_address_when_the_owner_leaves(three: Cluster) -> Non
 
 
 def test_a_removal_gives_an_address_to_its_user(three: Cluster) -> None:
-    """The removed owner cannot be asked for it, and another owner would not know the user."""
+    """
+    A removal gives an address to the daemon that uses it.
+
+    The removed owner cannot be asked for it, and another owner would not know the user.
+    """
     address = next(run.start + 8 for run in three.ring("a", V4).runs if run.owner.name == "c")
     claim(three, "a", "web", address)
     three.crash("b")
@@ -204,7 +212,7 @@ def test_a_removal_gives_an_address_to_its_user(three: Cluster) -> None:
 
 
 def test_loans_of_an_earlier_release_last_for_a_while(three: Cluster) -> None:
-    """After an upgrade, the record reserves the address until the key's daemon has asked for it."""
+    """After an upgrade, an old loan record reserves the address until the key's daemon has asked for it."""
     address = three.ring("b", V4).runs[-1].stop - 8
     user = three.hosts["a"].peer
     holder = owner(three, "a", address)

@@ -1,4 +1,4 @@
-"""A cordoned daemon gives away what it does not use, and still serves."""
+"""A cordoned daemon transfers its unused addresses to others, and still serves."""
 
 from __future__ import annotations
 
@@ -42,7 +42,11 @@ def made(cluster: MakeCluster) -> Cluster:
 
 @pytest.mark.slow
 def test_only_allocations_stay(made: Cluster) -> None:
-    """Durable ones stay too. A released address follows at once, and nothing comes back."""
+    """
+    A cordoned daemon keeps only its allocations, including durable ones.
+
+    A released address is transferred immediately, and nothing comes back.
+    """
     made.allocate("a", "pod")
     durable = made.allocate("a", "machine", Allocate("machine", durable=True))
     _cordon(made, "a")
@@ -60,7 +64,11 @@ def test_only_allocations_stay(made: Cluster) -> None:
 
 
 def test_the_only_node_without_a_cordon_may_fail(made: Cluster) -> None:
-    """The others have kept a reserve for their pods, and copies of the names that they gave away."""
+    """
+    The only uncordoned node may fail.
+
+    The others have kept a reserve for their pods, and copies of the names that they transferred.
+    """
     had = made.allocate("a", "pod", Allocate("pod", name="db", sticky=True))
     made.answer("a", Release("pod"))
     for name in "abc":
@@ -81,7 +89,7 @@ def test_the_only_node_without_a_cordon_may_fail(made: Cluster) -> None:
 
 
 def test_the_reserve_goes_when_the_end_of_the_host_is_announced(made: Cluster) -> None:
-    """An autoscaler may taint a node long after its cordon."""
+    """The reserve is transferred when the host's deletion is announced, even long after the cordon."""
     made.answer("a", SetCordoned(cordoned=True, may_stay=True))
     made.run(30)
 
@@ -91,7 +99,7 @@ def test_the_reserve_goes_when_the_end_of_the_host_is_announced(made: Cluster) -
 
 
 def test_a_cordoned_daemon_serves_and_refills_after_the_cordon(made: Cluster) -> None:
-    """It asks for the pod of a DaemonSet, and returns the rest of what it gets."""
+    """A cordoned daemon requests addresses for a DaemonSet pod, and returns the rest of what it gets."""
     _cordon(made, "a")
     made.allocate("a", "agent")
     made.run(3)
@@ -103,7 +111,7 @@ def test_a_cordoned_daemon_serves_and_refills_after_the_cordon(made: Cluster) ->
 
 
 def test_a_sticky_name_outlives_its_host(made: Cluster) -> None:
-    """A name stays while its pod runs. Then it moves, and needs neither its old host nor a removal."""
+    """A sticky name stays while its pod runs, then moves, and needs neither its old host nor a removal."""
     first = made.allocate("a", "pod-1", Allocate("pod-1", sticky=True, sticky_name="db-0"))
     _cordon(made, "a")
     assert (1, 1) == (_owned(made, "a"), _owned(made, "a", V6))
@@ -118,7 +126,7 @@ def test_a_sticky_name_outlives_its_host(made: Cluster) -> None:
 
 @pytest.mark.parametrize("is_late", [False, True])
 def test_a_released_address_goes_on_cooling(made: Cluster, *, is_late: bool) -> None:
-    """This also holds if the receiver hears of its address by gossip before it has the grant."""
+    """A transferred address keeps cooling, even if the receiver hears of it by gossip before the grant."""
     address = made.allocate("a", "pod").addresses[0].range
     _cordon(made, "a")
     made.run(10)
@@ -132,7 +140,7 @@ def test_a_released_address_goes_on_cooling(made: Cluster, *, is_late: bool) -> 
 
 
 def test_nothing_goes_to_a_member_that_is_off_or_cordoned(made: Cluster) -> None:
-    """The member that is off has stopped a moment ago, and still counts as alive."""
+    """Nothing is transferred to a cordoned member, or to one that has just stopped but still seems alive."""
     before = _owned(made, "b")
     made.crash("b")
     _cordon(made, "ac")
@@ -142,7 +150,7 @@ def test_nothing_goes_to_a_member_that_is_off_or_cordoned(made: Cluster) -> None
 
 @pytest.mark.slow
 def test_if_all_are_cordoned_each_keeps_its_addresses(made: Cluster) -> None:
-    """They go on asking, and give to the first member that is uncordoned."""
+    """If all daemons are cordoned, each keeps its addresses until the first member is uncordoned."""
     _cordon(made, "abcd", wait_s=20)
     assert [256] * 4 == [_owned(made, name) for name in "abcd"]
 
@@ -151,7 +159,7 @@ def test_if_all_are_cordoned_each_keeps_its_addresses(made: Cluster) -> None:
 
 
 def test_a_daemon_that_leaves_gives_nothing_to_a_cordoned_one(made: Cluster) -> None:
-    """Its durable allocations would be lost with the next host."""
+    """A leaving daemon transfers nothing to a cordoned one, where durable allocations would soon be lost."""
     made.allocate("a", "machine", Allocate("machine", durable=True))
     _cordon(made, "abc")
     made.answer("a", Leave())
@@ -163,7 +171,7 @@ def test_a_daemon_that_leaves_gives_nothing_to_a_cordoned_one(made: Cluster) -> 
 
 @pytest.mark.slow
 def test_the_gaps_between_many_pods_stay_until_the_pods_go(made: Cluster) -> None:
-    """So a node that is cordoned and not drained adds few ranges to the ring."""
+    """Gaps between many pods stay until the pods end, so a cordon without a drain adds few ring ranges."""
     for number in range(120):
         made.allocate("a", f"pod-{number}")
     for number in range(1, 120, 2):
@@ -178,7 +186,11 @@ def test_the_gaps_between_many_pods_stay_until_the_pods_go(made: Cluster) -> Non
 
 
 def test_a_node_keeps_its_block(cluster: MakeCluster) -> None:
-    """Its bridge has an address there. Spare blocks go, and a new node gets one while this one is off."""
+    """
+    A cordoned node keeps its block, where its bridge has an address.
+
+    Spare blocks are transferred, so a new node gets one while the cordoned node is down.
+    """
     made = cluster(1)
     made.form("abc", parse_pool({"name": "p", "ranges": "10.1.0.0/24", "per_node": "/26"}))
     made.run(10)

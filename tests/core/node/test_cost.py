@@ -59,7 +59,7 @@ def costs(cluster: MakeCluster, other: Pool, count: int, steps: Steps) -> list[i
 
 @pytest.mark.slow
 def test_the_cost_of_a_pool_is_linear(cluster: MakeCluster, make_pool: MakePool, steps: Steps) -> None:
-    """This holds for each of these operations."""
+    """The cost of each operation on a pool is linear in the number of its ranges."""
     small, large = (costs(cluster, make_pool("p", "10.0.0.0/24"), count, steps) for count in (SMALL, LARGE))
     for few, more in zip(small, large, strict=True):
         assert more < LINEAR * LARGE / SMALL * few
@@ -67,7 +67,7 @@ def test_the_cost_of_a_pool_is_linear(cluster: MakeCluster, make_pool: MakePool,
 
 @pytest.mark.slow
 def test_the_cost_of_a_check_is_linear(cluster: MakeCluster, steps: Steps) -> None:
-    """It grows with the sum of pools and allocations, not with their product."""
+    """The cost of a check grows with the sum of pools and allocations, not with their product."""
     found = []
     for count in (SMALL, LARGE):
         it = cluster()
@@ -81,7 +81,7 @@ def test_the_cost_of_a_check_is_linear(cluster: MakeCluster, steps: Steps) -> No
 
 @pytest.mark.slow
 def test_deleting_a_pool_does_not_search_other_allocations(cluster: MakeCluster, steps: Steps) -> None:
-    """The pool has many ranges, and another pool as many allocations."""
+    """Deleting a pool with many ranges does not scan the many allocations of another pool."""
     found = []
     for count in (SMALL, LARGE):
         it = cluster()
@@ -96,7 +96,7 @@ def test_deleting_a_pool_does_not_search_other_allocations(cluster: MakeCluster,
 
 @pytest.mark.slow
 def test_deleting_a_pool_does_not_search_its_cooldowns(cluster: MakeCluster, steps: Steps) -> None:
-    """An address of each of its many ranges is cooling."""
+    """Deleting a pool with a cooling address in each of its many ranges does not search the cooldowns."""
     found = []
     for count in (SMALL, LARGE):
         it = cluster()
@@ -113,7 +113,7 @@ def test_deleting_a_pool_does_not_search_its_cooldowns(cluster: MakeCluster, ste
 
 @pytest.mark.slow
 def test_the_cost_of_an_idle_cluster_is_linear(cluster: MakeCluster, steps: Steps) -> None:
-    """Daemons that share all pools check now and then which ranges to defragment."""
+    """An idle cluster's periodic search for ranges to defragment has a linear cost."""
     found = []
     for count in (SMALL, LARGE):
         it = cluster()
@@ -127,7 +127,7 @@ def test_the_cost_of_an_idle_cluster_is_linear(cluster: MakeCluster, steps: Step
 
 @pytest.mark.slow
 def test_the_cost_of_an_allocation_is_constant(cluster: MakeCluster, steps: Steps) -> None:
-    """It does not depend on the number of pools, also if some select pods."""
+    """The cost of an allocation does not depend on the number of pools, even if some select pods."""
     found = []
     for count in (SMALL, LARGE):
         it = cluster()
@@ -144,7 +144,11 @@ def test_the_cost_of_an_allocation_is_constant(cluster: MakeCluster, steps: Step
 @pytest.mark.slow
 @pytest.mark.usefixtures("no_collector")
 def test_only_neighbouring_ranges_are_compared() -> None:
-    """This measures time, as copies of lists are no calls: the best of some rounds."""
+    """
+    The overlap check compares only adjacent ranges.
+
+    The test measures the best time of several rounds, because list copies do not count as calls.
+    """
     # Both have as many ranges, and take turns. So a busy machine slows them alike.
     small, large = [many(2_000) for _ in range(8)], [many(16_000)]
 
@@ -160,5 +164,5 @@ def test_only_neighbouring_ranges_are_compared() -> None:
 
 
 def test_a_report_of_overlaps_is_short() -> None:
-    """The number of sentences is limited, however many pools overlap."""
+    """The number of messages about overlaps is limited, however many pools overlap."""
     assert len(clashes([many(20, f"p{number}") for number in range(40)])) == OVERLAPS_MAX

@@ -76,7 +76,7 @@ def test_an_idle_cluster_has_a_small_ring(torn: Any) -> None:
 
 
 def test_addresses_in_use_stay(torn: Any) -> None:
-    """Each one may keep one run apart. All ranges around it are joined."""
+    """Addresses in use stay with their owner, each in at most one extra run, and the rest is joined."""
     theirs = [run.start for run in torn.ring("a", V4).runs if run.owner.name != "a"]
     for at in theirs[:3]:
         claim(torn, "a", at)
@@ -89,7 +89,7 @@ def test_addresses_in_use_stay(torn: Any) -> None:
 
 
 def test_excluded_addresses_do_not_stop_defragmenting(cluster: MakeCluster) -> None:
-    """They are transferred together with the ranges around them."""
+    """Excluded addresses are transferred together with the ranges around them."""
     aside = tuple(Range(at, at + 1) for at in range(0, 64, 8))
     pools = (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 64), 26, None, aside),)),)
     made = cluster()
@@ -106,7 +106,7 @@ def test_excluded_addresses_do_not_stop_defragmenting(cluster: MakeCluster) -> N
 
 
 def test_no_daemon_gives_its_last_free_address(torn: Any) -> None:
-    """Each daemon that had free addresses before has some afterwards."""
+    """Defragmentation leaves some free addresses at each daemon that had any."""
     torn.run(6)
     assert all(free(torn, name) for name in "abc")
     torn.run(QUIET_S)
@@ -137,7 +137,7 @@ def test_a_crash_before_the_grant_is_sent_loses_nothing(torn: Any) -> None:
 
 
 def test_islands_between_dead_members_stay(torn: Any) -> None:
-    """They are transferred when a neighbour is back."""
+    """Islands between dead members stay until the owner of an adjacent range is back."""
     torn.crash("b")
     torn.crash("c")
     torn.run(QUIET_S)
@@ -187,7 +187,7 @@ def asks(send: Send) -> bool:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_ring_does_not_grow_with_history(cluster: MakeCluster, make_pool: MakePool, seed: int) -> None:
-    """After hundreds of pods, blocks, crashes and partitions, it has two runs a member and those in use."""
+    """After hundreds of pods and faults, the ring has two runs per member, plus the runs that are in use."""
     made = cluster(seed)
     made.form("abc", make_pool("blue", "10.0.0.0/24"))
     made.run(2)
@@ -221,7 +221,11 @@ def test_the_ring_does_not_grow_with_history(cluster: MakeCluster, make_pool: Ma
 def test_a_pod_that_waits_for_a_dead_node_stops_no_defragmenting(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
-    """It can wait for its sticky name for days, while the ring would grow with each other request."""
+    """
+    A pod that waits for a sticky name on a dead node does not block defragmentation.
+
+    It can wait for days, during which the ring would grow with every other request.
+    """
     made = cluster()
     made.form("abc", make_pool("blue", "10.0.0.0/24"), make_pool("names", "100::/64"))
     made.run(2)

@@ -62,7 +62,11 @@ def problems(made: Cluster, name: str) -> set[str]:
 
 
 def test_a_removal_keeps_durable_allocations_and_frees_others(three: Cluster) -> None:
-    """One heir has them with their addresses and labels, also blocks and several addresses."""
+    """
+    After a removal, one heir has the durable allocations, and the other allocations are freed.
+
+    Addresses and labels are preserved, also for blocks and for keys with several addresses.
+    """
     had = [three.allocate("c", request.key, request) for request in (VM, VIP, PAIR)]
     three.allocate("c", "container")
     three.run(1)
@@ -77,7 +81,7 @@ def test_a_removal_keeps_durable_allocations_and_frees_others(three: Cluster) ->
 
 
 def test_a_cluster_wide_key_is_replicated_before_the_response(three: Cluster) -> None:
-    """Its daemon is lost at once, and every other one still has the same answer."""
+    """If a key's daemon is lost right after it responds, every other daemon still gives the same response."""
     number = three.ask("c", VIP)
     while number not in three.responses:
         three.run(0.001)
@@ -90,7 +94,7 @@ def test_a_cluster_wide_key_is_replicated_before_the_response(three: Cluster) ->
 
 @pytest.mark.parametrize("at", "ac")
 def test_a_key_is_not_durable_without_the_electors(three: Cluster, at: str) -> None:
-    """Neither its own daemon nor another one reports it as durable, until the electors respond."""
+    """No daemon reports a key as durable until the electors have responded."""
     three.allocate("c", "vip", replace(VIP, durable=False))
     three.run(1)
     three.lose(NameRequest)
@@ -104,7 +108,11 @@ def test_a_key_is_not_durable_without_the_electors(three: Cluster, at: str) -> N
 
 
 def test_an_isolated_daemon_allocates_and_reports_the_missing_replica(three: Cluster) -> None:
-    """It also repeats a durable cluster-wide key after a restart. Replication resumes after the partition."""
+    """
+    An isolated daemon allocates, reports the missing replica, and replicates after the partition.
+
+    It also repeats its response for a durable cluster-wide key after a restart.
+    """
     vip = three.allocate("c", "vip", VIP)
     three.cut = {"c"}
     three.crash("c")
@@ -125,7 +133,7 @@ def test_an_isolated_daemon_allocates_and_reports_the_missing_replica(three: Clu
 
 
 def test_a_released_allocation_stays_released(three: Cluster) -> None:
-    """An elector has missed the release, and the reuse of an address by another key."""
+    """A released allocation does not return, even if an elector missed its release and the reuse."""
     three.allocate("c", "old", replace(VM, key="old"))
     first = three.allocate("c", "vm", VM).given[0]
     three.run(1)
@@ -142,7 +150,7 @@ def test_a_released_allocation_stays_released(three: Cluster) -> None:
 
 
 def test_allocations_survive_one_loss_after_another(three: Cluster) -> None:
-    """They follow a leave and new electors, and each heir replicates them again."""
+    """Durable allocations survive a leave, new electors and repeated losses, as each heir replicates them."""
     had = three.allocate("c", "vm", VM)
     for name in "def":
         three.add(name, join="a")
@@ -159,7 +167,7 @@ def test_allocations_survive_one_loss_after_another(three: Cluster) -> None:
 
 
 def test_a_host_with_a_new_disk_gets_its_allocations_back(three: Cluster) -> None:
-    """Its clients repeat their requests at the same daemon, and that deletes the label."""
+    """A host with a new disk gets its allocations back, and a client's repeated request deletes the label."""
     had = three.allocate("c", "vm", VM)
     three.run(1)
     three.lose_disk("c")
@@ -170,7 +178,11 @@ def test_a_host_with_a_new_disk_gets_its_allocations_back(three: Cluster) -> Non
 
 
 def test_a_removed_daemon_that_returns_keeps_its_allocations(three: Cluster) -> None:
-    """The heir deletes its copy, except of cluster-wide keys, and of keys that a client has claimed there."""
+    """
+    A removed daemon that returns keeps its allocations.
+
+    The heir deletes its copies, except of cluster-wide keys and of keys that a client has claimed there.
+    """
     had = [three.allocate("c", request.key, request) for request in (VM, PAIR)]
     three.allocate("c", "moved", replace(VM, key="moved"))
     three.allocate("c", "vip", VIP)
@@ -190,7 +202,11 @@ def test_a_removed_daemon_that_returns_keeps_its_allocations(three: Cluster) -> 
 
 @pytest.mark.parametrize(("lost", "survivor"), ["ab", "ba"])
 def test_a_cluster_of_two_has_everything_on_both_nodes(two: Cluster, lost: str, survivor: str) -> None:
-    """Either node can be lost. The loss of the only elector is reported as a possible loss of records."""
+    """
+    In a cluster of two, either node can be lost.
+
+    The loss of the only elector is reported as a possible loss of records.
+    """
     had = {two.allocate(lost, request.key, request).given for request in (VM, POD, VIP)}
     two.crash(lost)
     remove(two, lost, survivor, (survivor,))
@@ -203,7 +219,11 @@ def test_a_cluster_of_two_has_everything_on_both_nodes(two: Cluster, lost: str, 
 def test_a_cluster_of_two_responds_after_the_second_copy(
     cluster: MakeCluster, make_pool: MakePool, seeds: str
 ) -> None:
-    """The first node is a quorum on its own, whether it is the only elector or one of two."""
+    """
+    A cluster of two responds only after the second copy, although the first node alone is a quorum.
+
+    This holds whether that node is the only elector or one of two.
+    """
     made = cluster()
     made.form(seeds, make_pool("p", "10.0.0.0/24"))
     if "b" not in seeds:
@@ -220,7 +240,7 @@ def test_a_cluster_of_two_responds_after_the_second_copy(
 
 
 def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:
-    """It reports the missing replicas, and sends them when the standby is back."""
+    """The only elector reports missing replicas while its standby is down, and sends them when it is back."""
     two.crash("b")
     had = {two.allocate("a", request.key, request).given for request in (VM, POD, VIP)}
     two.run(OVERDUE_S + 1)
@@ -235,7 +255,7 @@ def test_the_only_elector_works_without_its_standby(two: Cluster) -> None:
 
 
 def test_a_single_daemon_replicates_when_another_joins(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Until then `check` does not complain, because nothing can be done."""
+    """A single daemon replicates once another joins. Until then `check` is silent, as nothing can be done."""
     made = cluster()
     made.form("a", make_pool("p", "10.0.0.0/24"))
     had = made.allocate("a", "vm", VM)
@@ -250,7 +270,7 @@ def test_a_single_daemon_replicates_when_another_joins(cluster: MakeCluster, mak
 
 
 def test_allocations_without_a_name_do_not_count_as_names(three: Cluster) -> None:
-    """They use neither the limit of names, nor more runs of the ring after a removal."""
+    """Nameless allocations do not count towards the name limit, and add no runs to the ring in a removal."""
     for name, host in three.hosts.items():
         host.settings = replace(host.settings, allocation=replace(host.settings.allocation, names_max=8))
         three.crash(name)
@@ -269,7 +289,11 @@ def test_allocations_without_a_name_do_not_count_as_names(three: Cluster) -> Non
 
 
 def test_a_record_that_has_moved_is_not_sent_after_a_decision(three: Cluster, make_pool: MakePool) -> None:
-    """Otherwise it would revive a released name once a list has replaced the name's end."""
+    """
+    A record that has moved is not sent again after a decision.
+
+    Otherwise it would revive a released name once a list has replaced the name's end record.
+    """
     three.lose(NameReply, of="b")
     three.allocate("c", "pod", POD)
     three.answer("c", Release("pod"))

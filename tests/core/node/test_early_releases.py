@@ -21,7 +21,11 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Relea
 def test_a_release_is_rejected_until_the_daemon_has_joined(
     cluster: MakeCluster, make_pool: MakePool, key: str, salvaged: tuple[str, ...], release: Release | Collect
 ) -> None:
-    """Otherwise the key would come back from the electors' records, or from the damaged store."""
+    """
+    A release is rejected until the daemon has joined.
+
+    Otherwise the key would come back from the electors' records, or from the damaged store.
+    """
     made = cluster()
     made.form("abc", make_pool("p", "10.0.0.0/24"))
     made.add("d", join="a")

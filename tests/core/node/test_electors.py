@@ -1,4 +1,4 @@
-"""Whole nodes choose their electors, so that no zone and no announced scale-down stops decisions."""
+"""Real nodes choose their electors so that no zone outage or announced scale-down blocks decisions."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def electors(it: Cluster, at: str) -> str:
 
 
 def switch_off(it: Cluster, names: Iterable[str]) -> None:
-    """Some hosts lose power at once."""
+    """Powers off some hosts simultaneously."""
     for name in names:
         it.lose_power(name)
 
@@ -66,7 +66,7 @@ def set_zones(it: Cluster, zones: str) -> None:
 @pytest.mark.parametrize(("names", "going"), [("abc", "ab"), ("abcdefg", "abcd"), ("abcdefghi", "abcdefgh")])
 @pytest.mark.parametrize("way", ["cordon", "call"])
 def test_an_announced_scale_down_needs_no_command(names: str, going: str, way: str) -> None:
-    """The nodes learn of it themselves, or one daemon is told once."""
+    """A scale-down needs no manual removal if the nodes learn of it, or if one daemon is told once."""
     it = formed(names)
     for name in going if way == "cordon" else ():
         it.answer(name, SetCordoned(cordoned=True))
@@ -82,7 +82,7 @@ def test_an_announced_scale_down_needs_no_command(names: str, going: str, way: s
 
 
 def test_a_scale_down_needs_no_command_if_the_first_elector_has_missed_an_admission() -> None:
-    """The other electors have admitted the only node that stays."""
+    """A scale-down needs no command even if only the other electors have admitted the node that stays."""
     it = formed("abc")
     it.drop = lambda _name, send: send.target.host == "a" and AdmissionRequest in map(type, messages(send))
     it.add("d", join="b")
@@ -96,7 +96,7 @@ def test_a_scale_down_needs_no_command_if_the_first_elector_has_missed_an_admiss
 
 
 def test_nodes_that_stay_after_all_become_electors_again() -> None:
-    """A cordon ends at once, and a call when it is not repeated."""
+    """Nodes that stay become electors again when their cordon ends, or their replacement is not repeated."""
     it = formed("abc")
     it.answer("a", SetCordoned(cordoned=True))
     it.answer("c", ReplaceElectors(("b",)))
@@ -110,7 +110,7 @@ def test_nodes_that_stay_after_all_become_electors_again() -> None:
 
 
 def test_a_cordon_of_one_of_three_nodes_makes_no_other_one_needed() -> None:
-    """A node can stay cordoned for weeks."""
+    """Cordoning one of three nodes makes no other node indispensable, since a cordon can last for weeks."""
     it = formed("abc")
     it.answer("c", SetCordoned(cordoned=True))
     it.run(10)
@@ -122,7 +122,11 @@ def test_a_cordon_of_one_of_three_nodes_makes_no_other_one_needed() -> None:
 
 @pytest.mark.parametrize("names", ["abc", "abcde", "abcdefghi"])
 def test_a_cordon_of_all_but_one_node_leaves_three_electors(names: str) -> None:
-    """A node pool upgrade begins like this. The choice is stable, and the only other node may fail."""
+    """
+    Cordoning all but one node, as in a node pool upgrade, leaves three electors.
+
+    The choice is stable, and the only uncordoned node may fail.
+    """
     it = formed(names)
     for name in names[:-1]:
         it.answer(name, SetCordoned(cordoned=True, may_stay=True))
@@ -138,7 +142,7 @@ def test_a_cordon_of_all_but_one_node_leaves_three_electors(names: str) -> None:
 
 
 def test_cordoned_electors_resign_when_their_end_is_announced() -> None:
-    """An autoscaler taints the nodes before it deletes them."""
+    """Cordoned electors resign when an autoscaler taints their nodes before it deletes them."""
     it = formed("abc")
     for may_stay in (True, False):
         for name in "ab":
@@ -150,7 +154,11 @@ def test_cordoned_electors_resign_when_their_end_is_announced() -> None:
 
 @pytest.mark.parametrize("names", [("b", "typo"), ("b",)])
 def test_only_a_removal_that_begins_ends_the_wait_of_a_restarted_elector(names: tuple[str, ...]) -> None:
-    """It waits for b, which alone may know that its disk was restored."""
+    """
+    A restarted elector stops waiting for b only if a removal really begins.
+
+    It waits because only b may know that its disk was restored.
+    """
     it = formed("abc")
     switch_off(it, "b")
     settings = it.hosts["a"].settings
@@ -166,7 +174,7 @@ def test_only_a_removal_that_begins_ends_the_wait_of_a_restarted_elector(names: 
 
 
 def test_a_lost_announcement_is_made_up_for() -> None:
-    """The ack to an elector's ping repeats it."""
+    """A lost announcement is repeated with the ack to an elector's ping."""
     it = formed("abcd")
     it.lose(Candidacy)
     it.answer("b", SetCordoned(cordoned=True))
@@ -179,7 +187,7 @@ def test_a_lost_announcement_is_made_up_for() -> None:
 
 @pytest.mark.parametrize("zones", ["abcd efg hij", "adgj beh cfi", "abcdefgh i j"])
 def test_any_zone_can_be_off(zones: str) -> None:
-    """The largest one is switched off."""
+    """Decisions continue when the largest zone is powered off."""
     it = formed("abcdefghij")
     set_zones(it, zones)
     it.run(8)
@@ -191,7 +199,7 @@ def test_any_zone_can_be_off(zones: str) -> None:
 
 
 def test_without_labels_a_third_of_the_names_can_be_off() -> None:
-    """The first seven names are the first electors."""
+    """Without zone labels, a third of the names can be down, though the first seven began as electors."""
     it = formed("abcdefghij")
 
     switch_off(it, "abcd")
@@ -200,7 +208,7 @@ def test_without_labels_a_third_of_the_names_can_be_off() -> None:
 
 
 def test_a_restart_of_the_first_elector_decides_nothing() -> None:
-    """It asks for the zones before it judges the electors."""
+    """A restarted first elector makes no decision, because it asks for the zones before it judges."""
     it = formed("abcdefghij")
     set_zones(it, "abcdefgh i j")
     it.run(8)
@@ -225,7 +233,7 @@ def test_a_restart_of_the_first_elector_decides_nothing() -> None:
 def test_a_removal_with_wrong_survivors_changes_nothing(
     lost: str, survivors: str, says: str, awaited: tuple[str, ...]
 ) -> None:
-    """The nodes that were to be removed come back as they were."""
+    """After a removal with the wrong survivors, the nodes that were to be removed return unchanged."""
     it = formed("abcde")
     switch_off(it, lost)
     it.run(10)
@@ -242,7 +250,7 @@ def test_a_removal_with_wrong_survivors_changes_nothing(
 
 
 def test_no_suggested_list_names_a_node_that_is_off() -> None:
-    """The removal names only three of the four."""
+    """The suggested survivors include no node that is down, even if the removal names only three of four."""
     it = formed("abcdef")
     switch_off(it, "abcd")
     it.run(10)

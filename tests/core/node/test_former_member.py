@@ -59,7 +59,7 @@ def test_a_restart_after_leaving_does_not_join(four: Cluster) -> None:
 
 
 def test_later_decisions_do_not_wait_for_a_former_member(four: Cluster) -> None:
-    """The others remove it from all rosters by themselves."""
+    """The other members automatically drop a former member from all rosters, so no decision waits for it."""
     leave(four, "d")
     four.start("d")
     four.run(10)
@@ -70,7 +70,7 @@ def test_later_decisions_do_not_wait_for_a_former_member(four: Cluster) -> None:
 
 
 def test_clients_of_a_former_member_get_the_command_that_helps(four: Cluster) -> None:
-    """Allocations are refused with that command. Releases succeed."""
+    """A former member rejects allocations with the command to join again, but releases succeed."""
     leave(four, "d")
 
     assert Refusal(Reason.NOT_READY, WHY) == four.answer("d", Allocate("k"))
@@ -84,7 +84,7 @@ def test_clients_of_a_former_member_get_the_command_that_helps(four: Cluster) ->
 
 
 def test_it_joins_again_on_command(four: Cluster) -> None:
-    """Then it is a member like any other, also after restarts."""
+    """After `weaveipam join`, a former member is an ordinary member again, also across restarts."""
     leave(four, "d")
     four.run(10)
     answer = four.answer("d", Join())
@@ -101,7 +101,7 @@ def test_it_joins_again_on_command(four: Cluster) -> None:
 
 
 def test_a_member_may_be_asked_to_join(four: Cluster) -> None:
-    """The answer is its status, and nothing changes."""
+    """Asking a member to join returns its status, and changes nothing."""
     before = dict(four.hosts["d"].disk)
 
     assert four.status("d") == four.answer("d", Join())
@@ -109,7 +109,7 @@ def test_a_member_may_be_asked_to_join(four: Cluster) -> None:
 
 
 def test_a_leaving_daemon_does_not_join(four: Cluster) -> None:
-    """It goes on leaving, and its status says so."""
+    """A leaving daemon that is asked to join continues to leave, and its status shows that."""
     four.answer("d", Leave())
 
     assert "leaving" == four.answer("d", Join()).state
@@ -117,7 +117,7 @@ def test_a_leaving_daemon_does_not_join(four: Cluster) -> None:
 
 
 def test_without_a_supervisor_a_start_joins_again(four: Cluster) -> None:
-    """There, only an operator starts the daemon again."""
+    """Without a supervisor, a start joins the cluster again, because only an operator starts the daemon."""
     leave(four, "d")
     four.hosts["d"].settings = replace(four.hosts["d"].settings, stays_out=False)
     four.start("d")
@@ -127,7 +127,11 @@ def test_without_a_supervisor_a_start_joins_again(four: Cluster) -> None:
 
 
 def test_a_store_of_an_earlier_release_that_joined_is_a_members(four: Cluster) -> None:
-    """That release does not know the record of a daemon that stays out."""
+    """
+    A store with which an earlier release has joined counts as a member's.
+
+    That release does not know the record that keeps a daemon out of the cluster.
+    """
     leave(four, "d")
     settings = four.hosts["d"].settings
     four.hosts["d"].settings = replace(settings, stays_out=False)

@@ -50,7 +50,7 @@ def test_the_expected_number_forms_one_cluster(cluster: MakeCluster, make_pool: 
 @pytest.mark.parametrize("loss", [0.1, 0.4])
 @pytest.mark.parametrize("seed", range(5))
 def test_forms_under_loss(cluster: MakeCluster, make_pool: MakePool, seed: int, loss: float) -> None:
-    """Lost and repeated packets delay the birth of a cluster, and never cause two."""
+    """Lost and repeated packets delay the forming of a cluster, and never cause two clusters."""
     lossy = cluster(seed, loss=loss)
     names = expecting(lossy, 3, (make_pool("blue", "10.0.0.0/24"),))
     lossy.run(20)
@@ -77,7 +77,7 @@ def test_a_majority_forms_and_the_others_join(cluster: MakeCluster, make_pool: M
 
 
 def test_fewer_than_a_majority_wait(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Two of four form nothing. The status has their number, their names and what may be wrong."""
+    """Two of four daemons form no cluster. The status gives their number, names and possible causes."""
     made = cluster()
     for name in "ab":
         made.add(name, consensus=4, join="a,b,c,d", pools=(make_pool("blue", "10.0.0.0/24"),))
@@ -130,7 +130,7 @@ def test_votes_survive_a_restart(cluster: MakeCluster, make_pool: MakePool) -> N
 def test_a_daemon_with_a_vote_of_an_earlier_release_only_joins(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
-    """That birth may have been decided, so the daemon forms no other cluster."""
+    """A daemon with a vote from an earlier release only joins, because that genesis may have been decided."""
     made = cluster()
     pools = (make_pool("blue", "10.0.0.0/24"),)
     ballot = GenesisBallot(2, Peer("c", 1))
@@ -152,7 +152,7 @@ def test_a_daemon_with_a_vote_of_an_earlier_release_only_joins(
 
 
 def test_a_daemon_without_its_disk_does_not_vote_again(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """It forms no second cluster with a daemon that met it before, and says why."""
+    """A daemon that lost its disk forms no second cluster with a daemon that knew it, and reports why."""
     made = cluster()
     pools = (make_pool("blue", "10.0.0.0/24"),)
     made.drop = lambda name, send: (
@@ -192,7 +192,7 @@ def test_a_daemon_without_its_disk_does_not_vote_again(cluster: MakeCluster, mak
 def test_a_daemon_without_its_disk_does_not_form_alone(
     cluster: MakeCluster, make_pool: MakePool, lost: str, init: dict[str, Any]
 ) -> None:
-    """It waits while it is isolated, and then joins its former cluster."""
+    """A daemon that lost its disk waits while it is isolated, and then joins its former cluster."""
     made = cluster()
     pools = (make_pool("blue", "10.0.0.0/24"),)
     for name in "abc":
@@ -212,7 +212,11 @@ def test_a_daemon_without_its_disk_does_not_form_alone(
 
 
 def test_more_daemons_than_expected_form_nothing(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Four daemons that expect three could have two majorities. They wait until one of them only joins."""
+    """
+    Four daemons that expect three form no cluster, because they could have two majorities.
+
+    They wait until one of them is set to join only.
+    """
     made = cluster()
     pools = (make_pool("blue", "10.0.0.0/24"),)
     for name in "abcd":
@@ -253,7 +257,7 @@ def test_different_options_are_reported(
 def test_a_late_daemon_with_other_options_joins(
     cluster: MakeCluster, make_pool: MakePool, other: dict[str, Any]
 ) -> None:
-    """It joins whatever its `--init` says, and both sides report the difference."""
+    """A late daemon joins whatever its `--init` specifies, and both sides report the difference."""
     made = cluster()
     pools = (make_pool("blue", "10.0.0.0/24"),)
     expecting(made, 3, pools)
@@ -289,7 +293,7 @@ def test_a_list_of_seeds_replaces_a_vote(cluster: MakeCluster, make_pool: MakePo
 
 @pytest.mark.slow
 def test_two_clusters_report_how_to_become_one(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Both name the two clusters and what to do. Doing it leaves one."""
+    """Two clusters that meet both report their names and how to merge them, and that advice works."""
     made = cluster()
     pools = (make_pool("blue", "10.0.0.0/24"),)
     made.cut = {"a", "b"}
@@ -316,7 +320,7 @@ def test_two_clusters_report_how_to_become_one(cluster: MakeCluster, make_pool: 
 
 
 def test_both_clusters_report_each_other(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """This holds although only one daemon knows the address of the other cluster."""
+    """Both clusters report each other, although only one daemon knows the other cluster's address."""
     made = cluster()
     pools = (make_pool("blue", "10.0.0.0/24"),)
     made.add("a", seeds="a", pools=pools)
@@ -336,7 +340,11 @@ def test_both_clusters_report_each_other(cluster: MakeCluster, make_pool: MakePo
 def test_the_only_seed_forms_no_second_cluster_without_its_disk(
     cluster: MakeCluster, make_pool: MakePool, join: str
 ) -> None:
-    """It knows no running daemon. But its members contact it while it listens, and it joins them."""
+    """
+    The only seed forms no second cluster after it loses its disk.
+
+    It knows no running daemon, but its members contact it while it listens, and it joins them.
+    """
     made = cluster()
     made.add("a", seeds="a", join=join, pools=(make_pool("blue", "10.0.0.0/24"),))
     for name in "bcd":
@@ -362,7 +370,11 @@ def test_the_only_seed_forms_no_second_cluster_without_its_disk(
 def test_a_daemon_that_its_cluster_refuses_forms_no_other(
     cluster: MakeCluster, make_pool: MakePool, why: str
 ) -> None:
-    """This is the only seed without its disk. Its clock went back, or another host has its name."""
+    """
+    The only seed forms no second cluster after a disk loss, even if its cluster rejects it.
+
+    It is rejected because its clock went back, or because another host has its name.
+    """
     made = cluster()
     made.add("a", seeds="a", pools=(make_pool("blue", "10.0.0.0/24"),))
     made.add("b", join="a")
@@ -392,7 +404,7 @@ def test_a_daemon_that_its_cluster_refuses_forms_no_other(
 def test_a_founder_with_an_old_disk_finds_the_others(
     cluster: MakeCluster, make_pool: MakePool, alone_s: float
 ) -> None:
-    """Its disk is from before or just after the birth and names no member, but they contact it."""
+    """A founder with a disk from around the genesis knows no member, but rejoins when they contact it."""
     made = cluster()
     made.add("a", seeds="a", pools=(make_pool("blue", "10.0.0.0/24"),))
     made.run(alone_s)
@@ -414,7 +426,7 @@ def test_a_founder_with_an_old_disk_finds_the_others(
 
 
 def test_join_endpoints_can_change_while_a_daemon_waits(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """It joins as soon as it has the right endpoint, and does not ask the wrong one any more."""
+    """A waiting daemon joins as soon as it gets the right endpoint, and stops asking the wrong one."""
     made = cluster()
     made.add("a", seeds="a", pools=(make_pool("blue", "10.0.0.0/24"),))
     made.add("b", join="x")
@@ -449,7 +461,7 @@ def test_seeds_can_be_corrected_while_they_wait(cluster: MakeCluster, make_pool:
 
 
 def test_a_wait_reason_can_be_set_at_the_start(cluster: MakeCluster) -> None:
-    """The first line of the log has it already."""
+    """A wait reason that is set at the start already appears in the first line of the log."""
     made = cluster()
     made.add("a", join="b")
     made.crash("a")
@@ -463,7 +475,11 @@ def test_a_wait_reason_can_be_set_at_the_start(cluster: MakeCluster) -> None:
 
 
 def test_a_daemon_that_is_first_forms_at_once(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """It does not listen first. Its status has the reason that was set, and the daemons that answered."""
+    """
+    A daemon that is told that it is first forms a cluster without listening.
+
+    Its status has the reason that was set, and the daemons that replied.
+    """
     made = cluster()
     made.add("a", join="b", pools=(make_pool("blue", "10.0.0.0/24"),))
     made.add("b", join="a")
@@ -485,7 +501,7 @@ def test_a_daemon_that_is_first_forms_at_once(cluster: MakeCluster, make_pool: M
 
 
 def test_a_seed_does_not_count_as_outside_a_cluster(cluster: MakeCluster) -> None:
-    """A seed without a cluster may have one in a moment, as during an upgrade."""
+    """A seed without a cluster is not listed as outside one: it may have one soon, as during an upgrade."""
     made = cluster()
     made.add("a", join="b,c")
     made.add("b", join="a", seeds="b,d")
@@ -500,7 +516,7 @@ def test_a_seed_does_not_count_as_outside_a_cluster(cluster: MakeCluster) -> Non
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(60))
 def test_random_beginnings(cluster: MakeCluster, make_pool: MakePool, seed: int) -> None:
-    """Losses, delays, partitions and crashes between two effects end in one birth, never in two."""
+    """Losses, delays, partitions and crashes between two effects end in one genesis, never in two."""
     rng = Random(seed)
     count = rng.choice((2, 3, 4, 5))
     made = cluster(seed, loss=rng.choice((0.0, 0.1, 0.3)))
@@ -530,7 +546,7 @@ def test_random_beginnings(cluster: MakeCluster, make_pool: MakePool, seed: int)
 
 
 def test_a_newcomer_names_endpoints_that_do_not_answer(cluster: MakeCluster) -> None:
-    """If all its seeds were replaced, its log and its clients get these endpoints."""
+    """If all of a newcomer's seeds were replaced, its log and its errors name the unresponsive endpoints."""
     made = cluster()
     made.add("new", seeds="x,y", join="x,y")
     refused = made.answer("new", Allocate("k"))

@@ -1,4 +1,4 @@
-"""Gateways that only the network of a client names are never allocated."""
+"""A gateway that only a client's network configuration specifies is never allocated."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def kept(cluster: Cluster) -> list[str]:
 def test_a_gateway_is_not_allocated(
     cluster: MakeCluster, make_pool: MakePool, gateways: Gateways, before: int
 ) -> None:
-    """This holds in any order of requests, and whether a client names the gateway or not."""
+    """A gateway is not allocated, in any order of requests, whether or not a client specifies it."""
     one = cluster()
     one.add("a", seeds="a", pools=(make_pool("pods", "10.0.0.0/29"),))
     others = [given(one, f"c{i}", Allocate(f"c{i}", gateways=gateways)) for i in range(before)]
@@ -53,7 +53,7 @@ def test_a_gateway_is_not_allocated(
 
 
 def test_a_request_for_a_gateway_is_refused(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """The refusal names the key that reserves it."""
+    """A request for a gateway address is rejected, naming the key that reserves it."""
     one = cluster()
     one.add("a", seeds="a", pools=(make_pool("pods", "10.0.0.0/29"),))
     family, address = parse_address("10.0.0.1")
@@ -65,7 +65,7 @@ def test_a_request_for_a_gateway_is_refused(cluster: MakeCluster, make_pool: Mak
 
 
 def test_each_link_and_family_has_its_gateway(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """It is the first address of the link, unless the pool names another one."""
+    """Each link and family has a gateway: the link's first address, unless the pool specifies another."""
     one = cluster()
     one.add("a", seeds="a", pools=(make_pool("four", "10.0.0.0/29"), make_pool("six", "fd00::/64")))
     dual = (Want(Family.V4), Want(Family.V6))
@@ -78,7 +78,7 @@ def test_each_link_and_family_has_its_gateway(cluster: MakeCluster, make_pool: M
 
 
 def test_a_gateway_in_use_stays_with_its_key(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """It may belong to the router itself. After its release, it is reserved for the network."""
+    """A gateway in use stays with its key, which may be the router, and is reserved after its release."""
     one = cluster()
     one.add("a", seeds="a", pools=(make_pool("pods", "10.0.0.0/30"),))
     assert [given(one, key, Allocate(key)) for key in ("x", "router")] == [["10.0.0.0"], ["10.0.0.1"]]
@@ -92,7 +92,7 @@ def test_a_gateway_in_use_stays_with_its_key(cluster: MakeCluster, make_pool: Ma
 def test_a_gateway_does_not_count_towards_the_limit_of_a_node(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
-    """A node may allocate as many addresses as without it."""
+    """A reserved gateway does not count towards the node's address limit."""
     one = cluster()
     one.add("a", seeds="a", pools=(replace(make_pool("pods", "10.0.0.0/29"), node_limit=2),))
     addresses = [given(one, key, Allocate(key, gateways=NAMED)) for key in ("c", "d")]
@@ -103,7 +103,7 @@ def test_a_gateway_does_not_count_towards_the_limit_of_a_node(
 
 
 def test_addresses_that_a_pool_reserves_can_be_requested(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A client gets the gateway of a pool, or another reserved address, only if it names it."""
+    """A client gets a pool's gateway, or another reserved address, only if it specifies that address."""
     pool = make_pool("pods", "10.0.0.0/29")
     (_, address), (_, other) = parse_address("10.0.0.1"), parse_address("10.0.0.6")
     (plain,) = pool.ranges

@@ -28,7 +28,7 @@ def asked(cluster: Any) -> list[tuple[str, str]]:
 
 @pytest.mark.slow
 def test_owners_without_free_addresses_are_asked_rarely(three: Any) -> None:
-    """The pauses between requests get longer."""
+    """An owner without free addresses is asked after ever longer pauses."""
     for address in range(NET + 248, NET + 256):
         want = Want(Family.V4, within=(Range(address, address + 1),))
         three.allocate("c", f"k{address}", Allocate(f"k{address}", wants=(want,)))

@@ -1,4 +1,4 @@
-"""Addresses of a node's home range are at this node, also when other nodes are down."""
+"""A node owns the addresses of its home range, so it can use them while other nodes are down."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from weaveipam.core.protocol.values import RingId
 V4 = RingId("default", Family.V4)
 SUBNET = parse_cidr("10.244.200.0/24")[1]
 USABLE = Range(SUBNET.start + 1, SUBNET.stop - 1)
-"""As the CNI program asks for it: without network and broadcast address."""
+"""The range that the CNI plugin requests: the subnet without its network and broadcast addresses."""
 
 
 def pod(key: str, within: Range = USABLE, wait_s: float = 8.0) -> Allocate:
@@ -33,7 +33,7 @@ def owned(cluster: Cluster, name: str, what: Range = USABLE) -> int:
 
 
 def labelled(cluster: Cluster, names: str) -> None:
-    """Give daemons the names of their hosts as labels, as the program does."""
+    """Give daemons the names of their hosts as labels, as in production."""
     for name in names:
         host = cluster.hosts[name]
         labels = (("kubernetes.io/hostname", name),)
@@ -66,7 +66,7 @@ def test_a_requested_subnet_becomes_a_home_range(pods: Any) -> None:
 
 
 def test_addresses_in_use_follow_after_their_release(pods: Any) -> None:
-    """Until then they stay with their owner."""
+    """Home range addresses in use elsewhere stay with their owner, and are transferred after release."""
     pods.allocate("c", "other", pod("other", Range(SUBNET.start + 7, SUBNET.start + 8)))
     pods.allocate("a", "k", pod("k"))
     pods.run(2)
@@ -111,7 +111,7 @@ def test_other_requests_take_a_home_range_last(cluster: MakeCluster, make_pool: 
 
 
 def test_a_pool_of_one_host_is_at_this_host(pods: Any, make_pool: MakePool) -> None:
-    """All of a pool that selects one host goes there when it is created, and when that host joins."""
+    """A pool that selects one host is transferred to it entirely, when it is created or the host joins."""
     labelled(pods, "abc")
     pods.run(3)
     for name, cidr in (("b", "10.9.0.0/24"), ("d", "10.9.1.0/24")):
@@ -128,7 +128,7 @@ def test_a_pool_of_one_host_is_at_this_host(pods: Any, make_pool: MakePool) -> N
 
 
 def test_after_a_removal_a_home_range_comes_from_the_new_owners(pods: Any) -> None:
-    """The node gets the addresses of the removed owner too."""
+    """After a removal, a node gets the removed owner's part of its home range from the new owners."""
     pods.crash("c")
     pods.run(5)
     number = pods.ask("a", pod("k", wait_s=0.5), wait_s=1)
@@ -141,7 +141,7 @@ def test_after_a_removal_a_home_range_comes_from_the_new_owners(pods: Any) -> No
 
 
 def test_a_leaving_daemon_transfers_its_home_ranges(pods: Any) -> None:
-    """They go to other daemons with all its addresses."""
+    """A leaving daemon transfers its home ranges to other daemons with the rest of its addresses."""
     pods.allocate("a", "k", pod("k"))
     pods.answer("a", Release(key="k"))
     pods.run(10)

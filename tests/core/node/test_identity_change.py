@@ -50,7 +50,7 @@ def world(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
 
 
 def test_a_restored_key_keeps_its_address(world: Cluster) -> None:
-    """The earlier identity owns the address, and gives it to nobody."""
+    """A restored key keeps its address, which the earlier identity owns and transfers to nobody."""
     first = world.allocate("a", "vm")
     before = saved(world, "a")
     world.run(2)
@@ -65,7 +65,7 @@ def test_a_restored_key_keeps_its_address(world: Cluster) -> None:
 
 @pytest.mark.slow
 def test_lost_statements_cause_a_new_identity(world: Cluster) -> None:
-    """Other members know what the daemon has stated of its addresses, and its disk does not."""
+    """A daemon takes a new identity if other members know statements of it that its disk has lost."""
     before, was = saved(world, "a"), world.hosts["a"].peer
     given = {world.allocate("d", f"k{number}").addresses[0].range.start for number in range(220)}
     roll_back(world, "a", before)
@@ -86,7 +86,7 @@ def test_lost_statements_cause_a_new_identity(world: Cluster) -> None:
 
 @pytest.mark.parametrize("durable", [False, True])
 def test_a_lost_allocation_causes_a_new_identity(world: Cluster, durable: bool) -> None:
-    """The disk has lost only an allocation, and no other key gets its address."""
+    """A daemon whose disk lost only an allocation takes a new identity, and no other key gets the address."""
     world.allocate("a", "old")
     world.run(5)
     before = saved(world, "a")
@@ -102,7 +102,7 @@ def test_a_lost_allocation_causes_a_new_identity(world: Cluster, durable: bool) 
 
 @pytest.mark.parametrize("name", ["a", "d"], ids=["seed", "newcomer"])
 def test_a_disk_from_before_its_daemon_joined(world: Cluster, name: str) -> None:
-    """It has only the identity, as an image that was made too early. No address is allocated again."""
+    """No address is allocated twice with a disk that has only the identity, like an image made too early."""
     world.run(3)
     before = {world.allocate(name, f"k{number}").addresses[0].range for number in range(5)}
     world.run(3)
@@ -120,7 +120,7 @@ def test_a_disk_from_before_its_daemon_joined(world: Cluster, name: str) -> None
 
 
 def test_waiting_requests_are_refused_as_not_ready(world: Cluster) -> None:
-    """Later requests get their answer from the next identity."""
+    """An identity change rejects waiting requests as not ready, and the next identity serves later ones."""
     world.allocate("a", "before")
     world.run(2)
     before = saved(world, "a")
@@ -138,7 +138,7 @@ def test_waiting_requests_are_refused_as_not_ready(world: Cluster) -> None:
 
 
 def test_an_old_disk_does_not_revive_an_old_identity(world: Cluster) -> None:
-    """The daemon takes one that is later than all that it had."""
+    """A daemon with an old disk takes an identity that is later than all its previous identities."""
     first = saved(world, "a")
     world.allocate("a", "lost")
     world.run(2)
@@ -154,7 +154,7 @@ def test_an_old_disk_does_not_revive_an_old_identity(world: Cluster) -> None:
 
 
 def test_a_normal_restart_keeps_the_identity(world: Cluster) -> None:
-    """The daemon asks its witnesses before it serves."""
+    """A normal restart keeps the identity, and the daemon asks its witnesses before it serves."""
     own_identity = world.hosts["a"].peer
     for round_ in range(3):
         for number in range(5):
@@ -169,7 +169,7 @@ def test_a_normal_restart_keeps_the_identity(world: Cluster) -> None:
 
 
 def test_a_daemon_that_served_alone_learns_later_that_its_disk_is_old(world: Cluster) -> None:
-    """It learns so from the first witness that it reaches."""
+    """A daemon that served alone learns from the first witness that it reaches that its disk is old."""
     world.allocate("a", "before")
     world.run(2)
     before = saved(world, "a")
@@ -199,7 +199,11 @@ def test_the_wait_before_serving_alone_is_shown(world: Cluster) -> None:
 
 
 def test_a_seed_with_an_empty_store_that_served_alone_learns_it_later(world: Cluster) -> None:
-    """It allocates more than ever before, but its witnesses know its former marks."""
+    """
+    A seed that served alone with an empty store learns later that it has lost its disk.
+
+    It allocates more than ever before, but its witnesses know its former marks.
+    """
     world.allocate("a", "lost")
     world.run(3)
     identity = Identity(world.hosts["a"].peer)

@@ -71,14 +71,14 @@ def durable(cluster: Cluster, name: str, key: str, *wants: Want) -> tuple[int, .
 
 
 def leave(cluster: Cluster, name: str, wait_s: float = 20.0) -> None:
-    """Tell a daemon to leave, and wait until it has ended."""
+    """Tell a daemon to leave, and wait until it has exited."""
     answer = cluster.answer(name, Leave())
     assert isinstance(answer, LeaveProgress), answer
     wait(cluster, name, wait_s)
 
 
 def wait(cluster: Cluster, name: str, wait_s: float = 20.0) -> None:
-    """Wait until a daemon has ended by itself."""
+    """Wait until a daemon has exited on its own."""
     until = cluster.now + wait_s
     while name not in cluster.ended:
         assert cluster.now < until, cluster.answer(name, GetLeaveProgress())
@@ -107,7 +107,7 @@ def holders(cluster: Cluster, *names: str) -> dict[str, tuple[int, ...]]:
 
 
 def test_all_addresses_go_to_the_other_members(three: Cluster) -> None:
-    """The daemon has ended, owns nothing, and the others know that it has left."""
+    """After a leave, the daemon has exited and owns nothing, and the others know that it has left."""
     leave(three, "a")
     three.run(1)
 
@@ -121,7 +121,7 @@ def test_all_addresses_go_to_the_other_members(three: Cluster) -> None:
 
 
 def test_durable_allocations_are_transferred(three: Cluster) -> None:
-    """The same key has all its addresses at another daemon, and can be released there."""
+    """A durable allocation moves to another daemon with its key and addresses, and can be released there."""
     given = {f"k{n}": durable(three, "a", f"k{n}") for n in range(20)}
     both = (Want(Family.V4), Want(Family.V6))
     given |= {f"d{n}": durable(three, "a", f"d{n}", *both) for n in range(3)}
@@ -138,7 +138,7 @@ def test_durable_allocations_are_transferred(three: Cluster) -> None:
 
 
 def test_a_nodes_own_address_is_released(three: Cluster) -> None:
-    """The addresses that other nodes have for themselves stay."""
+    """A leaving node's own address is released, and the other nodes' own addresses stay."""
     for name in "ab":
         durable(three, name, node_key(name, "ipv4"))
     leave(three, "b")
@@ -148,7 +148,7 @@ def test_a_nodes_own_address_is_released(three: Cluster) -> None:
 
 
 def test_pods_keep_a_daemon_from_leaving(three: Cluster) -> None:
-    """The command is refused with the pod's key and address, and nothing changes."""
+    """A leave is rejected while a pod has an address. The refusal names its key and address."""
     three.allocate("a", "pod-1")
     answer = three.answer("a", Leave())
 
@@ -162,7 +162,7 @@ def test_pods_keep_a_daemon_from_leaving(three: Cluster) -> None:
 
 
 def test_a_plan_of_leaving_changes_nothing(three: Cluster) -> None:
-    """It shows all transfers before they happen, and leaving does just these."""
+    """A leave plan changes nothing, and shows exactly the transfers that the leave then makes."""
     durable(three, "a", "k")
     before = three.ring("a", V4)
     told = three.answer("a", GetLeaveProgress())
@@ -176,7 +176,7 @@ def test_a_plan_of_leaving_changes_nothing(three: Cluster) -> None:
 
 
 def test_a_leaving_daemon_allocates_nothing(three: Cluster) -> None:
-    """New and waiting requests are refused with a reason. A key that has addresses gets them again."""
+    """A leaving daemon rejects new and waiting requests with a reason, but repeats existing allocations."""
     three.drop = lambda name, _send: name == "a"
     held = durable(three, "a", "held")
     waiting = three.ask("a", Allocate("w", wants=(Want(Family.V4, within=(Range(0x0A0000F0, 0x0A0000F1),)),)))
@@ -193,7 +193,7 @@ def test_a_leaving_daemon_allocates_nothing(three: Cluster) -> None:
 
 
 def test_a_transferred_key_is_released_at_its_new_daemon(three: Cluster) -> None:
-    """The leaving daemon names that daemon, also after a crash."""
+    """A leaving daemon refers the release of a transferred key to its new daemon, even after a crash."""
     durable(three, "a", "k")
     three.cut = {"c"}
     three.answer("a", Leave())
@@ -210,7 +210,7 @@ def test_a_transferred_key_is_released_at_its_new_daemon(three: Cluster) -> None
 
 
 def test_the_only_daemon_cannot_leave(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """No other daemon can take its addresses."""
+    """The only daemon cannot leave, because no other daemon can take its addresses."""
     one = cluster()
     one.add("a", seeds="a", pools=(make_pool("blue", "10.0.0.0/24"),))
     one.run(1)
@@ -220,7 +220,7 @@ def test_the_only_daemon_cannot_leave(cluster: MakeCluster, make_pool: MakePool)
 
 
 def test_an_isolated_daemon_waits_to_leave(three: Cluster) -> None:
-    """It says so, and leaves when it can reach the others again."""
+    """An isolated daemon reports that it is waiting, and leaves when it can reach the others again."""
     three.cut = {"a"}
     three.answer("a", Leave())
     three.run(15)
@@ -234,7 +234,7 @@ def test_an_isolated_daemon_waits_to_leave(three: Cluster) -> None:
 
 
 def test_leaving_can_be_cancelled(three: Cluster) -> None:
-    """The daemon serves and gets addresses again, and may leave later."""
+    """After a leave is cancelled, the daemon serves and receives addresses again, and may leave later."""
     three.lose(Grant, of="a")
     three.answer("a", Leave())
     three.run(1)
@@ -251,7 +251,7 @@ def test_leaving_can_be_cancelled(three: Cluster) -> None:
 
 
 def test_members_that_missed_the_cancellation_learn_of_it(three: Cluster) -> None:
-    """They learn of it without asking."""
+    """Members that missed the cancellation of a leave learn of it without asking."""
     three.lose(LeaveCancelled, SpaceRequest)
     three.answer("a", Leave())
     three.run(0.2)
@@ -266,7 +266,7 @@ def test_members_that_missed_the_cancellation_learn_of_it(three: Cluster) -> Non
 
 
 def test_a_daemon_that_has_left_comes_back_with_a_new_identity(three: Cluster) -> None:
-    """It owns nothing before a client asks."""
+    """A daemon that has left returns with a new identity, and owns nothing until a client asks."""
     former = three.hosts["a"].peer
     leave(three, "a")
     three.start("a")
@@ -286,7 +286,7 @@ def test_a_daemon_that_has_left_comes_back_with_a_new_identity(three: Cluster) -
 
 @pytest.mark.slow
 def test_an_elector_waits_until_others_are_chosen(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Half of the electors are away. Without the last ones, no newcomer could be admitted."""
+    """With half of the electors down, an elector waits to leave, or no newcomer could be admitted."""
     it = cluster()
     it.form("abcd", make_pool("blue", "10.0.0.0/24"))
     it.run(2)
@@ -311,7 +311,7 @@ def test_an_elector_waits_until_others_are_chosen(cluster: MakeCluster, make_poo
 def test_electors_can_leave_one_after_the_other(
     cluster: MakeCluster, make_pool: MakePool, away: bool
 ) -> None:
-    """The others go on admitting newcomers, also if one did not hear that another has left."""
+    """After electors leave one by one, the rest still admit newcomers, even if one missed a departure."""
     it = cluster()
     it.form("abcd", make_pool("blue", "10.0.0.0/24"))
     it.run(10)
@@ -335,7 +335,7 @@ def test_electors_can_leave_one_after_the_other(
 
 
 def test_two_daemons_can_leave_together(three: Cluster) -> None:
-    """They transfer nothing to each other. All addresses end at the third one."""
+    """Two daemons that leave together transfer nothing to each other, and everything to the third."""
     durable(three, "a", "ka")
     durable(three, "b", "kb")
     three.ask("a", Leave())
@@ -388,7 +388,7 @@ def test_addresses_that_gossip_announces_wait_for_the_grant(three: Cluster) -> N
 
 
 def test_a_repeated_grant_restores_no_released_key(three: Cluster) -> None:
-    """The key was released at the receiver when the grant arrives again."""
+    """A repeated grant does not restore a key that was released at the receiver in the meantime."""
     durable(three, "a", "k")
     three.lose(GrantAck)
     three.answer("a", Leave())
@@ -405,7 +405,11 @@ def test_a_repeated_grant_restores_no_released_key(three: Cluster) -> None:
 
 
 def test_addresses_of_a_dead_leaver_cool_down(three: Cluster) -> None:
-    """It is unknown which of them were released just before. So all cool down after its removal."""
+    """
+    All addresses of a daemon that died while leaving cool down after its removal.
+
+    It is unknown which of them had just been released.
+    """
     for number in range(20):
         three.allocate("a", f"pod{number}")
     three.lose(Grant, of="a")
@@ -428,7 +432,7 @@ def test_addresses_of_a_dead_leaver_cool_down(three: Cluster) -> None:
 def test_a_grant_loses_only_what_its_pool_loses(
     three: Cluster, make_pool: MakePool, lost: type[Grant | GrantAck]
 ) -> None:
-    """If the pool shrinks while the grant is under way, all other addresses and keys arrive."""
+    """If the pool shrinks while a grant is in flight, all other addresses and keys arrive."""
     given = {key: durable(three, "a", key) for key in ("k1", "k2", "k3")}
     three.lose(lost)
     three.answer("a", Leave())
@@ -448,7 +452,11 @@ def test_a_grant_loses_only_what_its_pool_loses(
 
 
 def test_a_transferred_key_that_exists_is_renamed(three: Cluster) -> None:
-    """The receiver keeps both allocations. The new name says which daemon one of them comes from."""
+    """
+    If a transferred key already exists at the receiver, both allocations are kept.
+
+    One key is renamed to show which daemon it came from.
+    """
     mine = durable(three, "a", "dns")
     theirs = {name: durable(three, name, "dns") for name in "bc"}
     leave(three, "a")
@@ -484,7 +492,7 @@ def test_cooldowns_are_transferred(three: Cluster) -> None:
 
 
 def test_cooling_addresses_can_be_granted(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A member that finds no others gets them, knows that they are cooling, and uses them at once."""
+    """A member that finds no other addresses knowingly receives cooling ones, and uses them immediately."""
     two = cluster()
     two.form("ab", make_pool("blue", "10.0.0.0/29"))
     two.run(1)
@@ -505,7 +513,7 @@ def test_cooling_addresses_can_be_granted(cluster: MakeCluster, make_pool: MakeP
 
 
 def test_the_leave_command_can_be_repeated(three: Cluster) -> None:
-    """Nothing begins anew."""
+    """Repeating the leave command does not restart the leave."""
     three.answer("a", Leave())
     attempt = three.hosts["a"].node._manager.leaver._attempt
     assert isinstance(three.answer("a", Leave()), LeaveProgress)
@@ -523,7 +531,7 @@ def names_owner(send: Send, name: str) -> bool:
 
 
 def test_a_leaver_waits_for_grants_to_it(three: Cluster) -> None:
-    """It also transfers addresses that it has not heard of yet, even if their donor restarts."""
+    """A leaving daemon waits for grants that it has not heard of yet, even if their donor restarts."""
     theirs = next(run for run in three.ring("a", V4).runs if run.owner.name == "b")
     three.drop = lambda name, send: name == "b" and names_owner(send, "a")
     wanted = Allocate("k", wants=(Want(Family.V4, within=(Range(theirs.start, theirs.start + 1),)),))
@@ -544,7 +552,11 @@ def test_a_leaver_waits_for_grants_to_it(three: Cluster) -> None:
 
 
 def test_allocations_of_a_dead_leaver_are_lost(three: Cluster) -> None:
-    """Others own its addresses. The grants with its allocations were not sent."""
+    """
+    If a daemon dies before its grants arrive, their addresses have new owners but count as unreachable.
+
+    The allocations in these grants are lost.
+    """
     three.lose(Grant, of="a")
     theirs = sum(run.stop - run.start for run in three.ring("a", V4).runs if run.owner.name == "a")
     three.answer("a", Leave())
@@ -557,7 +569,7 @@ def test_allocations_of_a_dead_leaver_are_lost(three: Cluster) -> None:
 
 
 def test_a_leaver_gets_no_addresses(three: Cluster) -> None:
-    """A member that knows of the leaving refuses its requests, also after a restart and late messages."""
+    """A member refuses the requests of a daemon that is leaving, even after a restart and late messages."""
     three.cut = {"c"}
     three.answer("a", Leave())
     three.run(0.2)
@@ -631,7 +643,7 @@ def no_two_own(world: Cluster) -> None:
 
 
 def test_a_leaver_transfers_an_address_to_its_user(three: Cluster) -> None:
-    """The address stays with the key that uses it, and no other key gets it."""
+    """A leaving daemon transfers an address to the daemon that uses it, so no other key gets it."""
     held = durable(three, "c", "dns")[0]
     three.crash("c")
     three.run(5)
@@ -651,7 +663,11 @@ def test_a_leaver_transfers_an_address_to_its_user(three: Cluster) -> None:
 
 
 def test_keys_transferred_to_a_removed_daemon_can_ask_again(three: Cluster) -> None:
-    """The leaver was told to stay, and the receiver was removed. This also holds after a restart."""
+    """
+    Keys that were transferred to a removed receiver can ask again after the leave is cancelled.
+
+    This also holds after a restart.
+    """
     for number in range(6):
         durable(three, "a", f"k{number}")
     three.drop = lambda name, send: name == "a" and send.target.host == "c"
@@ -673,7 +689,7 @@ def test_keys_transferred_to_a_removed_daemon_can_ask_again(three: Cluster) -> N
 
 
 def test_a_key_is_not_released_while_its_grant_is_under_way(three: Cluster) -> None:
-    """Its new daemon may not know it yet, so a release there would have no effect."""
+    """A key is not released while its grant is in flight, because its new daemon may not know it yet."""
     durable(three, "a", "dns")
     three.lose(Grant, of="a")
     three.ask("a", Leave(), wait_s=0.1)
@@ -685,7 +701,7 @@ def test_a_key_is_not_released_while_its_grant_is_under_way(three: Cluster) -> N
 
 
 def test_late_messages_of_an_earlier_attempt_are_ignored(three: Cluster) -> None:
-    """The daemon was told to leave, to stay, and to leave. The first two messages arrive last."""
+    """After leave, stay and leave again, late messages from the first two commands are ignored."""
     three.lose(Grant, of="a")
     three.ask("a", Leave(), wait_s=0.05)
     three.answer("a", Stay())
@@ -701,7 +717,7 @@ def test_late_messages_of_an_earlier_attempt_are_ignored(three: Cluster) -> None
 
 @pytest.mark.parametrize("seed", range(6))
 def test_an_unsent_key_returns_with_its_daemon(seed: int, cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A daemon that was removed while leaving is back, and still has it, at an address of another owner."""
+    """A daemon that was removed while leaving returns with its unsent key, at another owner's address."""
     it = formed(cluster(seed), make_pool)
     held = durable(it, "a", "dns")
     it.lose(Grant, of="a")
@@ -717,7 +733,7 @@ def test_an_unsent_key_returns_with_its_daemon(seed: int, cluster: MakeCluster, 
 
 
 def test_a_foreign_address_of_the_node_itself_is_no_obstacle(three: Cluster) -> None:
-    """That of a pod would be one, and would be named."""
+    """The node's own foreign address does not block a leave, but any other does, and is named."""
     starts = [*durable(three, "a", "routes/a/ipv4"), *durable(three, "a", "claim")]
     taken = [
         Run(start, start + 1, Token(0, 1000), three.hosts["b"].peer, Peer("decision", 1))

@@ -28,7 +28,7 @@ from weaveipam.core.state.settings import AllocationSettings
 
 V4 = RingId("default", Family.V4)
 LATER_S = 10.0
-"""Until an elector has looked for those who have left, and all have agreed."""
+"""The time until an elector has checked for members that have left, and all have agreed."""
 
 
 def state(world: Cluster, name: str) -> Any:
@@ -37,14 +37,14 @@ def state(world: Cluster, name: str) -> Any:
 
 
 def leave(world: Cluster, name: str, wait_s: float = 20.0) -> None:
-    """Let a daemon leave, and wait until it has ended."""
+    """Let a daemon leave, and wait until it has exited."""
     answer = world.answer(name, Leave())
     assert isinstance(answer, LeaveProgress), answer
     wait(world, name, wait_s)
 
 
 def wait(world: Cluster, name: str, wait_s: float = 20.0) -> None:
-    """Wait until a daemon has ended by itself."""
+    """Wait until a daemon has exited on its own."""
     until = world.now + wait_s
     while name not in world.ended:
         assert world.now < until, world.answer(name, GetLeaveProgress())
@@ -86,7 +86,7 @@ def says(send: Send, kind: type) -> bool:
 
 
 def test_decisions_do_not_wait_for_a_daemon_that_has_left(three: Cluster, make_pool: MakePool) -> None:
-    """It is soon on no roster, and later decisions need no answer from it."""
+    """A daemon that has left is soon on no roster, and later decisions do not wait for it."""
     gone = three.hosts["a"].peer
     leave(three, "a")
     three.run(LATER_S)
@@ -104,7 +104,7 @@ def test_decisions_do_not_wait_for_a_daemon_that_has_left(three: Cluster, make_p
 
 @pytest.mark.parametrize("used", [False, True])
 def test_the_next_identity_reports_that_the_last_one_has_left(three: Cluster, *, used: bool) -> None:
-    """So a daemon that is restarted at once leaves no identity to remove by hand."""
+    """The next identity reports that the last one has left, so a quick restart needs no manual removal."""
     gone = three.hosts["a"].peer
     leave(three, "a")
     three.start("a")
@@ -125,7 +125,7 @@ def test_the_next_identity_reports_that_the_last_one_has_left(three: Cluster, *,
 
 
 def test_decisions_do_not_wait_for_a_daemon_that_is_back(three: Cluster, make_pool: MakePool) -> None:
-    """A kubelet restarts a daemon as soon as it has left."""
+    """Decisions do not wait for a daemon that a kubelet has restarted as soon as it left."""
     gone = three.hosts["a"].peer
     leave(three, "a")
     three.start("a")
@@ -139,7 +139,7 @@ def test_decisions_do_not_wait_for_a_daemon_that_is_back(three: Cluster, make_po
 
 
 def test_a_running_decision_drops_a_daemon_that_has_left(three: Cluster, make_pool: MakePool) -> None:
-    """It waited for that daemon when it left."""
+    """A decision in progress stops waiting for a daemon that has left."""
     leave(three, "a")
     three.start("a")
     three.run(0.5)
@@ -150,7 +150,7 @@ def test_a_running_decision_drops_a_daemon_that_has_left(three: Cluster, make_po
 
 
 def test_the_only_elector_leaves_after_another_is_chosen(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Otherwise newcomers could not be admitted."""
+    """The only elector leaves only after another is chosen, or newcomers could not be admitted."""
     world = cluster()
     pools = (make_pool("p", "10.0.0.0/24"),)
     world.add("a", seeds="a", pools=pools)
@@ -166,7 +166,11 @@ def test_the_only_elector_leaves_after_another_is_chosen(cluster: MakeCluster, m
 
 
 def test_the_only_elector_waits_while_no_other_answers(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """It decides alone and stays the elector. It must not do that again after each input."""
+    """
+    The only elector waits to leave while no other member responds.
+
+    It decides alone and stays the elector, but must not repeat that decision after each input.
+    """
     world = cluster()
     world.add("a", seeds="a", pools=(make_pool("p", "10.0.0.0/24"),))
     world.add("b", join="a")
@@ -183,7 +187,7 @@ def test_the_only_elector_waits_while_no_other_answers(cluster: MakeCluster, mak
 
 
 def test_the_next_identity_starts_without_promises(three: Cluster) -> None:
-    """It is not admitted, and not bound by what the last one promised."""
+    """The next identity is not admitted, and is not bound by the previous identity's promises."""
     durable(three, "a", "k")
     former = three.hosts["a"].peer
     leave(three, "a")
@@ -204,7 +208,7 @@ def test_the_next_identity_starts_without_promises(three: Cluster) -> None:
 
 
 def test_a_leaver_transfers_nothing_to_unadmitted_members(three: Cluster) -> None:
-    """They do not keep it from leaving either."""
+    """Unadmitted members receive nothing from a leaving daemon, and do not keep it from leaving."""
     three.drop = lambda name, send: name == "d" and says(send, AdmissionRequest)
     three.add("d", join="a")
     three.run(2)
@@ -216,7 +220,7 @@ def test_a_leaver_transfers_nothing_to_unadmitted_members(three: Cluster) -> Non
 
 
 def test_a_removed_leaver_keeps_allocations_that_did_not_arrive(three: Cluster) -> None:
-    """Its next identity has them, and is granted their addresses."""
+    """A daemon removed while leaving keeps undelivered allocations, and regains their addresses."""
     held = durable(three, "a", "k")
     three.drop = lambda name, send: name == "a" and says(send, Grant)
     three.answer("a", Leave())
@@ -234,7 +238,7 @@ def test_a_removed_leaver_keeps_allocations_that_did_not_arrive(three: Cluster) 
 
 
 def test_a_removed_receiver_does_not_stop_the_leaver(three: Cluster) -> None:
-    """Its open grants return to the leaver, which transfers or releases them."""
+    """A removed receiver's open grants return to the leaving daemon, which transfers or releases them."""
     given = {f"k{n}": durable(three, "a", f"k{n}") for n in range(12)}
     three.drop = lambda name, send: name == "a" and says(send, Grant)
     three.answer("a", Leave())
@@ -258,7 +262,11 @@ def test_a_removed_receiver_does_not_stop_the_leaver(three: Cluster) -> None:
 def test_a_daemon_that_left_while_the_first_elector_was_away_is_removed(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
-    """That elector never hears of it, and would wait for it in every decision."""
+    """
+    A daemon that left while the first elector was down is removed.
+
+    That elector never hears of the leave, and would wait for the daemon in every decision.
+    """
     world = cluster()
     world.form("abcde", make_pool("p", "10.0.0.0/24"))
     world.run(2)
@@ -273,7 +281,11 @@ def test_a_daemon_that_left_while_the_first_elector_was_away_is_removed(
 
 
 def test_keys_that_a_receiver_passed_on_do_not_return(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """The leaver crashed before their acknowledgement. The ring shows that they have arrived."""
+    """
+    Keys that a receiver has passed on do not return to a leaving daemon that missed their acknowledgement.
+
+    The daemon had crashed, but the ring shows that the keys have arrived.
+    """
     world = cluster()
     world.form("abcde", make_pool("p", "10.0.0.0/24"))
     world.run(2)

@@ -46,7 +46,7 @@ def losses(it: Cluster) -> list[tuple[str, str]]:
 
 @pytest.mark.parametrize("has_records", [False, True])
 def test_scaling_down_is_no_loss(*, has_records: bool) -> None:
-    """Nodes vanish one after the other, also after the others have restarted."""
+    """No loss is reported when nodes vanish one after the other, even after the others have restarted."""
     it = formed("abc", "de")
     if has_records:
         it.allocate("e", "vm", VM)
@@ -60,7 +60,7 @@ def test_scaling_down_is_no_loss(*, has_records: bool) -> None:
 
 @pytest.mark.parametrize(("seeds", "joiners", "lost"), [("a", "b", "a"), ("abc", "", "ac")])
 def test_lost_electors_with_only_pods_are_no_loss(seeds: str, joiners: str, lost: str) -> None:
-    """The survivor would have received their records."""
+    """Lost electors with only pods are no loss, because the survivor would have received their records."""
     it = formed(seeds, joiners)
     lose(it, lost, "b", "b")
 
@@ -68,7 +68,7 @@ def test_lost_electors_with_only_pods_are_no_loss(seeds: str, joiners: str, lost
 
 
 def test_lost_electors_are_reported_once_if_the_cluster_has_records() -> None:
-    """Neither a restart nor a new member reports the removal again."""
+    """Lost electors are reported once if the cluster has records, and not again after a restart or a join."""
     it = formed("abc")
     it.allocate("a", "vm", VM)
     lose(it, "ac", "b", "b")
@@ -81,7 +81,7 @@ def test_lost_electors_are_reported_once_if_the_cluster_has_records() -> None:
 
 
 def test_the_only_elector_is_lost_while_its_standby_is_down() -> None:
-    """The survivor has no record, but it cannot have received any."""
+    """Losing the only elector is reported if its standby was down, and so could not receive records."""
     it = formed("a", "b")
     it.crash("b")
     it.allocate("a", "vm", VM)
@@ -93,7 +93,7 @@ def test_the_only_elector_is_lost_while_its_standby_is_down() -> None:
 
 
 def test_a_leave_is_no_loss() -> None:
-    """The daemon hands over its addresses."""
+    """A leave is not reported as a loss, because the daemon hands over its addresses."""
     it = formed("abc")
     it.answer("c", Release("pod"))
     it.answer("c", Leave())
@@ -104,7 +104,7 @@ def test_a_leave_is_no_loss() -> None:
 
 
 def test_a_removal_before_replication_began_is_reported() -> None:
-    """While decisions need all members, the electors store no records."""
+    """A removal is reported while decisions need all members, because electors then store no records."""
     it = formed("abc")
     it.upgrade_from_0_1()
     it.crash("c")
@@ -114,7 +114,11 @@ def test_a_removal_before_replication_began_is_reported() -> None:
 
 
 def test_a_removal_is_reported_if_it_is_the_first_input_after_a_restart() -> None:
-    """The driver submits the packets that have arrived before it fires the first timer."""
+    """
+    A removal is reported even if it is the first input after a restart.
+
+    The driver submits the packets that have arrived before it fires the first timer.
+    """
     it = formed("abc")
     it.upgrade_from_0_1()
     it.crash("c")
@@ -136,7 +140,7 @@ def test_a_removal_is_reported_if_it_is_the_first_input_after_a_restart() -> Non
 
 
 def test_a_stateful_pod_that_moves_after_a_removal_is_no_loss() -> None:
-    """Its name keeps the address."""
+    """A stateful pod that moves after a removal is no loss, because its name keeps the address."""
     it = formed("abc")
     request = Allocate("web", sticky=True, name="web-0")
     had = it.allocate("c", "web", request).given

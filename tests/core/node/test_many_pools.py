@@ -106,7 +106,7 @@ def test_costs_do_not_grow_with_the_pools() -> None:
 
 
 def test_a_large_configuration_goes_only_to_a_member_that_stays_behind() -> None:
-    """A late message costs no configuration, and a member that was off gets it."""
+    """A large configuration is sent to a member that was down, but not in reply to a late message."""
     cluster = crowded(2 * SHARED_AT_ONCE_MAX)
     cluster.delay = lambda name, send: 0.5 * (name == "c" and isinstance(messages(send)[0], Decided))
     node = cluster.running("c")
@@ -123,7 +123,7 @@ def test_a_large_configuration_goes_only_to_a_member_that_stays_behind() -> None
 
 
 def drawn(name: str, rng: Random) -> Pool:
-    """A pool among few addresses, so that it often touches, overlaps or contains others."""
+    """Returns a random pool among few addresses, so that it often touches, overlaps or contains others."""
 
     def part(addresses: Range, family: Family = Family.V4) -> PoolRange:
         out, kept = (Range(at, at + 1) for at in rng.sample(range(addresses.start, addresses.stop), 2))
@@ -170,7 +170,7 @@ def layout(pools: Pools) -> object:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_changes_lead_to_the_state_of_a_start(seed: int) -> None:
-    """After any changes among allocations, indexes, accounts and disk are those that all pools imply."""
+    """After any pool changes and allocations, the indexes, counts and disk match a fresh start."""
     rng, cluster = Random(seed), Cluster(seed)
     cluster.form("ab")
     cluster.run(3)
@@ -200,7 +200,7 @@ def test_changes_lead_to_the_state_of_a_start(seed: int) -> None:
 
 @pytest.mark.slow
 def test_refills_of_many_small_pools_share_their_wake_ups() -> None:
-    """Pools in which no member has addresses to spare do not each wake the daemon."""
+    """Refills of many small pools without spare addresses do not each wake the daemon."""
     cluster = Cluster()
     cluster.form("abc", *(plain(f"p{number:03}", number << 7, 4) for number in range(MANY)))
     cluster.run(5)
@@ -212,7 +212,7 @@ def test_refills_of_many_small_pools_share_their_wake_ups() -> None:
 
 @pytest.mark.slow
 def test_a_change_of_one_ring_does_not_compare_all() -> None:
-    """While one ring changes, the others are compared in turns. After that, all are compared at once."""
+    """While one ring changes, the others are compared in turns. After that, all are compared together."""
     pools = [replace(plain(f"p{n:03}", 0), network=f"n{n}") for n in range(3 * RINGS_IN_TURN - 1)]
     cluster = Cluster()
     cluster.form("abc", plain("busy", 0), *pools)

@@ -13,7 +13,7 @@ from weaveipam.core.protocol.values import Endpoint
 
 OTHERS = ("b", "c", "d")
 SOON_S = 15.0
-"""In which a member that does not answer is dead to all."""
+"""The time within which all members declare an unresponsive member dead."""
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def places(world: Cluster, of: str, seen_by: str) -> set[str]:
 
 
 def test_peers_learn_a_new_endpoint(world: Cluster) -> None:
-    """They accept it when the old one does not answer, and the daemon keeps its identity."""
+    """Peers accept a daemon's new endpoint once the old one does not respond, and it keeps its identity."""
     identity = world.hosts["a"].peer
     world.readdress("a", "x")
     world.run(SOON_S)
@@ -50,7 +50,7 @@ def test_peers_learn_a_new_endpoint(world: Cluster) -> None:
 
 
 def test_the_last_endpoint_counts(world: Cluster) -> None:
-    """A daemon moves away and back."""
+    """If a daemon moves to another endpoint and back, its peers end up with the last endpoint."""
     for to in ("x", "a", "y", "x", "a"):
         (now_at,) = set(world.hosts) - set(OTHERS)
         world.readdress(now_at, to)
@@ -63,7 +63,7 @@ def test_the_last_endpoint_counts(world: Cluster) -> None:
 
 
 def test_two_daemons_can_swap_addresses(world: Cluster) -> None:
-    """Neither counts as a copy of the other."""
+    """Two daemons can swap addresses, and neither counts as a copy of the other."""
     first, second = world.hosts.pop("a"), world.hosts.pop("b")
     for host, to in ((first, "b"), (second, "a")):
         host.settings = replace(host.settings, endpoint=Endpoint(to, 1))
@@ -79,7 +79,7 @@ def test_two_daemons_can_swap_addresses(world: Cluster) -> None:
 
 @pytest.mark.slow
 def test_most_daemons_can_move(world: Cluster) -> None:
-    """They find each other through those that have not moved yet."""
+    """If most daemons move, they find each other through those that have not moved yet."""
     for host, to in (("a", "w"), ("b", "x"), ("c", "y"), ("d", "z")):
         world.readdress(host, to)
         world.run(SOON_S)
@@ -89,7 +89,7 @@ def test_most_daemons_can_move(world: Cluster) -> None:
 
 @pytest.mark.slow
 def test_peers_learn_a_new_endpoint_under_loss(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """One packet in ten is lost."""
+    """Peers learn a daemon's new endpoint even if one packet in ten is lost."""
     made = cluster(7, loss=0.1)
     made.form("abcd", make_pool("blue", "10.0.0.0/24"))
     made.run(8)
@@ -118,7 +118,7 @@ def test_a_copy_cannot_pretend_to_have_moved(world: Cluster) -> None:
 
 @pytest.mark.slow
 def test_a_copy_that_served_is_detected_when_it_moves(world: Cluster) -> None:
-    """The original still answers at the old endpoint."""
+    """A copy that has served is detected when it moves, because the original responds at the old endpoint."""
     host = world.hosts["a"]
     settings = replace(host.settings, endpoint=Endpoint("e", 1))
     world.hosts["e"] = type(host)(settings, host.peer, dict(host.disk))
@@ -137,7 +137,7 @@ def test_a_copy_that_served_is_detected_when_it_moves(world: Cluster) -> None:
 
 @pytest.mark.slow
 def test_addresses_swapped_while_daemons_were_down(world: Cluster) -> None:
-    """After a restart, both daemons serve with their identities, and no name counts as in use."""
+    """Two daemons whose addresses were swapped while they were down keep their identities and serve."""
     identities = {name: world.hosts[name].peer for name in "ab"}
     for name in "ab":
         world.crash(name)

@@ -86,7 +86,11 @@ def nodes(cluster: MakeCluster, make_pool: MakePool) -> Nodes:
 @pytest.mark.parametrize("first", [SOURCE, TARGET])
 @pytest.mark.parametrize("pause", [0.0, 5.0])
 async def test_a_machine_keeps_its_address(nodes: Nodes, target: str, first: str, pause: float) -> None:
-    """This holds on one node and on two, whichever pod ends first. No other pod gets the address."""
+    """
+    A moving machine keeps its address, on one node or two, whichever pod ends first.
+
+    No other pod gets the address.
+    """
     places = {SOURCE: "a", TARGET: target}
     address = await nodes.add("a", SOURCE)
     assert address == await nodes.add(target, TARGET)
@@ -111,7 +115,7 @@ async def test_a_machine_keeps_its_address(nodes: Nodes, target: str, first: str
 @pytest.mark.parametrize("order", ["ab", "ba"])
 @pytest.mark.parametrize("pause", [0.0, 0.05, 1.0])
 async def test_a_machine_can_restart_on_a_third_node_at_once(nodes: Nodes, order: str, pause: float) -> None:
-    """The owner does not keep the address reserved, even if all daemons were restarted meanwhile."""
+    """A machine can restart on a third node immediately, even if all daemons were restarted meanwhile."""
     pods = {"a": SOURCE, "b": TARGET}
     (address,) = {await nodes.add(node, pod) for node, pod in pods.items()}
     for node in "abc":
@@ -128,7 +132,7 @@ async def test_a_machine_can_restart_on_a_third_node_at_once(nodes: Nodes, order
 
 @pytest.mark.parametrize("order", list(permutations("abc")))
 async def test_a_machine_moves_on_before_its_pods_are_gone(nodes: Nodes, order: tuple[str, ...]) -> None:
-    """The machine has a pod on each of three nodes. They end in any order."""
+    """A machine keeps its address while it has a pod on each of three nodes, which end in any order."""
     pods = dict(zip("abc", (SOURCE, TARGET, THIRD), strict=True))
     given = {await nodes.add(node, pod) for node, pod in pods.items()}
     nodes.it.run(1)
@@ -144,7 +148,7 @@ async def test_a_machine_moves_on_before_its_pods_are_gone(nodes: Nodes, order: 
 
 
 async def test_a_machine_moves_back(nodes: Nodes) -> None:
-    """The first pod still exists when the machine returns to its node."""
+    """A machine can move back to a node on which its first pod still exists."""
     address = await nodes.add("a", SOURCE)
     assert address == await nodes.add("b", TARGET)
     assert address == await nodes.add("a", THIRD)
@@ -156,7 +160,7 @@ async def test_a_machine_moves_back(nodes: Nodes) -> None:
 
 
 async def test_the_old_host_can_go_after_a_move(nodes: Nodes) -> None:
-    """The new host owns the address, so the machine can move again while the old host is down."""
+    """After a move the new host owns the address, so the machine can move on with the old host down."""
     address = await nodes.add("a", SOURCE)
     assert address == await nodes.add("b", TARGET)
     await nodes.delete("a", SOURCE)
@@ -168,7 +172,7 @@ async def test_the_old_host_can_go_after_a_move(nodes: Nodes) -> None:
 
 
 async def test_a_source_that_is_unreachable_is_waited_for(nodes: Nodes) -> None:
-    """The target gets no other address. The runtime repeats its call until the source's daemon is back."""
+    """While the source is unreachable, the target gets no other address, and the runtime keeps retrying."""
     address = await nodes.add("a", SOURCE)
     nodes.it.run(1)
     nodes.it.cut = {"a"}
@@ -183,7 +187,7 @@ async def test_a_source_that_is_unreachable_is_waited_for(nodes: Nodes) -> None:
 
 
 async def test_a_source_that_is_lost_for_good_is_removed(nodes: Nodes) -> None:
-    """The target keeps the address, because the machine uses it."""
+    """If a permanently lost source is removed, the target keeps the address, because the machine uses it."""
     address = await nodes.add("a", SOURCE)
     assert address == await nodes.add("b", TARGET)
     nodes.it.run(1)
@@ -198,7 +202,7 @@ async def test_a_source_that_is_lost_for_good_is_removed(nodes: Nodes) -> None:
 
 @pytest.mark.parametrize("down", ["a", "b", "ab"])
 async def test_containers_are_remembered(nodes: Nodes, down: str) -> None:
-    """Daemons are killed and restarted while a machine moves. Each pod counts until it is deleted."""
+    """Each pod of a moving machine counts until it is deleted, even if daemons are killed and restarted."""
     address = await nodes.add("a", SOURCE)
     assert address == await nodes.add("b", TARGET)
     assert address == await nodes.add("b", THIRD)
@@ -233,7 +237,7 @@ async def test_a_lost_deletion_is_made_up_for(nodes: Nodes) -> None:
 
 
 async def test_a_moving_machine_gets_no_other_address(nodes: Nodes) -> None:
-    """This also holds if its network has other addresses now. The runtime gets the reason."""
+    """A moving machine gets no other address, even if its network has changed, and the error says why."""
     address = await nodes.add("a", SOURCE)
     other = {**STICKY, "ranges": [[{"subnet": "10.0.0.0/29", "rangeStart": "10.0.0.5"}]]}
     assert address < "10.0.0.5"
@@ -258,7 +262,7 @@ async def test_nobody_else_uses_a_machines_address(nodes: Nodes) -> None:
 
 
 def test_a_reboot_ends_the_use_by_pods_of_the_host(nodes: Nodes) -> None:
-    """The machine's name keeps the address, and the pod on the other host goes on using it."""
+    """A reboot ends only that host's use of the address, which the name and the other host's pod keep."""
     first, second = (
         Allocate(f"cni/net/{pod}/eth0", sticky=True, sticky_name=NAME, shared=True, boot="1")
         for pod in (SOURCE, TARGET)
@@ -314,7 +318,11 @@ async def test_a_full_node_takes_no_machine(cluster: MakeCluster, make_pool: Mak
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 async def test_a_machine_moves_at_random(cluster: MakeCluster, make_pool: MakePool, seed: int) -> None:
-    """Pods start and end on three nodes, daemons are killed, and some seeds also lose packets."""
+    """
+    A machine keeps its address while its pods start and end randomly on three nodes.
+
+    Daemons are killed, and some seeds also lose packets.
+    """
     rng = Random(seed)
     nodes = Nodes(cluster(seed, loss=0.2 * (seed % 2)), make_pool)
     risk = 0.0
@@ -345,7 +353,7 @@ async def test_a_machine_moves_at_random(cluster: MakeCluster, make_pool: MakePo
 async def test_an_ipv6_address_that_follows_its_machine_is_not_free(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
-    """It arrives in the same ring as the address of its name."""
+    """An IPv6 address that follows its machine is not free, although it shares a ring with its name."""
     nodes = Nodes(cluster(), make_pool, "fd00::/125")
     address = await nodes.add("a", SOURCE)
     await nodes.add("b", TARGET)

@@ -14,7 +14,11 @@ DRAINING = parse_pool({"name": "pods", "ranges": ["10.1.0.0/24", "fd00::/120"], 
 
 
 def test_a_sticky_pod_follows_an_added_and_a_removed_family(cluster: MakeCluster) -> None:
-    """It keeps its IPv4 address on any node, and no longer blocks the removal of the IPv6 range."""
+    """
+    A recreated sticky pod follows its pool's families, and keeps its IPv4 address on any node.
+
+    It then no longer blocks the removal of the IPv6 range.
+    """
     made = cluster(1)
     made.form("abc", SINGLE)
     made.run(5)

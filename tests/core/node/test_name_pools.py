@@ -1,4 +1,4 @@
-"""Names need no preparation, and users do not meet the pool that the daemons create for them."""
+"""Names need no setup, and users never see the pool that the daemons create for them."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def pools_at(made: Cluster, name: str) -> list[str]:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_all_daemons_need_it_at_once(cluster: MakeCluster, make_pool: MakePool, seed: int) -> None:
-    """Each of the first requests is answered within two seconds, and a key has one address."""
+    """Concurrent first requests at all daemons succeed within two seconds, with one address per key."""
     made, names = cluster(seed), "abcdefghij"
     made.form(names, make_pool("p", "10.0.0.0/22"))
     made.run(5)
@@ -67,7 +67,7 @@ def test_all_daemons_need_it_at_once(cluster: MakeCluster, make_pool: MakePool, 
 
 
 def test_the_refusal_says_that_a_decision_is_missing(three: Cluster) -> None:
-    """The next request succeeds when the members are back."""
+    """If the name pool cannot be decided, the refusal says so. A retry succeeds when the members are back."""
     three.crash("b")
     three.crash("c")
     refusal = three.answer("a", replace(sticky("db"), wait_s=20.0), wait_s=21)
@@ -80,7 +80,7 @@ def test_the_refusal_says_that_a_decision_is_missing(three: Cluster) -> None:
 
 
 def test_no_answer_shows_it(three: Cluster) -> None:
-    """That is also so for the counts of addresses whose owner is away."""
+    """No response shows the automatic name pool, not even in the counts of unreachable addresses."""
     for name in "abc":
         three.allocate(name, name, sticky(name))
     three.crash("c")
@@ -103,7 +103,11 @@ def test_no_answer_shows_it(three: Cluster) -> None:
 
 
 def test_an_operators_pool_takes_its_place(three: Cluster) -> None:
-    """The names stay, also after a restart. When that pool is deleted, names still work."""
+    """
+    An operator's name pool replaces the automatic one, and the names stay, even after a restart.
+
+    Names still work when that pool is deleted.
+    """
     first = three.allocate("a", "db", sticky("db"))
     assert isinstance(three.answer("b", ChangePool("names", None, OWN)), PoolChanged)
     three.crash("a")
@@ -123,7 +127,7 @@ def test_an_operators_pool_takes_its_place(three: Cluster) -> None:
 
 
 def test_no_pool_takes_its_place_that_excludes_a_name(three: Cluster) -> None:
-    """The name would be lost."""
+    """A pool that excludes an existing name cannot replace the automatic pool, as the name would be lost."""
     three.allocate("a", "db", sticky("db"))
     most = replace(OWN.ranges[0], excluded=(Range(NAMES.start, NAMES.stop - 1),))
 
@@ -131,7 +135,7 @@ def test_no_pool_takes_its_place_that_excludes_a_name(three: Cluster) -> None:
 
 
 def test_it_goes_with_its_network(three: Cluster, make_pool: MakePool) -> None:
-    """A network of the same name has names again."""
+    """The automatic pool is deleted with its network, and a new network of that name has names again."""
     red = replace(make_pool("r", "10.0.0.0/24"), network="red")
     for _ in range(2):
         three.answer("a", ChangeNetwork("red", exists=True))
@@ -148,7 +152,7 @@ def test_it_goes_with_its_network(three: Cluster, make_pool: MakePool) -> None:
 
 
 def test_it_is_a_pool_that_an_operator_could_write() -> None:
-    """So earlier releases can show and delete it."""
+    """The automatic pool is one that an operator could write, so earlier releases can show and delete it."""
     for network in ("default", "n" * 63):
         table = {"name": automatic_name(network), "network": network, "ranges": ["100::/64"]}
 

@@ -87,7 +87,7 @@ def test_a_name_gets_its_addresses_again_at_any_node(three: Cluster, later: str)
 
 
 def test_addresses_kept_for_a_name_go_to_no_other(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """If all others are in use, the pool is exhausted."""
+    """Addresses that are kept for a name go to no other key, even if the pool is otherwise exhausted."""
     it = formed(cluster(), make_pool, blue="10.0.0.0/29")
     first = given(it, "a", sticky("pod-1"))
     it.answer("a", Release("pod-1"))
@@ -102,7 +102,7 @@ def test_addresses_kept_for_a_name_go_to_no_other(cluster: MakeCluster, make_poo
 
 @pytest.mark.parametrize("node", ["a", "b"])
 def test_a_name_has_one_user(three: Cluster, node: str) -> None:
-    """While a key uses its addresses, another key with the name is refused, at any node."""
+    """While a key uses a name's addresses, another key with that name is rejected, at any node."""
     given(three, "a", sticky("pod-1"))
     refusal = three.answer(node, sticky("pod-2"))
 
@@ -112,7 +112,7 @@ def test_a_name_has_one_user(three: Cluster, node: str) -> None:
 
 
 def test_a_name_at_an_isolated_node_waits(three: Cluster) -> None:
-    """The request ends with the name of that node, or is served when the partition ends in time."""
+    """A request for an isolated node's name fails, naming that node, unless the partition ends in time."""
     first = given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     three.run(1)
@@ -151,7 +151,7 @@ def test_a_name_waits_for_its_grant(three: Cluster) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("restarts", [False, True])
 def test_the_address_of_a_moving_name_goes_to_no_other_key(three: Cluster, restarts: bool) -> None:
-    """The receiver hears of the address from others, and the grant takes far longer than a cooldown."""
+    """A moving name's address goes to no other key, even if the grant lags gossip by over a cooldown."""
     first = given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     three.lose(Grant, of="a")
@@ -171,7 +171,7 @@ def test_the_address_of_a_moving_name_goes_to_no_other_key(three: Cluster, resta
 
 @pytest.mark.slow
 def test_two_nodes_ask_for_one_name(three: Cluster) -> None:
-    """One gets it, and the other refuses its client and names the first."""
+    """If two nodes ask for one name, one gets it, and the other rejects its client and names the first."""
     given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     three.drop = lambda name, send: name == "a" and says(send, Grant)
@@ -186,7 +186,7 @@ def test_two_nodes_ask_for_one_name(three: Cluster) -> None:
 
 
 def test_check_finds_nothing_wrong_while_a_name_moves(three: Cluster) -> None:
-    """Awaited addresses count at no node."""
+    """`check` finds no problem while a name moves, because awaited addresses count at no node."""
     given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     three.drop = lambda name, send: name == "a" and says(send, Grant)
@@ -197,7 +197,7 @@ def test_check_finds_nothing_wrong_while_a_name_moves(three: Cluster) -> None:
 
 
 def test_each_daemon_keeps_free_name_addresses(three: Cluster) -> None:
-    """Defragmenting does not give all of them to one daemon, as the others need some for new names."""
+    """Defragmentation leaves free name addresses at each daemon, because each needs some for new names."""
     three.run(60)
     ring = three.ring("a", RingId("default", Family.V6))
 
@@ -222,7 +222,7 @@ def test_a_name_does_not_move_out_of_reach_of_a_drain(three: Cluster, make_pool:
 
 
 def test_a_leaver_transfers_names(three: Cluster) -> None:
-    """Another node keeps their addresses."""
+    """A leaving daemon transfers its names, and another node keeps their addresses."""
     first = given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     assert isinstance(three.answer("a", Leave()), LeaveProgress)
@@ -233,7 +233,7 @@ def test_a_leaver_transfers_names(three: Cluster) -> None:
 
 
 def test_a_name_of_a_removed_node_gets_another_address(three: Cluster) -> None:
-    """The allocations of the removed node are lost."""
+    """A name gets another address if its allocation was lost with a removed node."""
     given(three, "a", sticky("pod-1"))
     three.crash("a")
     three.run(10)
@@ -258,7 +258,7 @@ def begun_anew(three: Cluster) -> tuple[int, ...]:
 
 
 def test_a_removed_node_gives_up_unused_names(three: Cluster) -> None:
-    """When it is back, others may have allocated their addresses."""
+    """A removed node that returns gives up its unused names, as others may have allocated their addresses."""
     second = begun_anew(three)
     three.start("a")
     three.run(30)
@@ -268,7 +268,7 @@ def test_a_removed_node_gives_up_unused_names(three: Cluster) -> None:
 
 
 def test_a_removed_node_does_not_use_its_old_names(three: Cluster) -> None:
-    """This also holds for a client that asks before the daemon has checked its allocations."""
+    """A removed node does not use its old names, even if a client asks before it has checked them."""
     second = begun_anew(three)
     identity = three.hosts["a"].peer
     three.start("a")
@@ -282,7 +282,7 @@ def test_a_removed_node_does_not_use_its_old_names(three: Cluster) -> None:
 
 
 def test_the_next_identity_has_a_returned_name_once(three: Cluster) -> None:
-    """The daemon never heard that the grant with which the name had left it had arrived."""
+    """A daemon's next identity has a returned name only once, although the outgoing grant was never acked."""
     given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     three.drop = lambda name, send: name == "b" and says(send, GrantAck)
@@ -302,7 +302,7 @@ def test_the_next_identity_has_a_returned_name_once(three: Cluster) -> None:
 
 
 def test_a_crash_in_a_removal_loses_no_name(three: Cluster) -> None:
-    """A removed member was granting a name to a member that crashes after it has stored the decision."""
+    """No name is lost if its receiver crashes after storing the decision that removes the granting member."""
     given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     three.drop = lambda name, send: name == "a" and says(send, Grant)
@@ -333,7 +333,7 @@ def test_the_addresses_of_a_name_can_be_released(three: Cluster) -> None:
 
 
 def test_a_request_that_a_name_does_not_satisfy_is_a_conflict(three: Cluster) -> None:
-    """The refusal says which addresses the name has."""
+    """A request that a name's addresses do not satisfy is a conflict, and the refusal lists the addresses."""
     given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     refusal = three.answer("b", sticky("pod-2", "db-0", Want(Family.V6)))
@@ -345,7 +345,7 @@ def test_a_request_that_a_name_does_not_satisfy_is_a_conflict(three: Cluster) ->
 
 @pytest.mark.parametrize("node", "ab")
 def test_a_name_gets_its_addresses_of_a_disabled_pool(three: Cluster, make_pool: MakePool, node: str) -> None:
-    """They are no new allocations, at any node."""
+    """A name gets its addresses in a disabled pool at any node, because they are not new allocations."""
     first = given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     blue = make_pool("blue", "10.0.0.0/26")
@@ -355,7 +355,7 @@ def test_a_name_gets_its_addresses_of_a_disabled_pool(three: Cluster, make_pool:
 
 
 def test_a_pool_with_a_limit_cannot_keep_names(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """The refusal says so at once, whichever node owns the address of the name."""
+    """A pool with a limit immediately rejects sticky requests, whichever node owns the name's address."""
     it = cluster()
     names = make_pool("names", "100::/64")
     first = names.ranges[0]
@@ -370,7 +370,7 @@ def test_a_pool_with_a_limit_cannot_keep_names(cluster: MakeCluster, make_pool: 
 
 
 def test_without_a_name_the_key_is_the_name(three: Cluster) -> None:
-    """A machine that only has a key gets its address again too."""
+    """Without a name, the key is the name, so a machine that only has a key gets its address again too."""
     request = Allocate("vm-7", wants=(Want(Family.V4),), sticky=True)
     first = given(three, "a", request)
     three.answer("a", Release("vm-7"))
@@ -383,7 +383,7 @@ def test_without_a_name_the_key_is_the_name(three: Cluster) -> None:
 def test_names_keep_their_addresses_under_loss_and_crashes(
     cluster: MakeCluster, make_pool: MakePool, seed: int
 ) -> None:
-    """Each answer to a name has the addresses of its first one."""
+    """Despite packet loss and crashes, each response for a name has the addresses of the first response."""
     rng = Random(seed)
     it = formed(cluster(seed, loss=0.2), make_pool)
     had: dict[str, tuple[int, ...]] = {}
@@ -407,7 +407,7 @@ def says(send: Send, kind: type) -> bool:
 
 
 def test_a_name_gets_no_address_of_a_pool_for_other_nodes(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Zone b has its own pool, and addresses of zone a do not work there."""
+    """A name in zone b gets an address of that zone's pool, because addresses of zone a do not work there."""
     it = cluster()
     pools = [replace(make_pool(f"z{zone}", cidr), node_selector=f"zone = {zone}") for zone, cidr in ZONES]
     for node, _ in ZONES:
@@ -428,7 +428,7 @@ ZONES = (("a", "10.0.0.0/26"), ("b", "10.1.0.0/26"))
 
 
 def test_unused_names_do_not_count_towards_the_node_limit(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A node that may use two addresses and uses none can allocate one."""
+    """Unused names do not count towards the node limit, so a node that uses no address can allocate one."""
     it = cluster()
     blue = replace(make_pool("blue", "10.0.0.0/28"), node_limit=2)
     it.add("a", seeds="a", pools=(blue, make_pool("names", "100::/64")))
@@ -441,7 +441,7 @@ def test_unused_names_do_not_count_towards_the_node_limit(cluster: MakeCluster, 
 
 
 def test_a_name_does_not_exceed_the_node_limit(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Others use the limit meanwhile. After a release, the name gets its address again."""
+    """A name is rejected while other keys fill the node limit, and gets its address again after a release."""
     it = cluster()
     blue = replace(make_pool("blue", "10.0.0.0/28"), node_limit=1)
     it.add("a", seeds="a", pools=(blue, make_pool("names", "100::/64")))
@@ -459,7 +459,11 @@ def test_a_name_does_not_exceed_the_node_limit(cluster: MakeCluster, make_pool: 
 
 
 def test_a_release_of_a_transferred_key_names_its_node(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Otherwise the client would count it as released, and it would stay for ever."""
+    """
+    Releasing a transferred key is rejected, naming its node.
+
+    Otherwise the client would consider the key released, and it would leak.
+    """
     it = formed(cluster(), make_pool)
     given(it, "a", replace(sticky("vm-7"), durable=True))
     it.answer("a", Leave())
@@ -472,7 +476,7 @@ def test_a_release_of_a_transferred_key_names_its_node(cluster: MakeCluster, mak
 
 
 def test_a_key_can_become_sticky(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """If it cannot, the refusal says so."""
+    """An existing key can become sticky, or else the request is rejected."""
     it = formed(cluster(), make_pool)
     plain = Allocate("vm-7", wants=(Want(Family.V4),))
     given(it, "a", plain)
@@ -482,7 +486,7 @@ def test_a_key_can_become_sticky(cluster: MakeCluster, make_pool: MakePool) -> N
 
 
 def test_others_do_not_get_the_addresses_of_a_moving_name(three: Cluster) -> None:
-    """Gossip may be faster than the grant. Others get them only if there are no more."""
+    """If gossip overtakes a name's grant, other keys get its addresses only when no others are free."""
     first = given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     three.run(10)
@@ -498,7 +502,7 @@ def test_others_do_not_get_the_addresses_of_a_moving_name(three: Cluster) -> Non
 
 
 def test_a_name_may_arrive_after_its_client_has_gone(three: Cluster) -> None:
-    """No request waits then, and a peer that needs addresses gets others."""
+    """A name that arrives after its client has gone keeps its addresses, and other keys avoid them."""
     first = given(three, "a", sticky("pod-1"))
     three.answer("a", Release("pod-1"))
     three.run(10)

@@ -1,4 +1,4 @@
-"""Sticky names and cluster-wide keys while a node is off."""
+"""Sticky names and cluster-wide keys while a node is down."""
 
 from __future__ import annotations
 
@@ -48,13 +48,13 @@ def cluster_key(key: str) -> Allocate:
 
 
 def ask(it: Cluster, daemon: str, request: Allocate) -> Any:
-    """The answer to a request, which may have to wait."""
+    """Returns the response to a request, which may have to wait."""
     number = it.ask(daemon, request, wait_s=5)
     return it.responses[number]
 
 
 def address(answer: Any) -> int:
-    """The address of an answer, which must have one."""
+    """Returns the address in a response, which must have one."""
     assert isinstance(answer, Allocated), answer
     return answer.allocation.given[0].range.start
 
@@ -78,7 +78,7 @@ def delay(it: Cluster, seconds: float, is_slow: Callable[[Any], object]) -> None
 @pytest.mark.slow
 @pytest.mark.parametrize("off_s", [0, 30])
 def test_new_names_are_served_while_their_owner_is_off(off_s: int) -> None:
-    """Also before gossip knows that it is off, and at several daemons at once."""
+    """New names are served at several daemons while their owner is down, even before gossip detects that."""
     it = formed(lan=True)
     it.crash("a")
     it.run(off_s)
@@ -91,7 +91,7 @@ def test_new_names_are_served_while_their_owner_is_off(off_s: int) -> None:
 
 @pytest.mark.slow
 def test_a_name_in_use_stays_with_its_absent_owner() -> None:
-    """Asking for it again and again makes no decisions."""
+    """A name in use stays with its absent owner, and repeated requests for it cause no decisions."""
     it = formed()
     had = address(ask(it, "a", cluster_key("old")))
     it.cut = {"a"}
@@ -111,7 +111,7 @@ def test_a_name_in_use_stays_with_its_absent_owner() -> None:
 
 @pytest.mark.slow
 def test_a_running_daemon_is_not_blamed_for_its_earlier_identity() -> None:
-    """After a disk is lost, the refusal for one of its names says so, also at that daemon."""
+    """After a disk is lost, every daemon's refusal for one of its names blames the earlier identity."""
     it = formed()
     address(ask(it, "e", cluster_key("old")))
     earlier = it.hosts["e"].peer
@@ -125,7 +125,11 @@ def test_a_running_daemon_is_not_blamed_for_its_earlier_identity() -> None:
 
 @pytest.mark.slow
 def test_a_daemon_that_is_cut_off_makes_no_new_name() -> None:
-    """The others may take its unused names. Afterwards both sides give the same answer."""
+    """
+    An isolated daemon creates no new name, because the others may take over its unused names.
+
+    After the partition, both sides give the same response.
+    """
     it = formed()
     it.cut = {"a"}
     refusal = ask(it, "a", cluster_key("k"))
@@ -141,7 +145,7 @@ def test_a_daemon_that_is_cut_off_makes_no_new_name() -> None:
 
 
 def test_a_released_key_is_new_again() -> None:
-    """Its record ends, so it does not wait for the daemon that had it."""
+    """A released key's record ends, so a new request does not wait for the daemon that had the key."""
     it = formed()
     address(ask(it, "e", cluster_key("k")))
     assert [len(records(it, name)) for name in "abcde"] == [1] * 5
@@ -155,7 +159,7 @@ def test_a_released_key_is_new_again() -> None:
 
 @pytest.mark.slow
 def test_a_refused_name_leaves_no_record() -> None:
-    """The name was stored before the request failed."""
+    """A rejected request leaves no record of its name, although the name was stored before the failure."""
     it = formed()
     held = [it.ask("b", Allocate(f"k{index}", wait_s=5.0)) for index in range(256)]
     it.run(8)
@@ -185,7 +189,7 @@ def test_new_electors_get_all_names() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_sticky_name_keeps_its_address_when_its_node_is_removed(*, is_running: bool) -> None:
-    """No other key gets it meanwhile, even if the pool is full."""
+    """A removed node's sticky name keeps its address, and no other key gets it, even if the pool is full."""
     it = formed()
     had = address(ask(it, "e", sticky("db")))
     if not is_running:
@@ -204,7 +208,11 @@ def test_a_sticky_name_keeps_its_address_when_its_node_is_removed(*, is_running:
 
 @pytest.mark.slow
 def test_a_pod_that_comes_back_with_its_removed_node_keeps_its_name() -> None:
-    """The address is not in use twice: the others have only kept it for the name."""
+    """
+    A pod that returns with its removed node keeps its name.
+
+    The address is not a duplicate, because the others have only kept it for the name.
+    """
     it = formed()
     had = address(ask(it, "e", sticky("db")))
     it.run(0.1)
@@ -225,7 +233,7 @@ def test_a_pod_that_comes_back_with_its_removed_node_keeps_its_name() -> None:
 
 
 def test_a_key_from_before_the_upgrade_ends_its_record() -> None:
-    """The electors got the record from a decision, and not from its owner."""
+    """Releasing a key from before the upgrade ends its record, which the electors got from a decision."""
     it = formed("abc")
     address(ask(it, "b", cluster_key("k")))
     it.upgrade_from_0_1()
@@ -238,7 +246,7 @@ def test_a_key_from_before_the_upgrade_ends_its_record() -> None:
 
 
 def test_a_key_that_is_released_during_a_start_ends_its_record() -> None:
-    """The daemon has not sent its names again yet."""
+    """Releasing a key ends its record, even before the starting daemon has sent its names again."""
     it = formed("abc")
     address(ask(it, "b", cluster_key("k")))
     it.start("b")
@@ -249,7 +257,11 @@ def test_a_key_that_is_released_during_a_start_ends_its_record() -> None:
 
 @pytest.mark.slow
 def test_a_name_that_moves_during_the_switch_to_a_majority_is_stored() -> None:
-    """Its new owner promises before the move, and the former one after it."""
+    """
+    A name that moves during the switch to majority decisions is stored.
+
+    Its new owner promises before the move, and its former owner after it.
+    """
     it = formed("abcde")
     had = address(ask(it, "b", sticky("db")))
     it.answer("b", Release(key="pod/db"))
@@ -277,7 +289,7 @@ def test_a_name_that_moves_during_the_switch_to_a_majority_is_stored() -> None:
 
 @pytest.mark.slow
 def test_a_late_record_does_not_bring_back_exchanged_addresses() -> None:
-    """After a removal, the name has the addresses that it had last."""
+    """After a removal, a name has its latest addresses, even if a record with exchanged ones arrives late."""
     it = formed()
     it.ask("e", ChangePool("q", None, pool("q", "10.1.0.0/24")), wait_s=1)
     delay(it, 1.0, lambda message: isinstance(message, NameRequest) and message.entries[0].record.kept)
@@ -295,7 +307,7 @@ def test_a_late_record_does_not_bring_back_exchanged_addresses() -> None:
 
 @pytest.mark.parametrize("fault", ["elector is off", "owner crashes"])
 def test_a_record_that_outlasts_its_name_ends_later(fault: str) -> None:
-    """Names in use keep theirs."""
+    """A record that outlasts its released name is deleted later, while names in use keep their records."""
     it = formed("abc")
     address(ask(it, "b", cluster_key("stays")))
     address(ask(it, "a", cluster_key("stays too")))
@@ -317,7 +329,11 @@ def test_a_record_that_outlasts_its_name_ends_later(fault: str) -> None:
 
 
 def test_new_names_are_served_if_their_grant_to_a_running_daemon_is_lost() -> None:
-    """That daemon owns them by the ring, but cannot give them out while the donor is off."""
+    """
+    New names are served even if their grant to a running daemon is lost.
+
+    That daemon owns them according to the ring, but cannot allocate them while the donor is down.
+    """
     it = formed("abc")
     it.lose(Grant)
     it.cancel("b", it.ask("b", cluster_key("k"), wait_s=0.05))
@@ -333,7 +349,7 @@ def test_new_names_are_served_if_their_grant_to_a_running_daemon_is_lost() -> No
 @pytest.mark.slow
 @pytest.mark.parametrize("daemons", ["b", "bcd"])
 def test_waiting_clients_do_not_interrupt_a_slow_decision(daemons: str) -> None:
-    """With thousands of names, it takes seconds to list them."""
+    """Waiting clients do not interrupt a decision that takes seconds to list thousands of names."""
     it = formed(lan=True)
     address(ask(it, "e", cluster_key("old")))
     it.crash("a")

@@ -1,4 +1,4 @@
-"""Once a client was told, a sticky name has its address until it is released, whichever nodes are lost."""
+"""Once confirmed to a client, a sticky name keeps its address until released, whichever nodes are lost."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def stopped(it: Cluster, daemon: str, name: str) -> int:
 
 
 def release(it: Cluster, daemon: str, name: str) -> Any:
-    """The answer to the release of a name."""
+    """Returns the response to the release of a name."""
     return it.answer(daemon, Release(kept_key(name)))
 
 
@@ -100,7 +100,7 @@ def tells(send: Send, action: NameAction) -> bool:
 
 @pytest.mark.parametrize("between", ["nothing", "a new elector", "a new list"])
 def test_a_record_that_an_elector_has_failed_to_delete_does_not_win(between: str) -> None:
-    """The released names stay released, and those that have their addresses now keep them."""
+    """A record that an elector failed to delete neither revives a released name nor displaces a newer one."""
     it = formed()
     had = [stopped(it, "b", f"old-{index}") for index in range(8)]
     it.crash("c")
@@ -126,7 +126,11 @@ def test_a_record_that_an_elector_has_failed_to_delete_does_not_win(between: str
 
 
 def test_a_name_of_a_removed_member_stays_released() -> None:
-    """The configuration still lists it as kept, when a decision takes unused names from its absent keeper."""
+    """
+    A removed member's released name stays released, although the configuration still lists it as kept.
+
+    A later decision takes unused names from its absent keeper.
+    """
     it = formed("abcde")
     stopped(it, "e", "db")
     remove(it, "e", "a")
@@ -143,7 +147,7 @@ def test_a_name_of_a_removed_member_stays_released() -> None:
 
 
 def test_a_released_name_does_not_wait_for_its_absent_owner() -> None:
-    """One of the two electors that answer still has its record."""
+    """A released name does not wait for its absent owner, even if one of two electors has its record."""
     it = formed()
     stopped(it, "b", "db")
     it.crash("c")
@@ -157,7 +161,7 @@ def test_a_released_name_does_not_wait_for_its_absent_owner() -> None:
 
 @pytest.mark.parametrize("through", ["", "a", "b"])
 def test_a_release_is_answered_when_the_electors_have_it(through: str) -> None:
-    """Until then it is refused, also through another daemon, and also when it is repeated after a crash."""
+    """A release is rejected until the electors have stored it, even via another daemon or after a crash."""
     it = formed()
     stopped(it, "b", "db")
     request = Release(kept_key("db"))
@@ -180,7 +184,7 @@ def test_a_release_is_answered_when_the_electors_have_it(through: str) -> None:
 
 
 def test_the_later_of_two_names_keeps_their_address() -> None:
-    """The electors have both records, because the release of the first one never reached them."""
+    """If the electors missed a release and have two names for one address, the later name keeps it."""
     it = formed()
     had = stopped(it, "b", "old")
     it.drop = lambda _name, send: tells(send, NameAction.END)
@@ -195,7 +199,7 @@ def test_the_later_of_two_names_keeps_their_address() -> None:
 
 
 def test_a_name_that_begins_again_has_its_second_address() -> None:
-    """An elector has only the first one."""
+    """A name that was released and reused has its second address, even if an elector has the first."""
     it = formed()
     stopped(it, "b", "db")
     it.crash("c")
@@ -212,7 +216,7 @@ def test_a_name_that_begins_again_has_its_second_address() -> None:
 
 
 def test_a_name_survives_its_node_from_the_first_answer_on() -> None:
-    """The node loses power in the moment of this answer."""
+    """A name survives even if its node loses power at the moment of the first response."""
     it = formed()
     it.delay = lambda _name, send: 0.3 * tells(send, NameAction.STORE)
     number = it.ask("b", sticky("db"))
@@ -225,7 +229,11 @@ def test_a_name_survives_its_node_from_the_first_answer_on() -> None:
 
 
 def test_no_client_gets_addresses_that_the_electors_lack() -> None:
-    """Also not after a restart. If no client asks again, they are free after a while."""
+    """
+    No client gets a name's addresses before the electors have stored them, even after a restart.
+
+    If no client asks again, the addresses are freed after a while.
+    """
     it = formed()
     it.drop = lambda _name, send: tells(send, NameAction.STORE)
     assert "needs a majority of the electors" in it.answer("b", sticky("db")).detail
@@ -240,7 +248,7 @@ def test_no_client_gets_addresses_that_the_electors_lack() -> None:
 
 
 def test_a_pod_restarts_on_a_node_that_is_cut_off() -> None:
-    """Its name needs nobody, also after a restart of the daemon."""
+    """A sticky pod restarts on an isolated node without any other daemon, even after the daemon restarts."""
     it = formed()
     had = stopped(it, "b", "db")
     it.cut = {"b"}
@@ -251,7 +259,7 @@ def test_a_pod_restarts_on_a_node_that_is_cut_off() -> None:
 
 
 def test_an_elector_that_was_away_gets_the_names_that_it_has_missed() -> None:
-    """Later it is the only survivor."""
+    """An elector that was down learns the names that it missed, and has them when it is the only survivor."""
     it = formed()
     given(it, "b", sticky("first"))
     it.crash("c")
@@ -268,7 +276,11 @@ def test_an_elector_that_was_away_gets_the_names_that_it_has_missed() -> None:
 
 
 def moving(it: Cluster, known: str) -> int:
-    """The address of a name on its way from b to c. The others know `both` new owners, one or `none`."""
+    """
+    Returns the address of a name whose grant from b to c is lost.
+
+    `known` selects the new owners that the others learn: of the `name`, the `address`, `both` or `none`.
+    """
     had = stopped(it, "b", "db")
     it.run(2)
 
@@ -292,7 +304,7 @@ def moving(it: Cluster, known: str) -> int:
 @pytest.mark.parametrize("lost", ["b", "c", "bc"])
 @pytest.mark.parametrize("known", ["none", "name", "address", "both"])
 def test_a_name_survives_its_donor_and_its_receiver(known: str, lost: str) -> None:
-    """The grant has not arrived."""
+    """A name survives the loss of both its donor and its receiver before the grant has arrived."""
     it = formed("abcde")
     had = moving(it, known)
     remove(it, lost, "a")
@@ -302,7 +314,11 @@ def test_a_name_survives_its_donor_and_its_receiver(known: str, lost: str) -> No
 
 
 def test_a_name_survives_its_receiver_from_the_answer_on() -> None:
-    """Neither the donor nor the electors have heard from the receiver since."""
+    """
+    A name survives the loss of its receiver right after the response.
+
+    Neither the donor nor the electors have heard from the receiver since.
+    """
     it = formed()
     had = stopped(it, "b", "db")
     it.lose(GrantAck, NameRequest, Ownership, RingShare, of="c")
@@ -315,7 +331,7 @@ def test_a_name_survives_its_receiver_from_the_answer_on() -> None:
 
 @pytest.mark.parametrize("lost", ["donor", "receiver"])
 def test_a_name_in_use_survives_a_leave_that_does_not_end(lost: str) -> None:
-    """Its key is durable, and on its way to a member."""
+    """A name with a durable key survives a leave that is interrupted while the key is being transferred."""
     it = formed("abcde")
     had = given(it, "b", replace(sticky("db"), durable=True))
     it.lose(Grant)
@@ -338,7 +354,11 @@ def test_a_name_in_use_survives_a_leave_that_does_not_end(lost: str) -> None:
 
 @pytest.mark.parametrize("pause_s", [0.0, 0.05, 0.3, 1.0, 3.0, 20.0])
 def test_names_keep_their_addresses_when_a_removed_node_deletes_its_pods(pause_s: float) -> None:
-    """Before, while or after it gets their addresses back."""
+    """
+    Names keep their addresses whenever a returned node deletes its pods.
+
+    It may do so before, while or after it gets their addresses back.
+    """
     it = formed()
     had = [given(it, "c", sticky(f"db-{index}")) for index in range(4)]
     remove(it, "c", "a")
@@ -353,7 +373,7 @@ def test_names_keep_their_addresses_when_a_removed_node_deletes_its_pods(pause_s
 
 
 def test_a_removed_node_does_not_bring_a_released_name_back() -> None:
-    """Its pod keeps the address for as long as it runs."""
+    """A returned node does not revive a released name, but its pod keeps the address while it runs."""
     it = formed()
     had = given(it, "c", sticky("db"))
     remove(it, "c", "a")
@@ -377,7 +397,11 @@ def losses(it: Cluster, daemon: str) -> list[Loss]:
 
 @pytest.mark.parametrize("daemon", ["c", "d"])
 def test_the_next_client_of_a_name_learns_that_its_address_is_lost(daemon: str) -> None:
-    """The receiver restarts before it hears of the name, and another key asks for exactly this address."""
+    """
+    If another key took a name's address, the name's next client is told of the loss, once.
+
+    The receiver restarts before it hears of the name, and the other key asks for exactly that address.
+    """
     it = formed("abcd")
     had = moving(it, "address")
     it.crash("b")
@@ -398,7 +422,7 @@ def test_the_next_client_of_a_name_learns_that_its_address_is_lost(daemon: str) 
 def test_names_outlast_their_nodes_from_the_first_decision_on(
     removals: tuple[str, ...], names: list[str]
 ) -> None:
-    """A node that is off delays the decision that an earlier release left open, but no sticky name."""
+    """A node that is down delays the decision that an earlier release left open, but no sticky name."""
     it = formed("abcde")
     it.upgrade_from_0_1()
     it.crash("d")
@@ -412,7 +436,7 @@ def test_names_outlast_their_nodes_from_the_first_decision_on(
 
 
 def test_no_other_key_gets_the_address_of_a_name_on_its_way() -> None:
-    """Not even by asking for it, or after a restart of the receiver."""
+    """No other key gets the address of a name in transit, even on request or after the receiver restarts."""
     it = formed("abcd")
     had = moving(it, "both")
     it.run(5)
@@ -425,7 +449,7 @@ def test_no_other_key_gets_the_address_of_a_name_on_its_way() -> None:
 
 
 def test_a_client_that_asks_for_another_pool_learns_what_it_had() -> None:
-    """That is no problem for `check`."""
+    """A client that moves its name to another pool learns its old address, and no loss is reported."""
     it = formed()
     had = stopped(it, "b", "db")
     it.answer("b", ChangePool("q", None, pool("q", "10.1.0.0/24")))
@@ -436,7 +460,7 @@ def test_a_client_that_asks_for_another_pool_learns_what_it_had() -> None:
 
 
 def test_an_idle_name_has_its_age_and_its_stateful_pod() -> None:
-    """The age begins with the release, or with the removal of the pod's node. Other labels end."""
+    """An idle name keeps only its stateful pod's label, and ages from the release or the node's removal."""
     it, tie = formed(), (STATEFUL_POD_LABEL, "shop/db-0")
     for daemon in "abc":
         given(it, daemon, replace(sticky(daemon), labels=(("uid", "7"), tie), at=1000))

@@ -103,7 +103,11 @@ def nested(three: Cluster, make_pool: MakePool) -> Nested:
 
 
 def test_children_take_their_addresses_from_their_parent(nested: Nested) -> None:
-    """Parents count the rest, children are shown with their parents, and all daemons allocate from them."""
+    """
+    Child pools take their addresses from their parent, which counts the rest.
+
+    Children are shown with their parents, and all daemons allocate from them.
+    """
     nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK, "b")
     nested.create("supply", "10.8.0.128/26", PrefixKind.POOL, "c")
     nested.create("inner", "10.8.0.160/28", PrefixKind.POOL, "a")
@@ -124,7 +128,7 @@ def test_children_take_their_addresses_from_their_parent(nested: Nested) -> None
 
 
 def test_an_address_comes_from_the_innermost_pool(nested: Nested) -> None:
-    """This holds for a request that names it."""
+    """A request for a specific address gets it from the innermost pool that contains it."""
     nested.create("supply", "10.8.0.128/26", PrefixKind.POOL)
     nested.create("inner", "10.8.0.160/28", PrefixKind.POOL)
     assert "10.8.0.161 of inner" == shown(nested.take("i", at("10.8.0.161")))
@@ -135,7 +139,7 @@ def test_an_address_comes_from_the_innermost_pool(nested: Nested) -> None:
 
 
 def test_a_child_cannot_take_addresses_in_use(nested: Nested) -> None:
-    """The refusal names their users. After their release, the child can be created."""
+    """A child pool is rejected, naming the users, until the addresses in use in it are released."""
     block = nested.take("block", Want(pools=("top",), prefix_length=26))
     text = format_range(Family.V4, block.addresses[0].range)
     child = nested.pool("net", text, PrefixKind.NETWORK)
@@ -161,7 +165,7 @@ def test_a_child_cannot_take_addresses_in_use(nested: Nested) -> None:
 
 
 def test_a_child_can_be_any_free_block(nested: Nested) -> None:
-    """Another daemon may own it, and all daemons allocate from it afterwards."""
+    """A child pool can be any free block, whichever daemon owns it, and all daemons allocate from it."""
     lower = (parse_range("10.8.0.0/25")[1],)
     for number, where in enumerate("abcabc"):
         nested.take(f"k{number}", Want(Family.V4, ("top",), lower, 30), where=where)
@@ -178,7 +182,7 @@ def test_a_child_can_be_any_free_block(nested: Nested) -> None:
 
 
 def test_a_deleted_child_returns_its_addresses(nested: Nested) -> None:
-    """It stays while they are in use. Then its parent has them again, and allocates them."""
+    """A child pool is deleted only when it is unused, and its parent then allocates its addresses again."""
     nested.create("net", "10.8.0.0/25", PrefixKind.NETWORK)
     held = nested.take("web", Want(pools=("net",)), where="c")
     refusal = nested.refused(ChangePool("net", nested.use("net").pool, None))
@@ -195,7 +199,7 @@ def test_a_deleted_child_returns_its_addresses(nested: Nested) -> None:
 
 
 def test_a_child_keeps_the_cooldowns_of_its_parent(nested: Nested) -> None:
-    """It does not allocate addresses at once that were released a moment ago."""
+    """A new child pool does not immediately allocate addresses that were just released in its parent."""
     nested.create("supply", "10.8.0.128/28", PrefixKind.POOL)
     gone = nested.take("k", at("10.8.0.130")).addresses[0].range
     nested.it.answer("b", Release("k"))
@@ -205,7 +209,7 @@ def test_a_child_keeps_the_cooldowns_of_its_parent(nested: Nested) -> None:
 
 
 def test_a_parent_with_children_is_not_deleted(nested: Nested) -> None:
-    """The refusal names them."""
+    """Deleting a parent pool is rejected, naming its children."""
     nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK)
     refusal = nested.refused(ChangePool("top", nested.use("top").pool, None), "b")
     assert (Reason.IN_USE, True) == (refusal.reason, "contains 10.8.0.0/26 'net' (network)" in refusal.detail)
@@ -216,7 +220,7 @@ def test_a_parent_with_children_is_not_deleted(nested: Nested) -> None:
 
 
 def test_an_aggregate_can_be_created_around_pools(nested: Nested) -> None:
-    """They keep their addresses, and all others are allocated from the aggregate."""
+    """Pools keep their addresses when an aggregate is created around them, and it allocates the rest."""
     held = nested.take("k", Want(pools=("top",), prefix_length=30))
     nested.create("wide", "10.8.0.0/22", PrefixKind.AGGREGATE, "c")
     nested.check()
@@ -227,7 +231,7 @@ def test_an_aggregate_can_be_created_around_pools(nested: Nested) -> None:
 
 
 def test_a_parent_grows_and_shrinks_around_its_children(nested: Nested) -> None:
-    """It must contain all of them, and they do not change."""
+    """A parent pool can grow and shrink as long as it contains all its children, which do not change."""
     nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK)
     held = nested.take("web", Want(pools=("net",)))
     top = nested.use("top").pool
@@ -247,7 +251,7 @@ def test_a_parent_grows_and_shrinks_around_its_children(nested: Nested) -> None:
 
 
 def test_pools_follow_the_rules_for_kinds(nested: Nested) -> None:
-    """The refusal says what would work. Pools without a kind are in no other pool."""
+    """Invalid nesting is rejected with a suggestion that would work. Pools without a kind never nest."""
     nested.create("net", "10.8.0.0/26", PrefixKind.NETWORK)
     for name, cidr, kind, detail in (
         ("in-net", "10.8.0.0/28", PrefixKind.POOL, "10.8.0.64/28 in 10.8.0.0/24 'top' is free"),
@@ -265,7 +269,7 @@ def test_pools_follow_the_rules_for_kinds(nested: Nested) -> None:
 
 
 def test_of_two_overlapping_children_one_is_created(nested: Nested) -> None:
-    """Two members create them at the same time."""
+    """If two members concurrently create overlapping child pools, only one is created."""
     it = nested.it
     one, other = (
         nested.pool("n", "10.8.0.0/26", PrefixKind.NETWORK),
@@ -279,7 +283,7 @@ def test_of_two_overlapping_children_one_is_created(nested: Nested) -> None:
 
 
 def test_allocations_while_children_are_created_and_deleted(nested: Nested) -> None:
-    """Each address comes from a pool that has it, and none is allocated twice."""
+    """While child pools come and go, each address is allocated once, from a pool that contains it."""
     it = nested.it
     nested.create("supply", "10.8.0.0/25", PrefixKind.POOL)
     inner = nested.pool("inner", "10.8.0.0/27", PrefixKind.POOL)
@@ -323,7 +327,7 @@ def test_nested_pools_survive_restarts(nested: Nested) -> None:
 
 
 def test_a_cluster_can_begin_with_nested_pools(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Its first division has each address once."""
+    """A cluster can be formed with nested pools, and its first division contains each address once."""
     it = cluster()
     top = replace(make_pool("top", "10.8.0.0/24"), kind="aggregate")
     net = replace(make_pool("net", "10.8.0.64/26"), kind="network")
@@ -334,7 +338,7 @@ def test_a_cluster_can_begin_with_nested_pools(cluster: MakeCluster, make_pool: 
 
 
 def test_a_request_can_name_a_kind(nested: Nested) -> None:
-    """Its address comes from a pool of a matching kind, or else from the aggregate."""
+    """A request for a kind gets an address from a pool of a matching kind, or else from the aggregate."""
     refusal = nested.cannot("n", Want(pools=("top",)))
     assert (Reason.INVALID, True) == (
         refusal.reason,

@@ -34,7 +34,7 @@ def create(it: Cluster, at: str, name: str) -> None:
 
 
 def test_two_networks_can_have_the_same_addresses(three: Cluster, make_pool: MakePool) -> None:
-    """Each allocates every address once, and a release in one changes nothing in the other."""
+    """Two networks with the same range each allocate every address once, and releases are independent."""
     it = three
     create(it, "a", "red")
     red = make_pool("r", "10.0.0.0/28", network="red")
@@ -63,7 +63,7 @@ def test_two_networks_can_have_the_same_addresses(three: Cluster, make_pool: Mak
 
 
 def test_an_address_of_another_network_is_explained(three: Cluster, make_pool: MakePool) -> None:
-    """Users who look it up without a network learn which one to name."""
+    """Looking up an address without its network tells the user which network to specify."""
     create(three, "a", "red")
     red = make_pool("r", "10.9.0.0/28", network="red")
     three.answer("b", ChangePool("r", None, red))
@@ -75,7 +75,7 @@ def test_an_address_of_another_network_is_explained(three: Cluster, make_pool: M
 
 
 def test_all_members_know_a_network(three: Cluster) -> None:
-    """This also holds after restarts, and for newcomers."""
+    """All members know a new network, including restarted members and newcomers."""
     it = three
     create(it, "a", "red")
     create(it, "b", "red")
@@ -92,7 +92,7 @@ def test_all_members_know_a_network(three: Cluster) -> None:
 
 
 def test_a_network_shows_its_contents(three: Cluster, make_pool: MakePool) -> None:
-    """These are its pools, its rings and the number of addresses."""
+    """A network shows its pools, its rings and its number of addresses."""
     it = three
     create(it, "a", "red")
     red, also = make_pool("r", "10.0.0.0/28", network="red"), make_pool("s", "fd00::/124", network="red")
@@ -107,7 +107,7 @@ def test_a_network_shows_its_contents(three: Cluster, make_pool: MakePool) -> No
 
 
 def test_two_members_can_create_one_network(three: Cluster) -> None:
-    """Both succeed, and there is one network."""
+    """If two members create the same network, both succeed, and there is one network."""
     it = three
     numbers = [it.ask(name, ChangeNetwork("red", exists=True)) for name in "ab"]
     it.run(12)
@@ -118,7 +118,7 @@ def test_two_members_can_create_one_network(three: Cluster) -> None:
 
 
 def test_a_network_with_pools_is_not_deleted(three: Cluster, make_pool: MakePool) -> None:
-    """It is deleted after its pools. If it is created again, it has no allocations."""
+    """A network can be deleted only after its pools, and has no allocations if it is created again."""
     it = three
     create(it, "a", "red")
     red = make_pool("r", "10.0.0.0/28", network="red")
@@ -145,7 +145,7 @@ def test_a_network_with_pools_is_not_deleted(three: Cluster, make_pool: MakePool
 
 
 def test_a_pool_is_created_while_its_network_is_deleted(three: Cluster, make_pool: MakePool) -> None:
-    """One of the two succeeds, and the other one is refused."""
+    """If a pool is created while its network is deleted, one change succeeds, and the other is rejected."""
     it = three
     create(it, "a", "red")
     red = make_pool("r", "10.0.0.0/28", network="red")
@@ -163,14 +163,14 @@ def test_a_pool_is_created_while_its_network_is_deleted(three: Cluster, make_poo
 
 
 def test_a_pool_needs_an_existing_network(three: Cluster, make_pool: MakePool) -> None:
-    """The refusal has the command that creates the network."""
+    """A pool in a missing network is rejected, with the command that creates the network."""
     refusal = three.answer("a", ChangePool("r", None, make_pool("r", "10.0.0.0/28", network="red")))
     assert isinstance(refusal, Refusal)
     assert (Reason.NOT_FOUND, True) == (refusal.reason, "weaveipam network create red" in refusal.detail)
 
 
 def test_the_first_pools_bring_their_networks(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Before the birth of the cluster, no network can be created."""
+    """The initial pools create their networks. No network can be created before the cluster is formed."""
     it = cluster()
     it.add("a", join="b")
     refusal = it.answer("a", ChangeNetwork("blue", exists=True))
@@ -184,7 +184,11 @@ def test_the_first_pools_bring_their_networks(cluster: MakeCluster, make_pool: M
 
 
 def test_a_network_needs_all_members_after_0_1(upgraded: Cluster) -> None:
-    """The change waits for a member that is away. Then it is withdrawn, with the name of that member."""
+    """
+    After an upgrade from 0.1.0, a network change waits for a member that is down.
+
+    It is then withdrawn, naming that member.
+    """
     it = upgraded
     it.cut = {"c"}
     refusal = it.answer("a", ChangeNetwork("red", exists=True, wait_s=3))

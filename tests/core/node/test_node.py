@@ -92,7 +92,7 @@ def test_three_seeds_form_one_cluster_and_share_it(three: Cluster) -> None:
 @pytest.mark.parametrize("loss", [0.1, 0.4])
 @pytest.mark.parametrize("seed", range(5))
 def test_forms_under_loss(cluster: MakeCluster, make_pool: MakePool, seed: int, loss: float) -> None:
-    """Lost and repeated packets delay the birth of a cluster, and never cause two."""
+    """Lost and repeated packets delay the forming of a cluster, and never cause two clusters."""
     lossy = cluster(seed, loss=loss)
     lossy.form("abc", make_pool("p", "10.0.0.0/24"))
     lossy.run(20)
@@ -115,7 +115,7 @@ def test_waits_for_every_seed(cluster: MakeCluster, make_pool: MakePool) -> None
 
 
 def test_seeds_with_different_lists_do_not_form(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Both sides report the difference."""
+    """Seeds with different seed lists form no cluster, and both sides report the difference."""
     odd = cluster()
     pools = (make_pool("p", "10.0.0.0/24"),)
     odd.add("a", seeds="a,b", join="b", pools=pools)
@@ -130,7 +130,7 @@ def test_seeds_with_different_lists_do_not_form(cluster: MakeCluster, make_pool:
 def test_a_seed_that_lost_its_disk_never_forms_a_second_cluster(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
-    """It crashes just after it has stored the birth, and may not decide again without its disk."""
+    """A seed that crashes just after storing the genesis, and loses its disk, forms no second cluster."""
     one = cluster()
     pools = (make_pool("p", "10.0.0.0/24"),)
     one.form("ab", *pools)
@@ -148,7 +148,7 @@ def test_a_seed_that_lost_its_disk_never_forms_a_second_cluster(
 
 
 def test_a_late_daemon_joins_and_gets_addresses(three: Cluster) -> None:
-    """It gets them before a client asks."""
+    """A daemon that joins late gets addresses before any client asks."""
     three.add("d", join="b")
     three.run(5)
 
@@ -173,7 +173,7 @@ def test_addresses_are_unique_across_daemons(three: Cluster) -> None:
 
 
 def test_local_allocation_sends_nothing(three: Cluster) -> None:
-    """With enough free addresses here, an allocation is answered at once, without a packet."""
+    """With enough free local addresses, an allocation succeeds immediately, without a packet."""
     before = len(three.sent)
     number = three.ask("a", Allocate("k"))
 
@@ -201,7 +201,7 @@ def test_exact_exhaustion(cluster: MakeCluster, make_pool: MakePool, seed: int, 
 
 
 def test_exhausted_names_unreachable_members(three: Cluster) -> None:
-    """The refusal has the number of free addresses at each dead member."""
+    """The refusal for an exhausted pool gives the number of free addresses at each dead member."""
     three.crash("c")
     three.run(5)
     lost = owners(three, "a")["c"]
@@ -268,7 +268,7 @@ def test_a_grant_survives_a_crash_of_its_sender(three: Cluster) -> None:
 
 
 def test_a_restart_keeps_every_answered_allocation(three: Cluster) -> None:
-    """No other key gets its address."""
+    """Every confirmed allocation survives a restart, and no other key gets its address."""
     before = [three.allocate("a", f"k{i}") for i in range(30)]
     three.answer("a", Release(key="k3"))
     three.crash("a")
@@ -295,7 +295,7 @@ def test_a_lost_disk_means_a_new_identity(three: Cluster) -> None:
 
 
 def test_an_isolated_daemon_serves_alone_after_a_wait(three: Cluster) -> None:
-    """Its status says so meanwhile. Then it serves from its own addresses."""
+    """An isolated daemon first waits, as its status shows, and then serves from its own addresses."""
     three.crash("a")
     three.cut = {"a"}
     three.start("a")
@@ -308,7 +308,7 @@ def test_an_isolated_daemon_serves_alone_after_a_wait(three: Cluster) -> None:
 
 
 def test_a_claim_moves_one_address(three: Cluster) -> None:
-    """A free address of another daemon is transferred. The refusal for one in use names its node."""
+    """A claim transfers one free address from another daemon. If it is in use, the refusal names its node."""
     theirs = next(run for run in three.ring("a", V4).runs if run.owner.name == "b")
     wanted = Want(Family.V4, within=(Range(theirs.stop - 1, theirs.stop),))
     held = three.allocate("b", "theirs")
@@ -337,7 +337,7 @@ def test_dual_stack_is_all_or_nothing(cluster: MakeCluster, make_pool: MakePool)
 
 
 def test_a_release_starts_a_cooldown_and_is_idempotent(three: Cluster) -> None:
-    """Releasing twice is no error."""
+    """A release starts a cooldown, and releasing twice is not an error."""
     first = three.allocate("a", "k")
     released = three.answer("a", Release(key="k"))
     again = three.answer("a", Release(key="k"))
@@ -359,7 +359,7 @@ def test_release_by_address_names_the_owner(three: Cluster) -> None:
 
 
 def test_release_while_waiting_leaves_nothing(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A release that comes before the answer to an allocation cancels the allocation."""
+    """A release that arrives before the response to an allocation cancels the allocation."""
     lone = cluster()
     lone.add("a", seeds="a,b", join="b", pools=(make_pool("p", "10.0.0.0/24"),))
     number = lone.ask("a", Allocate("k", wait_s=60))
@@ -372,7 +372,7 @@ def test_release_while_waiting_leaves_nothing(cluster: MakeCluster, make_pool: M
 
 
 def test_collect_keeps_only_listed_keys(three: Cluster) -> None:
-    """All other keys with the prefix are released."""
+    """A collection keeps the listed keys, and releases all other keys with the prefix."""
     for key in ("cni/x/1", "cni/x/2", "cni/y/1"):
         three.allocate("a", key)
     answer = three.answer("a", Collect("cni/x/", ("cni/x/2",)))
@@ -393,7 +393,7 @@ def test_lookup_finds_key_address_and_owner(three: Cluster) -> None:
 
 
 def test_an_allocation_can_become_durable(three: Cluster) -> None:
-    """A key repeats its request, and asks for durability."""
+    """An allocation becomes durable when its key repeats the request and asks for durability."""
     first = three.allocate("a", "k")
     durable = three.allocate("a", "k", Allocate("k", durable=True))
     three.crash("a")
@@ -406,7 +406,7 @@ def test_an_allocation_can_become_durable(three: Cluster) -> None:
 
 
 def test_an_answer_to_an_earlier_identity_does_not_count(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A daemon that lost its disk gets a late answer, and does not form a cluster again."""
+    """A daemon that lost its disk does not form a cluster again on a late reply to its earlier identity."""
     two = cluster()
     pools = (make_pool("p", "10.0.0.0/24"),)
     two.add("a", seeds="a,b", join="b", pools=pools)
@@ -423,7 +423,7 @@ def test_an_answer_to_an_earlier_identity_does_not_count(cluster: MakeCluster, m
 
 
 def test_an_identity_that_seems_earlier_becomes_a_later_one(three: Cluster) -> None:
-    """The daemon's clock went back before it lost its store."""
+    """If the clock went back before a store was lost, the daemon still ends up with a later identity."""
     host = three.hosts["c"]
     three.lose_disk("c")
     host.peer = Peer("c", 0)
@@ -466,7 +466,11 @@ def test_a_key_with_other_addresses_is_a_conflict(three: Cluster) -> None:
     ],
 )
 def test_impossible_requests_are_refused_at_once(three: Cluster, request_: Request, reason: Reason) -> None:
-    """The refusal has the reason. If it follows from the pools, it takes one round trip to the electors."""
+    """
+    An impossible request is rejected immediately, with the reason.
+
+    If the reason depends on the pools, that takes one round trip to the electors.
+    """
     number = three.ask("a", request_, 0.01)
 
     refusal = three.responses[number]
@@ -475,7 +479,7 @@ def test_impossible_requests_are_refused_at_once(three: Cluster, request_: Reque
 
 
 def test_an_invalid_wait_ends_at_once(cluster: MakeCluster) -> None:
-    """It is no number, or negative."""
+    """A wait time that is negative or not a number ends immediately."""
     lone = cluster()
     lone.add("a", join="b")
     numbers = [lone.ask("a", Allocate("k", wait_s=wait_s)) for wait_s in (math.nan, -math.inf, -1.0)]
@@ -485,7 +489,7 @@ def test_an_invalid_wait_ends_at_once(cluster: MakeCluster) -> None:
 
 
 def test_a_block_is_aligned_and_belongs_to_its_key(three: Cluster) -> None:
-    """This holds for each of its addresses."""
+    """A block is aligned, and each of its addresses belongs to its key."""
     block = three.allocate("a", "net", Allocate("net", wants=(Want(Family.V4, prefix_length=28),)))
     what = block.addresses[0].range
 
@@ -511,7 +515,7 @@ def test_a_name_in_use_is_refused(three: Cluster, asked: str) -> None:
 
 
 def test_an_earlier_identity_gets_no_grant(three: Cluster) -> None:
-    """Its request comes late, and the addresses would have no owner."""
+    """A late request from an earlier identity gets no grant, because the addresses would have no owner."""
     three.lose_disk("c")
     three.start("c")
     three.run(5)
@@ -529,7 +533,7 @@ def test_an_earlier_identity_gets_no_grant(three: Cluster) -> None:
 
 
 def test_a_waiting_request_gets_a_released_address(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """The node has no other free address."""
+    """A waiting request gets a released address if the node has no other free address."""
     full = cluster()
     full.add("a", seeds="a,b", join="a,b", pools=(make_pool("p", "10.0.0.0/30"),))
     full.add("b", seeds="a,b", join="a,b", pools=(make_pool("p", "10.0.0.0/30"),))
@@ -593,7 +597,7 @@ def test_clusters_of_different_birth_do_not_mix(cluster: MakeCluster, make_pool:
 
 
 def test_an_isolated_daemon_goes_on_asking_by_name(three: Cluster) -> None:
-    """So it finds a new answer of the DNS."""
+    """An isolated daemon keeps contacting its join endpoints by name, so that it follows DNS changes."""
     three.crash("a")
     three.crash("b")
     three.run(300)
@@ -631,7 +635,7 @@ def says(which: type) -> Callable[[str, Send], bool]:
 
 
 def test_an_input_writes_once_and_first(three: Cluster) -> None:
-    """Two messages of a packet bring a grant each. Both are stored before the answer to an earlier one."""
+    """Two grants for one packet are persisted in one write, before the reply to an earlier message."""
     asked = [SpaceRequest(number, "p", V4, (), 1, Need.FREE) for number in (7, 8)]
     effects = hear(three, "a", "b", Sync(7, ()), *asked)
     write, others = effects[0], effects[1:]
@@ -644,7 +648,7 @@ def test_an_input_writes_once_and_first(three: Cluster) -> None:
 
 
 def test_a_dead_member_gets_no_grant(three: Cluster) -> None:
-    """Its request comes late, and only a removal could bring the addresses back."""
+    """A late request from a dead member gets no grant, since only a removal could recover the addresses."""
     dead = three.hosts["c"].peer
     three.crash("c")
     three.run(10)
@@ -657,7 +661,7 @@ def test_a_dead_member_gets_no_grant(three: Cluster) -> None:
 
 
 def test_an_impossible_birth_is_not_joined(cluster: MakeCluster) -> None:
-    """A daemon without a cluster reports a birth without seeds, and goes on asking."""
+    """A daemon without a cluster reports a genesis without seeds, and keeps asking."""
     lone = cluster()
     lone.add("a", join="b")
     effects = hear(
@@ -669,7 +673,7 @@ def test_an_impossible_birth_is_not_joined(cluster: MakeCluster) -> None:
 
 
 def test_a_grant_before_serving_causes_no_busy_loop(three: Cluster) -> None:
-    """The daemon joins the new ranges when it serves."""
+    """A grant that arrives before the daemon serves causes no busy loop. Its ranges are joined later."""
     three.crash("c")
     three.drop = says(Synced)
     three.start("c")
@@ -683,7 +687,7 @@ def test_a_grant_before_serving_causes_no_busy_loop(three: Cluster) -> None:
 
 
 def test_a_refill_during_a_search_causes_no_busy_loop(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A donor is silent, and the pause before the next refill ends meanwhile."""
+    """A refill that becomes due while a search waits for an unresponsive donor causes no busy loop."""
     two = cluster()
     two.form("ab", make_pool("p", "10.0.0.0/26"))
     two.run(2)
@@ -699,7 +703,7 @@ def test_a_refill_during_a_search_causes_no_busy_loop(cluster: MakeCluster, make
 
 
 def test_a_search_waits_for_a_member_that_is_not_ready(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """The answer is not `exhausted` while that member has free addresses."""
+    """A pool is not reported as `exhausted` while a member that is not ready has free addresses."""
     two = cluster()
     two.form("ab", make_pool("p", "10.0.0.0/28"))
     two.run(2)
@@ -719,7 +723,11 @@ def test_a_search_waits_for_a_member_that_is_not_ready(cluster: MakeCluster, mak
 
 @pytest.mark.slow
 def test_both_sides_find_each_other_after_restarts(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """They forgot each other during a partition, and no daemon is alone."""
+    """
+    Both sides of a partition find each other again after restarts.
+
+    They have forgotten each other during the partition, and no daemon is alone.
+    """
     four = cluster()
     names = ("a", "b", "c", "d")
     for name in names:
@@ -752,7 +760,7 @@ def test_a_request_from_before_the_birth_finds_an_owner(cluster: MakeCluster, ma
 
 
 def test_messages_to_one_member_share_a_datagram(three: Cluster) -> None:
-    """These are an acknowledgement and a refutation that answer one packet."""
+    """An acknowledgement and a refutation that reply to one packet share a datagram."""
     accused = Rumour(Peer("a", 1), Endpoint("a", 1), MemberState.SUSPECT, 0)
     same = three.hosts["a"].node._digest().fingerprint
     effects = hear(three, "a", "b", Ping(1, Peer("a", 1), same), accused)
@@ -766,7 +774,7 @@ def test_messages_to_one_member_share_a_datagram(three: Cluster) -> None:
 
 
 def test_many_messages_go_in_several_datagrams(three: Cluster) -> None:
-    """They arrive in order, and no datagram is too large."""
+    """Many messages are split over several datagrams, in order, and no datagram is too large."""
     names = [f"{index:03}{'n' * 200}" for index in range(20)]
     pings = [Ping(index, Peer(name, 1), 12345) for index, name in enumerate(names)]
     node = three.running("a")
@@ -805,7 +813,7 @@ def fill(cluster: Cluster) -> int:
 
 
 def test_exhausted_needs_the_refusal_of_all_members(three: Cluster) -> None:
-    """Each one is asked for free addresses, and then for cooling ones."""
+    """A pool is exhausted only after each member was asked for free addresses, and then for cooling ones."""
     assert fill(three) == 256
     three.sent.clear()
     refusal = three.answer("a", Allocate("one too many"))
@@ -823,7 +831,7 @@ def test_exhausted_needs_the_refusal_of_all_members(three: Cluster) -> None:
 
 
 def test_a_silent_member_is_named(three: Cluster) -> None:
-    """A pool is not exhausted while a member does not answer. At the deadline, the refusal names it."""
+    """A pool is not exhausted while a member does not respond. At the deadline, the refusal names it."""
     fill(three)
     three.lose(SpaceRefusal, of="c")
     refusal = three.answer("a", Allocate("one too many", wait_s=3.0))
@@ -834,7 +842,7 @@ def test_a_silent_member_is_named(three: Cluster) -> None:
 
 
 def test_local_allocations_are_not_announced(cluster: MakeCluster, make_pool: Any) -> None:
-    """They change no owner."""
+    """Local allocations are not announced, because they change no owner."""
     it = cluster()
     it.form("abc", make_pool("p", "10.0.0.0/24"))
     it.run(5)
@@ -849,5 +857,5 @@ def test_local_allocations_are_not_announced(cluster: MakeCluster, make_pool: An
 
 
 def test_an_empty_grant_is_ignored(three: Cluster) -> None:
-    """No daemon sends one, but a packet may contain anything."""
+    """An empty grant is ignored. No daemon sends one, but a packet may contain anything."""
     assert [] == told(hear(three, "a", "b", Grant(7, 0, V4, ())))

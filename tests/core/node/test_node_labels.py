@@ -18,7 +18,7 @@ POOLS = (
 
 
 def test_a_changed_label_selects_other_pools(cluster: MakeCluster) -> None:
-    """This includes pools that give each node a block. Existing addresses stay."""
+    """A changed node label selects other pools, including per-node ones. Existing addresses stay."""
     made = cluster(1)
     made.form("abc", *POOLS)
     made.run(5)
@@ -35,7 +35,7 @@ def test_a_changed_label_selects_other_pools(cluster: MakeCluster) -> None:
 
 @pytest.mark.slow
 def test_a_node_that_is_no_longer_selected_gives_up_its_block(cluster: MakeCluster) -> None:
-    """It keeps the block until its last pod there has ended. Then another node can have it."""
+    """A node that is no longer selected keeps its block until its last pod there ends, and then frees it."""
     pool = parse_pool({"name": "p", "ranges": "10.1.0.0/24", "node_selector": "zone=a", "per_node": "/25"})
     made = cluster(1)
     made.form("abc", pool)

@@ -53,7 +53,7 @@ def said(sends: list[Send]) -> list[Message]:
 
 @pytest.mark.parametrize("count", [0, 1, 6, 7, 30])
 def test_datagrams_have_all_messages_in_order(packets: Packets, count: int) -> None:
-    """They are no larger than allowed, and all but the last are full."""
+    """Datagrams keep the messages in order and are within the size limit, and all but the last are full."""
     sends = list(packets.sends(THERE, pings(count)))
 
     assert said(sends) == pings(count)
@@ -63,7 +63,7 @@ def test_datagrams_have_all_messages_in_order(packets: Packets, count: int) -> N
 
 
 def test_many_messages_go_on_a_stream(packets: Packets) -> None:
-    """They share one packet there."""
+    """Many messages for one peer share a single packet on a stream."""
     many = pings(BULK_BYTES // 200)
     (bulk,) = packets.sends(THERE, many)
     (asked,) = packets.sends(THERE, pings(1), stream=True)
@@ -74,7 +74,7 @@ def test_many_messages_go_on_a_stream(packets: Packets) -> None:
 
 
 def test_a_long_message_goes_on_a_stream(packets: Packets) -> None:
-    """Those before and after it go in datagrams."""
+    """A long message goes on a stream, while the messages before and after it go in datagrams."""
     long = Ping(1, Peer("n", 1), 7, (FreeHint("p" * 250, Family.V4, 3),) * 6)
     sends = list(packets.sends(THERE, [*pings(1), long, *pings(1)]))
 
@@ -94,7 +94,7 @@ def test_a_long_message_goes_on_a_stream(packets: Packets) -> None:
 def test_new_messages_are_dropped_only_for_older_peers(
     speaks: int | None, expected: list[tuple[int, list[Message]]], *, stream: bool
 ) -> None:
-    """A peer of unknown version gets them in packets of their own, so that it can read the others."""
+    """A peer of unknown version gets new message types in separate packets, so that it can read the rest."""
     wire = codec.Wire(
         codec.Schema(2, since={"GrantAck": 2, "Ping.stream": 2}, needed=frozenset({"Ping.stream"}))
     )
@@ -111,7 +111,11 @@ def test_new_messages_are_dropped_only_for_older_peers(
 def test_a_proposal_is_encoded_once_for_all_members(
     packets: Packets, steps: Callable[[Callable[[], object]], int]
 ) -> None:
-    """A new pool has a run for each member, so the proposer's pause would grow with their square."""
+    """
+    A proposal is encoded once for all members.
+
+    A new pool has a run per member, so the proposer's pause would otherwise grow quadratically.
+    """
     members = tuple(sorted(Peer(f"n{number}", 1) for number in range(1_000)))
     shares = RingRuns(RingId("default", Family.V4), tuple(divide(Range(0, 1 << 20), members)))
     command = Command((), (shares,), members[:7])

@@ -1,4 +1,4 @@
-"""Removals finish while another member is down or cut off, and that member returns without a conflict."""
+"""Removals finish while another member is down or isolated, and that member returns without a conflict."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ MARKED_S = 15.0
 
 
 def parked(*, is_running: bool = False, cidr: str = "10.0.0.0/16") -> Cluster:
-    """Daemons a, b, c and p. The last one is cut off or down, and marked as absent."""
+    """Daemons a, b, c and p. Daemon p is isolated or down, and marked as absent."""
     it = Cluster()
     it.form("abcp", pool("pods", cidr))
     it.run(3)
@@ -96,7 +96,7 @@ def test_spot_nodes_are_removed_and_their_sticky_pods_move(*, is_running: bool) 
 
 
 def test_a_member_older_than_the_mark_is_removed_too() -> None:
-    """It has renewed its tokens."""
+    """A member that is older than the absence mark can be removed too, because it has renewed its tokens."""
     it = parked()
 
     remove(it, "c")
@@ -105,7 +105,11 @@ def test_a_member_older_than_the_mark_is_removed_too() -> None:
 
 
 def test_a_member_that_failed_before_the_mark_waits_for_the_absent_one() -> None:
-    """The two may have exchanged addresses. That does not delay the removal of later nodes."""
+    """
+    Removing a member that failed before the mark waits for the absent member.
+
+    The two may have exchanged addresses. That does not delay the removal of later nodes.
+    """
     it = Cluster()
     it.form("abcpq", pool("pods", "10.0.0.0/16"))
     it.run(3)
@@ -124,7 +128,7 @@ def test_a_member_that_failed_before_the_mark_waits_for_the_absent_one() -> None
 
 
 def test_a_marked_member_gets_no_addresses_until_its_mark_has_ended() -> None:
-    """It proposes that itself, so a client waits for a moment only."""
+    """A marked member gets no addresses until it has ended its mark, so a client waits only for a moment."""
     it = parked(cidr="10.0.0.0/28")
     it.start("p")
     it.run(0.3)
@@ -135,7 +139,11 @@ def test_a_marked_member_gets_no_addresses_until_its_mark_has_ended() -> None:
 
 
 def test_heirs_that_miss_several_removals_adopt_all_names() -> None:
-    """The configuration has the names of each removal since the last decision of all members."""
+    """
+    Heirs that miss several removals adopt all names.
+
+    The configuration has the names of each removal since the last decision of all members.
+    """
     it = parked()
     had = {}
     for spot in "xy":
@@ -165,7 +173,11 @@ def test_a_name_that_two_removals_keep_is_listed_once() -> None:
 
 
 def test_a_daemon_of_an_earlier_release_ends_all_marks_before_it_is_admitted() -> None:
-    """It would transfer addresses to a marked member, so removals wait for all members again."""
+    """
+    All absence marks end before a daemon of an earlier release is admitted.
+
+    That daemon would transfer addresses to a marked member, so removals wait for all members again.
+    """
     it = parked()
     it.outdated.add("old")
     join(it, "old")
@@ -179,7 +191,7 @@ def test_a_daemon_of_an_earlier_release_ends_all_marks_before_it_is_admitted() -
 
 
 def test_no_member_is_marked_while_an_earlier_release_runs() -> None:
-    """That daemon would pass on the configuration without the marks."""
+    """No member is marked while an earlier release runs, as it would pass on the configuration unmarked."""
     it = Cluster()
     it.outdated.add("c")
     it.form("abcp", pool("pods", "10.0.0.0/16"))
@@ -193,7 +205,7 @@ def test_no_member_is_marked_while_an_earlier_release_runs() -> None:
 
 
 def test_a_new_node_takes_a_small_share_of_a_large_pool() -> None:
-    """All of it is unreachable if the node vanishes."""
+    """A new node takes only a small share of a large pool, which is unreachable if the node vanishes."""
     it = Cluster()
     it.form("abc", pool("pods", "10.0.0.0/16"))
     it.run(3)

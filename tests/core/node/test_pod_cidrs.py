@@ -47,7 +47,7 @@ def refused(cluster: Cluster, name: str) -> Refusal:
 
 
 def test_each_node_takes_its_pod_cidr(cluster: MakeCluster) -> None:
-    """Requests wait until it is known. Each node then gives out addresses of exactly this block."""
+    """Requests wait until the node's podCIDR is known, and then get addresses of exactly that block."""
     made = formed(cluster, "abc", POOL)
     early = refused(made, "a")
     wanted = {"a": "10.244.3.0/24", "b": "10.244.0.0/24", "c": "10.244.2.0/24"}
@@ -63,7 +63,7 @@ def test_each_node_takes_its_pod_cidr(cluster: MakeCluster) -> None:
 
 
 def test_a_node_gets_another_pod_cidr(cluster: MakeCluster) -> None:
-    """Two nodes whose Node objects were created again can even exchange their blocks."""
+    """A node follows a new podCIDR. Two nodes whose Node objects were recreated can even swap blocks."""
     made = formed(cluster, "ab", POOL)
     assign(made, "a", "10.244.0.0/24")
     assign(made, "b", "10.244.1.0/24")
@@ -86,7 +86,7 @@ def test_a_node_gets_another_pod_cidr(cluster: MakeCluster) -> None:
     ],
 )
 def test_a_pod_cidr_that_does_not_fit_is_refused(cluster: MakeCluster, cidr: str, expected: str) -> None:
-    """The message has the podCIDR and what it does not agree with."""
+    """A podCIDR that does not fit the pool is rejected with a message that names it and the mismatch."""
     made = formed(cluster, "ab", POOL)
     assign(made, "a", "10.244.0.0/24")
     made.allocate("a", "pod")
@@ -97,7 +97,7 @@ def test_a_pod_cidr_that_does_not_fit_is_refused(cluster: MakeCluster, cidr: str
 
 
 def test_a_pool_follows_the_pod_cidrs_later(cluster: MakeCluster) -> None:
-    """Nodes change to their podCIDRs, and pods keep their addresses."""
+    """When a pool switches to podCIDRs later, nodes change their blocks, and pods keep their addresses."""
     made = formed(cluster, "ab", PLAIN)
     old = made.allocate("a", "old").addresses[0].range
     assign(made, "a", "10.244.3.0/24")

@@ -26,7 +26,7 @@ def formed(cluster: MakeCluster, *pools: Pool) -> Cluster:
 
 
 def asked(made: Cluster, at: str, key: str, **more: Any) -> Any:
-    """The answer to a request, which may take a while."""
+    """Returns the response to a request, which may take a while."""
     return made.answer(at, Allocate(key, **more))
 
 
@@ -36,7 +36,7 @@ def released(made: Cluster, at: str, key: str) -> None:
 
 
 def numbers(answer: Any) -> list[int]:
-    """The addresses of the /24 in an answer, as numbers. None for a refusal."""
+    """Returns the addresses of the /24 in a response as numbers, or None for a refusal."""
     return (
         [address.range.start - BASE for address in answer.allocation.addresses]
         if isinstance(answer, Allocated)
@@ -56,7 +56,7 @@ def kept(cluster: MakeCluster, make_pool: MakePool) -> Any:
 
 
 def test_reserved_addresses_are_not_allocated_to_others(kept: Any) -> None:
-    """Clients at all nodes get the other ones. Then the pool is exhausted, and its counts say so."""
+    """Clients at all nodes get only unreserved addresses. The pool is then exhausted, as its counts show."""
     given = [numbers(asked(kept, "abc"[number % 3], f"k{number}")) for number in range(6)]
 
     assert sorted(address for each in given for address in each) == [0, 1, 3, 4, 5]
@@ -67,7 +67,7 @@ def test_reserved_addresses_are_not_allocated_to_others(kept: Any) -> None:
 
 @pytest.mark.parametrize("at", "abc")
 def test_reserved_addresses_cause_no_refill(kept: Any, at: str) -> None:
-    """A node that got one for a client does not ask for more."""
+    """A node that received a reserved address for a client does not ask for a refill."""
     assert [2] == numbers(asked(kept, at, "named", name="vm"))
     for number in (6, 7):
         assert [number] == numbers(asked(kept, at, f"k{number}", wants=(Want(index=number),)))
@@ -90,7 +90,7 @@ def test_a_name_gets_its_address_at_any_daemon(kept: Any, at: str) -> None:
 
 
 def test_a_reserved_address_goes_to_a_client_that_names_it(kept: Any) -> None:
-    """This holds at any daemon. After a restart it is still reserved."""
+    """A client that specifies a reserved address gets it at any daemon. It stays reserved after a restart."""
     assert [7] == numbers(asked(kept, "a", "index", wants=(Want(index=7),)))
     exactly = Want(Family.V4, within=(Range(BASE + 6, BASE + 7),))
     assert [6] == numbers(asked(kept, "b", "exact", wants=(exactly,)))
@@ -106,7 +106,7 @@ def test_a_reserved_address_goes_to_a_client_that_names_it(kept: Any) -> None:
 
 
 def test_a_node_allocates_no_more_than_its_limit(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Other nodes may go on."""
+    """A node allocates no more than its limit, while other nodes can continue."""
     made = formed(cluster, replace(make_pool("p", "10.0.0.0/24"), node_limit=2))
 
     assert all(numbers(asked(made, "a", f"k{number}")) for number in range(2))
@@ -134,7 +134,7 @@ def test_after_a_full_pool_comes_the_next(cluster: MakeCluster, make_pool: MakeP
 
 
 def test_each_pool_has_its_own_cooldown(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A pool without one uses that of the settings."""
+    """Each pool has its own cooldown, which defaults to the daemon's setting."""
     quick = replace(make_pool("quick", "10.0.0.0/28"), cooldown_s=0)
     made = formed(cluster, quick, make_pool("usual", "10.0.0.16/28"))
 
@@ -146,7 +146,7 @@ def test_each_pool_has_its_own_cooldown(cluster: MakeCluster, make_pool: MakePoo
 
 
 def test_a_repeated_request_keeps_its_pool(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Another pool comes first in the order, and the key's pool does not serve it any more."""
+    """A repeated request keeps its pool, even if another pool comes first and its own no longer matches."""
     amber = replace(
         make_pool("amber", "10.0.0.0/28"),
         manual=True,
@@ -167,7 +167,7 @@ def test_a_repeated_request_keeps_its_pool(cluster: MakeCluster, make_pool: Make
 
 
 def test_a_pre_allocated_address_does_not_wait_for_others(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A name gets it as soon as the daemon serves, though other requests wait for any address."""
+    """A name gets its pre-allocated address as soon as the daemon serves, although other requests wait."""
     pool = replace(make_pool("p", "10.0.0.0/30"), preallocations=(Preallocation("vm", Family.V4, BASE + 1),))
     made = cluster()
     made.add("a", seeds="a,b", join="a,b", pools=(pool,))

@@ -38,7 +38,7 @@ def whole(it: Cluster, name: str) -> list[str]:
 
 
 def test_a_new_pool_belongs_to_all_members(three: Cluster, make_pool: MakePool) -> None:
-    """All members know it, and get addresses of it."""
+    """All members know a new pool, and get addresses from it."""
     it = three
     fresh = make_pool("q", "10.9.0.0/26")
     assert PoolChanged(fresh) == it.answer("a", ChangePool("q", None, fresh))
@@ -52,7 +52,7 @@ def test_a_new_pool_belongs_to_all_members(three: Cluster, make_pool: MakePool) 
 
 
 def test_one_decision_can_create_several_pools(three: Cluster, make_pool: MakePool) -> None:
-    """All their addresses have owners."""
+    """One decision can create several pools, and all their addresses have owners."""
     it = three
     fresh = [make_pool(name, f"10.9.{at}.0/26") for at, name in enumerate("qrs")]
     assert PoolChanged(fresh[0]) == it.answer("a", ChangePool("q", None, fresh[0], beside=tuple(fresh[1:])))
@@ -63,7 +63,7 @@ def test_one_decision_can_create_several_pools(three: Cluster, make_pool: MakePo
 
 
 def test_a_pool_grows_and_shrinks(three: Cluster, make_pool: MakePool) -> None:
-    """New addresses can be allocated. Removed ones have no owner."""
+    """Addresses that are added to a pool can be allocated, and removed addresses have no owner."""
     it = three
     before, more, less = (make_pool("p", f"10.0.0.0/{length}") for length in (24, 23, 25))
     assert PoolChanged(more) == it.answer("b", ChangePool("p", before, more))
@@ -77,7 +77,7 @@ def test_a_pool_grows_and_shrinks(three: Cluster, make_pool: MakePool) -> None:
 
 
 def test_a_pool_with_addresses_in_use_is_not_deleted(three: Cluster, make_pool: MakePool) -> None:
-    """The refusal names the users, and the pool goes on allocating."""
+    """Deleting a pool with addresses in use is rejected, naming the users, and the pool keeps allocating."""
     it = three
     held = make_pool("p", "10.0.0.0/24")
     it.allocate("b", "web")
@@ -90,7 +90,7 @@ def test_a_pool_with_addresses_in_use_is_not_deleted(three: Cluster, make_pool: 
 
 
 def test_a_new_pool_does_not_allocate_addresses_in_use(three: Cluster, make_pool: MakePool) -> None:
-    """A removed member is back with allocations of an earlier pool."""
+    """A new pool does not allocate addresses that a returned member still uses from an earlier pool."""
     it = three
     red = make_pool("red", "10.9.0.0/26")
     wanted = (Want(pools=("red",)),)
@@ -113,7 +113,7 @@ def test_a_new_pool_does_not_allocate_addresses_in_use(three: Cluster, make_pool
 
 
 def test_a_drained_pool_is_deleted_once_it_is_empty(three: Cluster, make_pool: MakePool) -> None:
-    """Meanwhile it allocates nothing."""
+    """A draining pool allocates nothing, and is deleted once it is empty."""
     it = three
     held = make_pool("p", "10.0.0.0/24")
     it.allocate("b", "web")
@@ -128,7 +128,7 @@ def test_a_drained_pool_is_deleted_once_it_is_empty(three: Cluster, make_pool: M
 
 
 def test_other_changes_pass_a_drain_at_the_same_daemon(three: Cluster, make_pool: MakePool) -> None:
-    """The drain continues afterwards, and of two drains, the one that is done first ends first."""
+    """Other changes pass a drain at the same daemon, and of two drains, the first to empty ends first."""
     it, held, other = three, make_pool("p", "10.0.0.0/24"), make_pool("q", "10.9.0.0/24")
     it.allocate("b", "web")
     first = it.ask("a", ChangePool("p", held, None, drain=True, wait_s=600), wait_s=3)
@@ -147,7 +147,7 @@ def test_other_changes_pass_a_drain_at_the_same_daemon(three: Cluster, make_pool
 
 
 def test_a_draining_pool_does_not_allocate_released_addresses(three: Cluster, make_pool: MakePool) -> None:
-    """No other address is free."""
+    """A draining pool does not allocate released addresses, even if no other address is free."""
     it = three
     held = make_pool("p", "10.0.0.0/24")
     it.allocate("b", "web")
@@ -161,7 +161,7 @@ def test_a_draining_pool_does_not_allocate_released_addresses(three: Cluster, ma
 
 
 def test_a_cancelled_change_leaves_no_address_taken(three: Cluster, make_pool: MakePool) -> None:
-    """The daemon assembles a block of another pool at the same time."""
+    """A cancelled change leaves no address withheld, even while the daemon assembles another pool's block."""
     it = three
     fresh = make_pool("q", "10.9.0.0/28")
     it.answer("a", ChangePool("q", None, fresh))
@@ -185,7 +185,7 @@ def accounts(it: Cluster, names: str) -> list[str]:
 
 
 def test_a_withdrawn_change_keeps_cooldowns(three: Cluster, make_pool: MakePool) -> None:
-    """They began before or while the pool was drained."""
+    """A withdrawn change keeps the cooldowns that began before or during the drain."""
     it = three
     held = make_pool("p", "10.0.0.0/24")
     for key in ("before", "while", "kept"):
@@ -220,7 +220,11 @@ def test_of_two_conflicting_changes_one_succeeds(three: Cluster, make_pool: Make
 
 
 def test_a_change_needs_all_members_after_0_1(upgraded: Cluster, make_pool: MakePool) -> None:
-    """It waits for a member that is away. Then it is withdrawn, with the name of that member."""
+    """
+    After an upgrade from 0.1.0, a pool change waits for a member that is down.
+
+    It is then withdrawn, naming that member.
+    """
     it = upgraded
     it.cut = {"c"}
     fresh = make_pool("q", "10.9.0.0/26")
@@ -235,7 +239,7 @@ def test_a_change_needs_all_members_after_0_1(upgraded: Cluster, make_pool: Make
 
 
 def test_a_change_can_be_finished_by_another_member(three: Cluster, make_pool: MakePool) -> None:
-    """That one does not take addresses that are allocated meanwhile."""
+    """A member that finishes another's change does not take addresses that were allocated meanwhile."""
     it = three
     held, fresh = make_pool("p", "10.0.0.0/24"), make_pool("q", "10.9.0.0/26")
     it.lose(Accept)
@@ -249,7 +253,7 @@ def test_a_change_can_be_finished_by_another_member(three: Cluster, make_pool: M
 
 
 def test_an_accepted_change_is_not_called_withdrawn(three: Cluster, make_pool: MakePool) -> None:
-    """Another ballot may complete it."""
+    """An accepted change is not reported as withdrawn, because another ballot may complete it."""
     it = three
     fresh, other = make_pool("q", "10.9.0.0/26"), make_pool("r", "10.8.0.0/26")
     it.drop = lambda name, send: (
@@ -266,7 +270,7 @@ def test_an_accepted_change_is_not_called_withdrawn(three: Cluster, make_pool: M
 
 @pytest.mark.slow
 def test_withheld_addresses_are_allocated_again(three: Cluster, make_pool: MakePool) -> None:
-    """The proposer of a change has died, and only one other member heard of it."""
+    """Withheld addresses are allocated again after the proposer dies, if only one member heard the change."""
     it = three
     held = make_pool("p", "10.0.0.0/24")
     it.drop = lambda name, send: name == "c" and send.target.host == "a"
@@ -283,7 +287,7 @@ def test_withheld_addresses_are_allocated_again(three: Cluster, make_pool: MakeP
 
 
 def test_a_disabled_pool_allocates_nothing(three: Cluster, make_pool: MakePool) -> None:
-    """Its users keep their addresses."""
+    """A disabled pool allocates nothing, but its users keep their addresses."""
     it = three
     held = make_pool("p", "10.0.0.0/24")
     before = it.allocate("a", "web")
@@ -315,7 +319,7 @@ def test_pools_survive_restarts(three: Cluster, make_pool: MakePool) -> None:
 
 
 def test_newcomers_know_the_current_pools(three: Cluster, make_pool: MakePool) -> None:
-    """These are not those of the birth."""
+    """Newcomers know the current pools, and not those of the genesis."""
     it = three
     fresh = make_pool("q", "10.9.0.0/26")
     it.answer("a", ChangePool("q", None, fresh))
@@ -328,14 +332,14 @@ def test_newcomers_know_the_current_pools(three: Cluster, make_pool: MakePool) -
 
 
 def test_pools_that_overlap_are_refused(three: Cluster, make_pool: MakePool) -> None:
-    """The refusal names the common addresses."""
+    """Overlapping pools are rejected, naming the common addresses."""
     refusal = three.answer("a", ChangePool("q", None, make_pool("q", "10.0.0.128/25")))
     assert isinstance(refusal, Refusal)
     assert "10.0.0.128/25" in refusal.detail
 
 
 def test_a_change_that_may_be_accepted_is_not_withdrawn(three: Cluster, make_pool: MakePool) -> None:
-    """It goes on, however late it is, and causes no busy loop."""
+    """A change that may have been accepted continues, however late it is, and causes no busy loop."""
     it = three
     fresh = make_pool("q", "10.9.0.0/26")
     it.lose(Accept)
@@ -347,7 +351,7 @@ def test_a_change_that_may_be_accepted_is_not_withdrawn(three: Cluster, make_poo
 
 
 def test_allocations_in_open_grants_are_in_use(three: Cluster, make_pool: MakePool) -> None:
-    """A leaver has transferred them, and they keep the pool from being deleted."""
+    """Allocations in a leaving daemon's open grants count as in use, and block the pool's deletion."""
     it = three
     held = make_pool("p", "10.0.0.0/24")
     it.allocate("c", "disk", Allocate("disk", durable=True))
@@ -366,7 +370,11 @@ def test_allocations_in_open_grants_are_in_use(three: Cluster, make_pool: MakePo
 
 
 def test_allocations_do_not_arrive_while_a_pool_is_deleted(three: Cluster, make_pool: MakePool) -> None:
-    """The receiver has reported what is in use. Until the end of the decision they count at the donor."""
+    """
+    Transferred allocations count at the donor until a deletion is decided.
+
+    The receiver has already reported what is in use, so they must not arrive earlier.
+    """
     it = three
     held = make_pool("p", "10.0.0.0/24")
     it.allocate("c", "disk", Allocate("disk", durable=True))

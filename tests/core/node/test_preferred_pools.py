@@ -17,7 +17,11 @@ POD = Subject(namespace_labels=(("team", "shop"),))
 
 
 def test_a_new_pool_serves_the_pods_that_it_selects_on_all_nodes(cluster: MakeCluster) -> None:
-    """Nodes that own nothing of it ask for some. Only when it is full, pods get addresses of another pool."""
+    """
+    Pods get addresses from a new pool that selects them, on all nodes, until it is full.
+
+    Nodes that own nothing of the pool ask for some.
+    """
     made = cluster(1)
     made.form("abc", GENERAL, SHOP)
     made.run(5)
@@ -31,7 +35,7 @@ def test_a_new_pool_serves_the_pods_that_it_selects_on_all_nodes(cluster: MakeCl
 
 
 def test_the_first_pool_that_a_request_names_comes_first(cluster: MakeCluster) -> None:
-    """Even if the node has only addresses of the second one."""
+    """The first pool in a request is used first, even if the node only has addresses of the second."""
     made = cluster(1)
     made.form("abc", GENERAL, SHOP)
     made.run(5)
@@ -49,7 +53,11 @@ def test_the_first_pool_that_a_request_names_comes_first(cluster: MakeCluster) -
 def test_named_pools_keep_their_order_unless_local_ones_are_preferred(
     cluster: MakeCluster, *, local_first: bool, expected: str
 ) -> None:
-    """A script can ask any daemon for a rack's pool, and a CNI configuration can list one for each rack."""
+    """
+    Named pools are tried in order, unless the request prefers local ones.
+
+    A script can thus ask any daemon for a rack's pool, and a CNI configuration can list one pool per rack.
+    """
     made = cluster(1)
     made.form(
         "a",
@@ -73,7 +81,11 @@ def test_named_pools_keep_their_order_unless_local_ones_are_preferred(
     ],
 )
 def test_a_restricted_pool_serves_only_the_pods_that_it_selects(cluster: MakeCluster, want: Want) -> None:
-    """A pod with unknown labels waits, but pods that do not request the pool still start."""
+    """
+    A restricted pool serves only the pods that it selects.
+
+    A pod with unknown labels waits, but pods that do not request the pool still start.
+    """
     made = cluster(1)
     made.form("a", GENERAL, patched(SHOP, {"restricted": True, "labels": {"tier": "gold"}}))
     made.run(2)

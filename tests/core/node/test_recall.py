@@ -67,7 +67,11 @@ def remove(made: Cluster, name: str, at: str, survivors: tuple[str, ...] | None 
 
 
 def test_keys_keep_their_addresses_on_a_replaced_disk_before_the_removal(three: Cluster) -> None:
-    """There are several pages of them. One is released before the removal."""
+    """
+    Keys keep their addresses on a replaced disk before the old identity is removed.
+
+    The keys fill several pages, and one is released before the removal.
+    """
     had = {f"vm{number}": give(three, "c", f"vm{number}") for number in range(300)}
     three.run(2)
     three.lose_disk("c")
@@ -84,7 +88,7 @@ def test_keys_keep_their_addresses_on_a_replaced_disk_before_the_removal(three: 
 
 
 def test_a_snapshot_loses_to_newer_records_and_to_releases(three: Cluster) -> None:
-    """That holds before the earlier identity is removed, and afterwards."""
+    """Newer records and releases win against a snapshot, before and after the earlier identity's removal."""
     had = {"stays": give(three, "c", "stays")}
     for key in ("released", "moved"):
         give(three, "c", key)
@@ -105,7 +109,7 @@ def test_a_snapshot_loses_to_newer_records_and_to_releases(three: Cluster) -> No
 
 
 def test_an_allocation_that_never_reached_the_electors_is_not_taken_for_released(three: Cluster) -> None:
-    """It has no record either, but also no mark."""
+    """An allocation that never reached the electors is kept, because it has no record but also no mark."""
     three.lose(NameRequest)
     had = give(three, "c", "vm")
     restore(three, "c", three.hosts["c"].disk)
@@ -116,7 +120,7 @@ def test_an_allocation_that_never_reached_the_electors_is_not_taken_for_released
 
 
 def test_a_new_identity_serves_pods_while_durable_keys_wait_for_the_electors(three: Cluster) -> None:
-    """The error names the electors that have not responded."""
+    """A new identity serves pods, but rejects durable keys and names the electors that have not responded."""
     had = give(three, "c", "vm")
     three.run(2)
     three.lose_disk("c")
@@ -136,7 +140,7 @@ def test_a_new_identity_serves_pods_while_durable_keys_wait_for_the_electors(thr
 
 
 def test_the_electors_are_asked_only_once_for_an_identity(three: Cluster) -> None:
-    """Afterwards a restart without them serves durable keys, as at any other daemon."""
+    """The electors are asked once per identity, so a later restart serves durable keys without them."""
     three.lose_disk("c")
     three.start("c")
     three.run(5)
@@ -149,7 +153,11 @@ def test_the_electors_are_asked_only_once_for_an_identity(three: Cluster) -> Non
 
 
 def test_a_reinstalled_node_gets_its_keys_back_from_their_heir(three: Cluster) -> None:
-    """Until then it refuses their release. A key that was claimed at the heir stays there."""
+    """
+    A reinstalled node gets its keys back from their heir, and rejects their release until then.
+
+    A key that was claimed at the heir stays there.
+    """
     had = {key: give(three, "c", key) for key in ("vm", "claimed")}
     three.run(2)
     three.lose_disk("c")
@@ -170,7 +178,7 @@ def test_a_reinstalled_node_gets_its_keys_back_from_their_heir(three: Cluster) -
 
 
 def test_a_removed_node_does_not_bring_back_a_key_that_was_released_at_its_heir(three: Cluster) -> None:
-    """It returns with the key on its disk."""
+    """A removed node does not revive a key from its disk that was released at its heir."""
     give(three, "c", "vm")
     three.run(2)
     three.crash("c")
@@ -184,7 +192,7 @@ def test_a_removed_node_does_not_bring_back_a_key_that_was_released_at_its_heir(
 
 
 def test_the_disk_counts_if_the_electors_cannot_list_their_records(three: Cluster) -> None:
-    """Electors of earlier releases ignore the query."""
+    """The disk counts if the electors cannot list their records, as earlier releases ignore the query."""
     had = give(three, "c", "vm")
     three.run(2)
     three.outdated = {"a", "b"}
@@ -198,7 +206,7 @@ def test_the_disk_counts_if_the_electors_cannot_list_their_records(three: Cluste
 
 
 def test_the_standby_learns_the_releases_that_it_has_missed(two: Cluster) -> None:
-    """It takes seconds, also for more than a page of them."""
+    """The standby learns missed releases within seconds, even if they fill more than a page."""
     keys = [f"vm{number}" for number in range(200)]
     for key in keys:
         give(two, "a", key)
@@ -217,7 +225,7 @@ def test_the_standby_learns_the_releases_that_it_has_missed(two: Cluster) -> Non
 
 
 def test_a_list_replaces_the_ends_at_the_standby(two: Cluster) -> None:
-    """So they do not accumulate, and the other records stay."""
+    """A list replaces the standby's end records, so that they do not accumulate. Other records stay."""
     had = give(two, "a", "stays")
     keys = [f"vm{number}" for number in range(ENDS_MAX + 10)]
     for key in keys:
@@ -234,7 +242,11 @@ def test_a_list_replaces_the_ends_at_the_standby(two: Cluster) -> None:
 
 
 def test_a_restored_only_elector_drops_what_its_standby_has_ended(two: Cluster) -> None:
-    """The removal needs the survivors, but loses no record."""
+    """
+    A sole elector that was restored drops the records that its standby has ended.
+
+    The removal needs the survivors, but loses no record.
+    """
     had = give(two, "a", "stays")
     give(two, "a", "released")
     two.run(2)
@@ -248,7 +260,11 @@ def test_a_restored_only_elector_drops_what_its_standby_has_ended(two: Cluster) 
 
 
 def test_a_standby_ends_its_copy_of_its_own_record(two: Cluster) -> None:
-    """It has that copy from a list, and the address goes to the elector, which is then lost."""
+    """
+    A standby that releases a key also ends its copy of the record, which it got from a list.
+
+    The address goes to the elector, which is then lost.
+    """
     (address,) = give(two, "b", "vm")
     keys = [f"vm{number}" for number in range(ENDS_MAX + 10)]
     for key in keys:
@@ -268,7 +284,11 @@ def test_a_standby_ends_its_copy_of_its_own_record(two: Cluster) -> None:
 
 
 def test_an_inherited_key_does_not_replace_an_equal_key_of_the_heir(three: Cluster) -> None:
-    """The heir loses its disk before it has replicated the new key of the inherited allocation."""
+    """
+    An inherited key does not replace an equal key of the heir.
+
+    The heir loses its disk before it has replicated the inherited allocation's new key.
+    """
     three.add("d", join="a")
     three.run(10)
     own = {name: give(three, name, "vm") for name in "abcd"}
@@ -286,7 +306,11 @@ def test_an_inherited_key_does_not_replace_an_equal_key_of_the_heir(three: Clust
 
 
 def test_an_unreplicated_key_wins_against_its_record_of_the_same_second(three: Cluster) -> None:
-    """It was released and allocated again, and the electors have heard of neither."""
+    """
+    A key that was released and allocated again wins against its old record of the same second.
+
+    The electors have heard of neither change.
+    """
     give(three, "c", "vm")
     three.run(2)
     three.lose(NameRequest)
@@ -301,7 +325,11 @@ def test_an_unreplicated_key_wins_against_its_record_of_the_same_second(three: C
 
 
 def test_a_name_that_is_being_transferred_is_not_reported_as_released(three: Cluster) -> None:
-    """Neither of the two daemons lists it, and it would come back with the grant."""
+    """
+    A name that is being transferred is not reported as released.
+
+    Neither daemon lists it, but it would come back with the grant.
+    """
     pod = Allocate("pod", sticky=True, name="web-0")
     three.allocate("a", "pod", pod)
     free(three, "a", "pod")
@@ -313,7 +341,11 @@ def test_a_name_that_is_being_transferred_is_not_reported_as_released(three: Clu
 
 
 def test_a_starting_daemon_confirms_no_release_of_a_key_that_its_disk_lacks(three: Cluster) -> None:
-    """The disk may be a snapshot that nobody has marked as restored. Pods are not affected."""
+    """
+    A starting daemon does not confirm the release of a key that its disk lacks.
+
+    The disk may be a snapshot that nobody has marked as restored. Pods are not affected.
+    """
     snapshot = dict(three.hosts["c"].disk)
     give(three, "c", "later")
     three.run(2)

@@ -1,4 +1,4 @@
-"""Any daemon answers for the whole cluster."""
+"""Any daemon serves queries about the whole cluster."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ WEB = (("namespace", "db"), ("pod", "web-0"))
 def ask(
     cluster: Cluster, at: str, request: MemberRequest, *names: str, wait_s: float = 2.0
 ) -> MemberResponses:
-    """The answers of members, complete or not."""
+    """Returns the members' responses, complete or not."""
     answer = cluster.answer(at, AskMembers(request, names, wait_s))
     assert isinstance(answer, MemberResponses), answer
     return answer
 
 
 def found(answers: MemberResponses) -> list[tuple[str, str]]:
-    """The member and the key of each allocation in some answers."""
+    """Returns the member and the key of each allocation in some responses."""
     return [
         (answer.peer.name, allocation.key)
         for answer in answers.responses
@@ -54,7 +54,7 @@ def query_of(allocation: Any) -> GetAllocations:
 
 
 def test_an_address_is_found_from_any_node(three: Cluster) -> None:
-    """Only its owner is asked."""
+    """An address is found from any node, and only its owner is asked."""
     allocation = three.allocate("a", "k", Allocate("k", labels=WEB, at=1_700_000_000))
     for name in "abc":
         answers = ask(three, name, query_of(allocation))
@@ -67,7 +67,7 @@ def test_an_address_is_found_from_any_node(three: Cluster) -> None:
 
 @pytest.mark.parametrize("query", [GetAllocations(key="k"), GetAllocations(labels=WEB)])
 def test_a_key_and_a_pod_are_found_everywhere(three: Cluster, query: GetAllocations) -> None:
-    """All members are asked, as any of them may have it."""
+    """A lookup of a key or a pod asks all members, because any of them may have it."""
     three.allocate("b", "k", Allocate("k", labels=WEB))
     three.allocate("b", "other")
 
@@ -75,7 +75,7 @@ def test_a_key_and_a_pod_are_found_everywhere(three: Cluster, query: GetAllocati
 
 
 def test_lost_packets_are_repeated(three: Cluster) -> None:
-    """Half of all datagrams get lost, and the answer is complete."""
+    """The response is complete even if half of all datagrams are lost."""
     three.allocate("c", "k")
     three.loss = 0.5
 
@@ -85,7 +85,7 @@ def test_lost_packets_are_repeated(three: Cluster) -> None:
 
 
 def test_a_member_without_an_answer_is_named(three: Cluster) -> None:
-    """The answer is incomplete, and says since when. Once the member is dead, there is no wait."""
+    """An incomplete response names the unresponsive member and since when. Dead members cause no wait."""
     allocation = three.allocate("c", "k")
     three.crash("c")
     for query in (GetAllocations(key="k"), query_of(allocation)):
@@ -102,7 +102,11 @@ def test_a_member_without_an_answer_is_named(three: Cluster) -> None:
 
 
 def test_an_earlier_identity_is_named(three: Cluster) -> None:
-    """It may have allocations. How long it is gone is not known: its name has a running daemon."""
+    """
+    An earlier identity is listed as unresponsive, because it may have allocations.
+
+    Its downtime is unknown, because a running daemon has its name.
+    """
     earlier = three.hosts["c"].peer
     three.lose_disk("c")
     three.start("c")
@@ -133,7 +137,7 @@ def test_members_of_which_only_addresses_are_known_are_listed(three: Cluster) ->
 
 
 def test_a_release_is_done_once(three: Cluster) -> None:
-    """If the answer is lost, the repeated request gets it again, although nothing is left to release."""
+    """If the reply to a release is lost, a retry gets the same reply, though the key is already gone."""
     three.allocate("b", "k")
     three.lose(RemoteResponse)
     number = three.ask("a", AskMembers(Release(key="k"), ("b",), wait_s=5.0), wait_s=1.0)
@@ -147,7 +151,7 @@ def test_a_release_is_done_once(three: Cluster) -> None:
 
 
 def test_a_range_is_listed_by_its_owners(three: Cluster) -> None:
-    """Only the owners are asked. Each lists exactly the allocations in the range, page by page."""
+    """Only a range's owners are asked, and each lists exactly the allocations in the range, page by page."""
     for index in range(4):
         three.allocate("b", f"k{index}")
     last = three.allocate("b", "last").given[0].range
@@ -164,7 +168,11 @@ def test_a_range_is_listed_by_its_owners(three: Cluster) -> None:
 @pytest.mark.parametrize("is_used", [False, True])
 @pytest.mark.parametrize("is_range", [False, True])
 def test_an_absent_owner_counts_only_for_names_in_use(three: Cluster, is_used: bool, is_range: bool) -> None:
-    """A decision takes the unused names from it. Later requests need none."""
+    """
+    An absent owner counts as unresponsive only for names in use.
+
+    A decision takes the unused names from it, and later requests need no decision.
+    """
     three.allocate("c", "k", Allocate("k", cluster_wide=True))
     if not is_used:
         three.answer("c", Release(key="k"))
@@ -210,7 +218,7 @@ def test_all_users_of_a_range_are_asked(three: Cluster) -> None:
 
 
 def test_a_list_has_pages(three: Cluster) -> None:
-    """Page by page, each allocation comes once, also if others are released meanwhile."""
+    """A paged list returns each allocation once, even if others are released meanwhile."""
     for index in range(10):
         three.allocate("b", f"k{index}")
     keys: list[str] = []
@@ -228,7 +236,7 @@ def test_a_list_has_pages(three: Cluster) -> None:
 
 
 def test_an_unknown_member_is_refused(three: Cluster) -> None:
-    """The refusal suggests a similar name."""
+    """A request for an unknown member is rejected, and the refusal suggests a similar name."""
     three.add("node-1", join="a")
     three.run(5)
 
@@ -239,21 +247,21 @@ def test_an_unknown_member_is_refused(three: Cluster) -> None:
 
 
 def test_a_refusal_names_its_member(three: Cluster) -> None:
-    """One member cannot answer, and the others do."""
+    """If one member rejects a query, the refusal names it, and the other members still respond."""
     answers = ask(three, "a", GetAllocations(pool="nope"))
 
     assert [answer.response.reason for answer in answers.responses] == ["no-such-pool"] * 3  # type: ignore[union-attr]
 
 
 def test_an_address_without_owner(three: Cluster) -> None:
-    """No member has it, and no other member is asked."""
+    """An address without an owner is not found, and no other member is asked."""
     answers = ask(three, "a", GetAllocations(network="default", address=(Family.V4, 1)))
 
     assert (found(answers), answers.silent) == ([], ())
 
 
 def test_vanished_pods_are_in_the_report_of_their_member(three: Cluster) -> None:
-    """Each report replaces the last one. Keys that were released since do not count."""
+    """A member's report lists its latest vanished pods, without the keys that were released since."""
     three.allocate("a", "cni/net/c1/eth0")
     here = three.answer("a", ReportVanished(("cni/net/c1/eth0", "cni/net/c2/eth0")))
     assert isinstance(here, Check)
@@ -265,7 +273,7 @@ def test_vanished_pods_are_in_the_report_of_their_member(three: Cluster) -> None
 
 
 def test_all_members_report(three: Cluster) -> None:
-    """Their counts add up to the whole pool. Each report has the member's version."""
+    """The members' reports add up to the whole pool, and each has the member's version."""
     three.allocate("a", "k")
     three.allocate("b", "l")
     three.answer("b", Release(key="l"))

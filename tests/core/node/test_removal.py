@@ -42,7 +42,7 @@ def removed(it: Cluster, at: str, *names: str, wait_s: float = 20.0, **more: Any
 
 
 def test_the_addresses_of_a_removed_member_are_usable(three: Cluster) -> None:
-    """The others own all of them, and allocate them after a cooldown."""
+    """The remaining members own all of a removed member's addresses, and allocate them after a cooldown."""
     it = three
     it.crash("c")
     it.run(5)
@@ -58,7 +58,7 @@ def test_the_addresses_of_a_removed_member_are_usable(three: Cluster) -> None:
 
 
 def test_a_running_member_is_not_removed(three: Cluster) -> None:
-    """The answer says which member has just heard from it."""
+    """A running member is not removed, and the response says which member has just heard from it."""
     it = three
     view = removed(it, "a", "c", wait_s=5)
 
@@ -83,7 +83,7 @@ def test_a_mistaken_removal_lapses(three: Cluster) -> None:
 
 
 def test_a_later_removal_does_not_include_an_earlier_mistake(three: Cluster) -> None:
-    """A running member was named by mistake, and then another one is removed."""
+    """A later removal does not include a running member that was named by mistake earlier."""
     it = three
     it.add("d", join="a")
     it.run(3)
@@ -99,7 +99,7 @@ def test_a_later_removal_does_not_include_an_earlier_mistake(three: Cluster) -> 
 
 
 def test_a_repeated_removal_spares_the_new_identity(three: Cluster) -> None:
-    """The removed daemon is back, and the same request comes again."""
+    """Repeating a removal after the daemon has returned does not remove its new identity."""
     it = three
     it.lose_disk("c")
     it.run(5)
@@ -121,9 +121,9 @@ def test_a_repeated_removal_spares_the_new_identity(three: Cluster) -> None:
 
 def test_the_removal_of_a_daemon_that_died_just_now_waits(three: Cluster) -> None:
     """
-    Its earlier identity was removed before.
+    Removing a daemon that has just died completes only when its current identity is removed.
 
-    The removal is complete when the current one is removed too.
+    That its earlier identity was already removed is not enough.
     """
     it = three
     it.lose_disk("c")
@@ -146,7 +146,7 @@ def test_the_removal_of_a_daemon_that_died_just_now_waits(three: Cluster) -> Non
 
 
 def test_a_removal_waits_for_all_members(three: Cluster) -> None:
-    """The answer names those that are away. Once they are back, the removal is complete."""
+    """A removal waits for all members, names those that are down, and completes once they are back."""
     it = three
     it.crash("c")
     it.cut = {"b"}
@@ -161,7 +161,7 @@ def test_a_removal_waits_for_all_members(three: Cluster) -> None:
 
 
 def test_a_removal_survives_a_restart_of_its_proposer(three: Cluster) -> None:
-    """It was isolated, and is no elector."""
+    """A removal survives a restart of its proposer, which was isolated and is not an elector."""
     it = three
     it.add("d", join="a")
     it.run(5)
@@ -180,7 +180,7 @@ def test_a_removal_survives_a_restart_of_its_proposer(three: Cluster) -> None:
 
 @pytest.mark.slow
 def test_both_sides_of_a_partition_cannot_both_remove(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Operators remove members of the other side. Nothing happens before the partition ends."""
+    """If operators on both sides of a partition remove the other side, nothing happens until it heals."""
     it = cluster()
     pools = (make_pool("p", "10.0.0.0/24"),)
     for name in "abcdef":
@@ -198,7 +198,7 @@ def test_both_sides_of_a_partition_cannot_both_remove(cluster: MakeCluster, make
 
 
 def test_a_removal_survives_the_death_of_its_proposer(three: Cluster) -> None:
-    """Another member completes it, once the dead proposer is removed too."""
+    """Another member completes a removal whose proposer died, once that proposer is removed too."""
     it = three
     it.add("d", join="a")
     it.run(10)
@@ -216,7 +216,11 @@ def test_a_removal_survives_the_death_of_its_proposer(three: Cluster) -> None:
 
 
 def test_the_removal_of_most_electors_needs_the_survivors(three: Cluster) -> None:
-    """Rosters may be lost, so the operator names the remaining members. The answer has the known ones."""
+    """
+    Removing a majority of the electors needs a list of survivors, because rosters may be lost.
+
+    The response lists the known members.
+    """
     it = three
     it.crash("b")
     it.crash("c")
@@ -229,7 +233,7 @@ def test_the_removal_of_most_electors_needs_the_survivors(three: Cluster) -> Non
 
 
 def test_wrong_survivors_are_refused(three: Cluster) -> None:
-    """Each answer names the members to check."""
+    """A wrong list of survivors is rejected, and each response names the members to check."""
     it = three
     it.add("d", join="a")
     it.run(5)
@@ -245,7 +249,7 @@ def test_wrong_survivors_are_refused(three: Cluster) -> None:
 
 
 def test_only_one_half_can_remove_the_other(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Operators on both sides of a partition remove the other side. One cluster goes on."""
+    """If operators on both sides of a partition remove the other half, only one cluster continues."""
     it = cluster()
     it.form("ab", make_pool("blue", "10.0.0.0/24"))
     it.run(2)
@@ -265,7 +269,11 @@ def test_only_one_half_can_remove_the_other(cluster: MakeCluster, make_pool: Mak
 
 
 def test_unknown_names_are_refused(three: Cluster) -> None:
-    """The refusal has the command that lists members. For the daemon's own name it says what to do."""
+    """
+    Removing an unknown name is rejected, with the command that lists members.
+
+    For the daemon's own name, the refusal says what to do.
+    """
     unknown = three.answer("a", RemovePeers(("x",)))
     own = three.answer("a", RemovePeers(("a",)))
 
@@ -277,7 +285,7 @@ def test_unknown_names_are_refused(three: Cluster) -> None:
 
 
 def test_a_daemon_that_does_not_serve_decides_nothing(three: Cluster, make_pool: MakePool) -> None:
-    """Its disk may be older than its last statements."""
+    """A daemon that is not serving decides nothing, as its disk may be older than its last statements."""
     it = three
     it.crash("a")
     it.cut = {"a"}
@@ -290,7 +298,7 @@ def test_a_daemon_that_does_not_serve_decides_nothing(three: Cluster, make_pool:
 
 
 def test_a_daemon_can_remove_its_earlier_identity(three: Cluster) -> None:
-    """Its name stands for the identity that it lost with its disk. No daemon removes itself."""
+    """A daemon's own name refers to the identity that it lost with its disk, as no daemon removes itself."""
     it = three
     it.lose_disk("c")
     it.run(5)
@@ -303,7 +311,7 @@ def test_a_daemon_can_remove_its_earlier_identity(three: Cluster) -> None:
 
 
 def test_the_number_of_removals_at_once_is_limited(three: Cluster) -> None:
-    """The cluster could not store that more of them are complete."""
+    """The number of simultaneous removals is limited to what the cluster can record as complete."""
     refused = three.answer("a", RemovePeers(tuple(f"x{number}" for number in range(REMOVED_MAX))))
 
     assert isinstance(refused, Refusal)
@@ -311,7 +319,7 @@ def test_the_number_of_removals_at_once_is_limited(three: Cluster) -> None:
 
 
 def test_a_newcomer_is_admitted_and_gets_addresses(three: Cluster) -> None:
-    """The electors admit it first."""
+    """A newcomer gets addresses after the electors have admitted it."""
     it = three
     it.add("d", join="a")
     it.run(0.05)
@@ -321,7 +329,7 @@ def test_a_newcomer_is_admitted_and_gets_addresses(three: Cluster) -> None:
 
 
 def test_a_minority_of_electors_admits_nobody(three: Cluster) -> None:
-    """The requests of the newcomer wait, and it names the missing electors."""
+    """A minority of the electors admits nobody. The newcomer's requests wait, and it names those missing."""
     it = three
     it.add("d", join="a")
     it.cut = {"b", "c"}
@@ -378,7 +386,11 @@ def lose_identities(it: Cluster, *names: str) -> list[str]:
 
 
 def test_unremoved_identities_are_listed_with_a_command(upgraded: Cluster) -> None:
-    """They keep a newcomer out. Its status and the check of a member name them, and the command helps."""
+    """
+    Unremoved identities that keep a newcomer out are listed with a command that fixes the problem.
+
+    They appear in the newcomer's status and in a member's check.
+    """
     it = upgraded
     lost = lose_identities(it, "b", "c")
     why = it.status("c").why_not_ready
@@ -400,7 +412,11 @@ def test_unremoved_identities_are_listed_with_a_command(upgraded: Cluster) -> No
 
 
 def test_unremoved_identities_without_addresses_are_listed_too(cluster: MakeCluster) -> None:
-    """Removals wait for them, so one command names all. And all members that have met them know them."""
+    """
+    One command names all unremoved identities, even without addresses, because removals wait for them.
+
+    All members that have met these identities know them.
+    """
     it = cluster()
     it.form("abc")
     it.run(5)
@@ -418,7 +434,7 @@ def test_unremoved_identities_without_addresses_are_listed_too(cluster: MakeClus
 
 
 def test_a_removal_survives_restarts(three: Cluster) -> None:
-    """Restarted members know it, and allocate the addresses that they took over."""
+    """Restarted members remember a removal, and allocate the addresses that they took over."""
     it = three
     it.crash("c")
     it.run(5)
@@ -446,7 +462,7 @@ def test_electors_are_chosen_as_a_cluster_grows(cluster: MakeCluster, make_pool:
 
 
 def test_a_founder_may_soon_lose_its_disk(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Just after two others have joined, they admit it again without a command."""
+    """A founder that loses its disk just after two others have joined is readmitted without a command."""
     it = cluster()
     it.add("a", seeds="a", pools=(make_pool("p", "10.0.0.0/24"),))
     for name in "bc":
@@ -460,7 +476,7 @@ def test_a_founder_may_soon_lose_its_disk(cluster: MakeCluster, make_pool: MakeP
 
 
 def test_a_removed_daemon_returns_with_a_new_identity(three: Cluster) -> None:
-    """It was only isolated. It owns nothing, and serves."""
+    """A removed daemon that was only isolated returns with a new identity, owns nothing, and serves."""
     it = three
     held = it.allocate("c", "mine")
     it.cut = {"c"}
@@ -479,7 +495,7 @@ def test_a_removed_daemon_returns_with_a_new_identity(three: Cluster) -> None:
 
 
 def test_a_newcomer_that_a_decision_missed_starts_again(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """It has accepted a proposal of a dead member. The others did not know it, and decide anew."""
+    """A newcomer starts again if it accepted a dead member's proposal and the others decided without it."""
     it = cluster()
     it.form("abcd", make_pool("p", "10.0.0.0/24"))
     it.run(5)

@@ -94,7 +94,7 @@ def test_competing_removals_on_a_bad_network(four: Callable[..., Any], seed: int
 
 @pytest.mark.parametrize("crash_at", range(0, CRASHES_MAX, 3))
 def test_the_proposer_dies_too(four: Callable[..., Any], crash_at: int) -> None:
-    """It dies for good at any point, and the others remove it as well."""
+    """If the proposer dies permanently at any point of a removal, the others remove it as well."""
     it = four()
     left = [crash_at]
 

@@ -48,7 +48,7 @@ def give_to_another(it: Cluster, address: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("request_", [Allocate("box"), Allocate("box", durable=True)])
 def test_a_key_gets_another_address_if_its_own_was_given_away(three: Cluster, request_: Allocate) -> None:
-    """After the next request of the key, its old address has one user."""
+    """A key whose address was reallocated gets another on its next request, so the old one has one user."""
     it = three
     it.lose(NameRequest, of="c")  # with a replica, the removal would keep a durable allocation
     old = address_of(it.allocate("c", "box", request_))
@@ -73,7 +73,7 @@ def test_a_key_gets_another_address_if_its_own_was_given_away(three: Cluster, re
 
 
 def test_a_key_that_asks_before_its_daemon_serves_waits_for_the_owner(three: Cluster) -> None:
-    """The request is not answered from the old disk."""
+    """A request that arrives before the daemon serves waits for the owner, instead of using the old disk."""
     it = three
     old = address_of(it.allocate("c", "box"))
     remove(it, "c")
@@ -89,7 +89,7 @@ def test_a_key_that_asks_before_its_daemon_serves_waits_for_the_owner(three: Clu
 
 
 def test_a_key_keeps_an_address_that_its_owner_reserves(three: Cluster) -> None:
-    """No other key got it, so the owner confirms it, also after a restart."""
+    """A key keeps an address that no other key got, because the owner confirms it, even after a restart."""
     it = three
     old = address_of(it.allocate("c", "box"))
     remove(it, "c")
@@ -120,7 +120,7 @@ def returned_unheard(it: Cluster, **more: Any) -> int:
 
 
 def test_an_owner_can_answer_until_the_deadline(three: Cluster) -> None:
-    """A late answer still counts if it is in time."""
+    """The owner's late reply still counts if it arrives before the request's deadline."""
     it = three
     old = returned_unheard(it)
     number = it.ask("c", Allocate("box"), wait_s=3.0)
@@ -132,7 +132,7 @@ def test_an_owner_can_answer_until_the_deadline(three: Cluster) -> None:
 
 
 def test_without_the_owners_answer_a_key_gets_a_free_address(three: Cluster) -> None:
-    """It gets one of this daemon at the deadline of its request, and never the old one."""
+    """Without the owner's reply, a key gets a free local address at its deadline, and never the old one."""
     it = three
     old = returned_unheard(it)
     answer = it.answer("c", Allocate("box"), wait_s=8.1)
@@ -142,7 +142,7 @@ def test_without_the_owners_answer_a_key_gets_a_free_address(three: Cluster) -> 
 
 
 def test_a_request_does_not_wait_for_a_dead_owner(three: Cluster) -> None:
-    """The key gets a free address of this daemon at once."""
+    """If the owner is dead, the key immediately gets a free local address."""
     it = three
     old = returned_unheard(it)
     it.cut = {"c"}
@@ -153,7 +153,11 @@ def test_a_request_does_not_wait_for_a_dead_owner(three: Cluster) -> None:
 
 
 def test_a_durable_allocation_does_not_change_without_an_answer(three: Cluster) -> None:
-    """Its user needs just this address. So the request is refused, with the name of the owner."""
+    """
+    Without the owner's reply, a durable key is rejected, because its user needs exactly that address.
+
+    The refusal names the owner.
+    """
     it = three
     returned_unheard(it, durable=True)
     refused = it.answer("c", Allocate("box", durable=True), wait_s=8.1)

@@ -18,7 +18,7 @@ FIRST = 10 << 24
 
 
 def routing(it: Cluster, name: str, *pools: str) -> RoutingView:
-    """The answer of a daemon."""
+    """Returns a daemon's response to a routing query."""
     answer = it.answer(name, GetRouting(pools))
     assert isinstance(answer, RoutingView)
     return answer
@@ -30,7 +30,7 @@ def owners(view: RoutingView) -> dict[str, int]:
 
 
 def test_all_members_report_the_same_owners_and_hosts(three: Cluster) -> None:
-    """Each address of the pool has one owner."""
+    """All members report the same owners and hosts, and each address of the pool has one owner."""
     answers = [routing(three, name) for name in "abc"]
     assert ["a", "b", "c"] == [answer.name for answer in answers]
     assert all(answer.members == answers[0].members for answer in answers)
@@ -43,7 +43,11 @@ def test_all_members_report_the_same_owners_and_hosts(three: Cluster) -> None:
 
 
 def test_an_unchanged_answer_is_the_same_object(three: Cluster) -> None:
-    """Gossip, allocations and releases do not change it. A grant does, at all members."""
+    """
+    The response stays the same object through gossip, allocations and releases.
+
+    A grant changes it at all members.
+    """
     before = routing(three, "a")
     three.allocate("a", "one")
     three.answer("a", Release("one"))
@@ -60,7 +64,7 @@ def test_an_unchanged_answer_is_the_same_object(three: Cluster) -> None:
 
 
 def test_a_waiting_daemon_reports_no_owners(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """It says that it waits, and does not say that a pool is missing."""
+    """A waiting daemon reports that it is waiting, and neither owners nor a missing pool."""
     it = cluster()
     it.add("a", seeds="a,b", join="b", pools=(make_pool("p", "10.0.0.0/24"),))
     it.run(2)
@@ -79,7 +83,7 @@ def test_a_waiting_daemon_reports_no_owners(cluster: MakeCluster, make_pool: Mak
 
 
 def test_owner_and_user_report_a_lent_address(three: Cluster, make_pool: MakePool) -> None:
-    """Otherwise each one would route it to the other. This ends with its release."""
+    """Owner and user both report a lent address until its release, or each would route it to the other."""
     three.answer("a", ChangePool("names", None, make_pool("names", "100::/64")))
     asked = Allocate("pod", sticky=True, sticky_name="vm", shared=True)
     (given,) = three.allocate("b", "pod", asked).given
@@ -97,7 +101,7 @@ def test_owner_and_user_report_a_lent_address(three: Cluster, make_pool: MakePoo
 
 @pytest.mark.slow
 def test_former_members_are_not_reported(three: Cluster) -> None:
-    """While a daemon leaves, its state says so."""
+    """Former members are not reported, and a leaving daemon's state shows that it is leaving."""
     for name in "de":
         three.add(name, join="a")
     three.run(10)
@@ -115,7 +119,7 @@ def test_former_members_are_not_reported(three: Cluster) -> None:
 
 
 def test_a_moved_member_is_reported_with_its_new_host(three: Cluster) -> None:
-    """A member that was forgotten keeps its addresses, and has no host."""
+    """A moved member is reported with its new host, and a forgotten one with addresses but no host."""
     three.readdress("c", "d")
     three.run(10)
     assert {"a": "a", "b": "b", "c": "d"} == {
@@ -129,7 +133,7 @@ def test_a_moved_member_is_reported_with_its_new_host(three: Cluster) -> None:
 
 
 def test_only_requested_pools_are_reported(three: Cluster, make_pool: MakePool) -> None:
-    """Each one without routes has a sentence with the reason."""
+    """Only requested pools are reported, and each pool without routes has a message with the reason."""
     it = three
     assert {"nope", "q"} == dict(routing(it, "a", "p", "q", "nope").unrouted).keys()
     assert ("nope",) == routing(it, "a", "p", "nope").missing

@@ -1,4 +1,4 @@
-"""Each rule of decisions by itself. The tests of the explorer show what goes wrong without it."""
+"""Each safety rule for decisions in isolation. The explorer's tests show what goes wrong without it."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def vote(ballot: Ballot) -> Vote:
 
 
 def test_r1_the_highest_ballot_that_was_accepted_is_proposed_again() -> None:
-    """Without votes, the proposer chooses freely."""
+    """The highest accepted ballot is proposed again. Without votes, the proposer chooses freely."""
     low, high, more = vote(Ballot(1, 2, A)), vote(Ballot(1, 2, B)), vote(Ballot(2, 1, A))
 
     assert high == RULES.vote_to_repeat([low, high, low])
@@ -30,7 +30,7 @@ def test_r1_the_highest_ballot_that_was_accepted_is_proposed_again() -> None:
 
 
 def test_r2_statements_of_fenced_members_and_later_decisions_are_ignored() -> None:
-    """The author counts, not the owner or the sender."""
+    """Statements of fenced members and later decisions are ignored, judged by author, not owner or sender."""
     run = Run(0, 4, Token(1, 7), A, B)
 
     assert RULES.ignores(run, {B})
@@ -41,19 +41,19 @@ def test_r2_statements_of_fenced_members_and_later_decisions_are_ignored() -> No
 
 
 def test_r2_fenced_members_get_no_grants() -> None:
-    """All others do."""
+    """Fenced members get no grants, and all other members can."""
     assert not RULES.may_receive(A, {A})
     assert RULES.may_receive(B, {A})
 
 
 def test_r3_another_fenced_member_needs_a_new_ballot() -> None:
-    """The ballot must name all of them."""
+    """A ballot must name all fenced members, so another fenced member needs a new ballot."""
     assert RULES.fits_ballot({A, B}, {A})
     assert not RULES.fits_ballot({A}, {A, B})
 
 
 def test_r4_all_members_must_answer() -> None:
-    """Other members cannot answer for a missing one."""
+    """All members must reply, and no member can reply for a missing one."""
     assert RULES.is_quorum({A, B}, {A, B, C})
     assert not RULES.is_quorum({A, B}, {A, C, D})
 
@@ -62,31 +62,31 @@ def test_r4_all_members_must_answer() -> None:
     ("fenced", "affirmed"), [((), True), ((A,), True), ((B, C), True), ((A, D), False), ((B, C, D), False)]
 )
 def test_r4_half_of_the_electors_know_all_members(fenced: tuple[Peer, ...], affirmed: bool) -> None:
-    """Of two halves, only the one with the first elector decides."""
+    """Of two halves of the electors, only the half with the first elector decides."""
     assert affirmed == RULES.electors_suffice(fenced, (A, B, C, D))
 
 
 def test_r5_a_proposal_takes_effect_when_it_is_decided() -> None:
-    """Acceptance alone changes nothing."""
+    """A proposal takes effect only when it is decided. Acceptance alone changes nothing."""
     assert RULES.takes_effect(complete=True)
     assert not RULES.takes_effect(complete=False)
 
 
 def test_r6_a_fenced_member_stops() -> None:
-    """This depends on its identity, not only on its name."""
+    """A fenced member stops. Fencing depends on its identity, and not only on its name."""
     assert RULES.must_stop(A, {A, B})
     assert not RULES.must_stop(A, {Peer("a", 2)})
 
 
 def test_r7_a_member_that_was_heard_is_not_removed() -> None:
-    """Other members object, unless the removal is forced."""
+    """Members object to the removal of a member that they have just heard, unless it is forced."""
     assert RULES.refuses_removal({A}, forced=False)
     assert not RULES.refuses_removal({A}, forced=True)
     assert not RULES.refuses_removal((), forced=False)
 
 
 def test_addresses_in_use_stay_in_their_pool() -> None:
-    """They also show that an earlier proposal was not decided."""
+    """Addresses in use stay in their pool, and also show that an earlier proposal was not decided."""
     assert RULES.may_vacate(in_use=False)
     assert not RULES.may_vacate(in_use=True)
     assert RULES.vote_failed(in_use=True)
@@ -94,7 +94,7 @@ def test_addresses_in_use_stay_in_their_pool() -> None:
 
 
 def test_all_members_withhold_the_same_addresses() -> None:
-    """These stay withheld while the ballot lasts."""
+    """All members withhold the same addresses for as long as the ballot lasts."""
     some, more = (RingRanges(RingId("default", Family.V4), (Range(0, stop),)) for stop in (4, 8))
 
     assert RULES.all_withheld((some,), (some,))
@@ -108,14 +108,14 @@ def test_all_members_withhold_the_same_addresses() -> None:
     ("answered", "enough"), [((B, C, D), True), ((A, D), True), ((B, C), False), ((A, Peer("x", 1)), False)]
 )
 def test_a_majority_of_the_electors_must_answer(answered: tuple[Peer, ...], enough: bool) -> None:
-    """This holds for the next electors too. Of two halves, the one with the first elector is enough."""
+    """A majority of both the current and the next electors must reply, or half including the first."""
     assert enough == RULES.is_majority((A, B, C, D), answered)
     assert enough == RULES.has_roster((A, B, C, D), answered)
 
 
 @pytest.mark.parametrize("count", range(1, 8))
 def test_two_majorities_have_a_common_elector(count: int) -> None:
-    """So each ballot learns of earlier decisions, and of all admitted members."""
+    """Any two majorities share an elector, so each ballot learns of earlier decisions and admissions."""
     electors = [Peer(name, 1) for name in "abcdefg"[:count]]
     groups = [set(group) for size in range(count + 1) for group in combinations(electors, size)]
     deciding = [group for group in groups if RULES.is_majority(electors, group)]
@@ -126,40 +126,40 @@ def test_two_majorities_have_a_common_elector(count: int) -> None:
 
 
 def test_addresses_of_closed_members_need_all_promises() -> None:
-    """Any other member may have received some."""
+    """Taking a closed member's addresses needs all promises, as any other member may have received some."""
     assert RULES.may_free(all_promised=True)
     assert not RULES.may_free(all_promised=False)
 
 
 def test_a_pool_loses_only_addresses_that_their_owners_withhold() -> None:
-    """The owners do so until they know the decision."""
+    """A pool loses only addresses that their owners withhold until they know the decision."""
     assert RULES.owners_suffice(())
     assert not RULES.owners_suffice((RingRanges(RingId("default", Family.V4), (Range(0, 1),)),))
     assert RULES.withholds_until_decided()
 
 
 def test_a_missed_decision_comes_with_its_owners() -> None:
-    """A member merges all of them."""
+    """A member that has missed a decision merges all of its statements about owners."""
     statements = (RingRuns(RingId("default", Family.V4), (Run(0, 4, Token(1, 0), A, A),)),)
 
     assert statements == RULES.missed_statements(statements)
 
 
 def test_a_vote_is_the_decision_only_if_its_ballot_was_complete() -> None:
-    """Another ballot may have made another decision without this member."""
+    """A vote is the decision only if its ballot completed, as another ballot may have won instead."""
     assert RULES.is_own_vote(same_ballot=True)
     assert not RULES.is_own_vote(same_ballot=False)
 
 
 def test_decisions_of_lost_electors_do_not_count() -> None:
-    """Survivors do not learn them, and use higher numbers."""
+    """Survivors do not learn the decisions of lost electors, and use higher decision numbers."""
     assert not RULES.learns_from(A, {A, B})
     assert RULES.learns_from(Peer("a", 2), {A, B})
     assert SURVIVORS_SKIP == RULES.skips()
 
 
 def test_electors_admit_nobody_between_acceptance_and_decision() -> None:
-    """An elector with a vote waits."""
+    """An elector that has accepted a proposal admits nobody until the decision is complete."""
     assert RULES.may_admit(None)
     assert not RULES.may_admit(vote(Ballot(0, 1, A)))
 
@@ -171,7 +171,7 @@ def test_a_promise_holds_while_the_roster_is_the_same() -> None:
 
 
 def test_a_majority_of_electors_admits_a_member() -> None:
-    """Half of them are enough only with the first one, and other members do not count."""
+    """A majority of the electors admits a member, or half including the first. Other members do not count."""
     assert RULES.is_admitted((A, B, C), (A, B))
     assert not RULES.is_admitted((A, B, C), (A, D))
     assert RULES.is_admitted((A, B), (A,))

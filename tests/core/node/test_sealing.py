@@ -68,7 +68,7 @@ def owners(cluster: Cluster, name: str) -> list[tuple[int, int, str]]:
 
 
 def test_all_packets_are_encrypted(sealed: Cluster) -> None:
-    """None repeats a session and a counter, and datagrams are no larger than allowed."""
+    """All packets are encrypted, none repeats a session and counter, and datagrams are within the limit."""
     use_up(sealed)
     packets = [send.packet for _, send in sealed.sent]
 
@@ -83,7 +83,7 @@ def test_all_packets_are_encrypted(sealed: Cluster) -> None:
 
 @pytest.mark.slow
 def test_rumours_fill_an_encrypted_datagram(cluster: MakeCluster) -> None:
-    """It is exactly as large as allowed."""
+    """An encrypted datagram that is filled with rumours is exactly as large as allowed."""
     one = cluster(keyring=KeyRing((OLD,)))
     names = [f"a-daemon-of-a-rather-long-name-{number:02}" for number in range(40)]
     one.add(names[0], seeds=names[0])
@@ -131,7 +131,7 @@ def test_replayed_packets_change_nothing(sealed: Cluster) -> None:
 
 
 def test_replays_after_a_restart_do_no_lasting_harm(sealed: Cluster) -> None:
-    """All packets are sent again to restarted daemons. In the end each address has one owner."""
+    """After all packets are replayed to restarted daemons, each address ends up with one owner."""
     use_up(sealed)
     held = {key: sealed.allocate(name, key) for name, key in (("a", "one"), ("b", "two"), ("c", "three"))}
     recorded = list(sealed.sent)
@@ -154,7 +154,7 @@ def test_replays_after_a_restart_do_no_lasting_harm(sealed: Cluster) -> None:
 
 
 def test_a_restarted_daemon_is_heard(sealed: Cluster) -> None:
-    """Its first packet after the restart is accepted."""
+    """A daemon's first packet after a restart is accepted."""
     sealed.crash("b")
     sealed.start("b")
     sealed.run(1.0)
@@ -164,7 +164,7 @@ def test_a_restarted_daemon_is_heard(sealed: Cluster) -> None:
 
 
 def test_a_daemon_without_the_key_cannot_join(sealed: Cluster) -> None:
-    """It and the members report the reason."""
+    """A daemon without the key cannot join, and both it and the members report the reason."""
     sealed.keyring = UNSEALED
     sealed.add("d", join="a,b,c")
     sealed.run(3.0)
@@ -177,7 +177,7 @@ def test_a_daemon_without_the_key_cannot_join(sealed: Cluster) -> None:
 
 
 def test_two_clusters_with_one_key_stay_apart(sealed: Cluster, make_pool: MakePool) -> None:
-    """They report each other."""
+    """Two clusters with the same key stay separate, and report each other."""
     sealed.add("d", seeds="d", pools=(make_pool("blue", "10.0.0.0/26"),))
     sealed.run(1.0)
     recorded = [send.packet for name, send in sealed.sent if name == "a"]
@@ -194,7 +194,7 @@ def test_two_clusters_with_one_key_stay_apart(sealed: Cluster, make_pool: MakePo
 
 
 def test_a_daemon_without_a_cluster_accepts_only_its_key(cluster: MakeCluster) -> None:
-    """It answers only encrypted questions."""
+    """A daemon without a cluster replies only to requests that are encrypted with its key."""
     one = cluster(keyring=KeyRing((OLD,)))
     one.add("a", seeds="a,b", join="b")
     node, header = one.running("a"), Header(bytes(8), Peer("b", 1), Endpoint("b", 1))
@@ -226,7 +226,7 @@ def test_keys_change_under_load(sealed: Cluster) -> None:
 
 
 def test_members_with_the_old_key_are_named(sealed: Cluster) -> None:
-    """This ends when they send with the new one."""
+    """Members that use the old key are listed until they send with the new one."""
     for name in "abc":
         sealed.answer(name, SetKeyring(KeyRing((OLD, NEW))))
     for name in "ab":
@@ -240,7 +240,7 @@ def test_members_with_the_old_key_are_named(sealed: Cluster) -> None:
 
 
 def test_a_key_that_is_used_too_early_is_reported(sealed: Cluster) -> None:
-    """Daemons that do not accept it yet refuse these packets."""
+    """A key that is used too early is reported by the daemons that still reject its packets."""
     sealed.answer("a", SetKeyring(KeyRing((NEW, OLD))))
     sealed.run(1.0)
 
@@ -250,7 +250,7 @@ def test_a_key_that_is_used_too_early_is_reported(sealed: Cluster) -> None:
 
 @pytest.mark.slow
 def test_only_members_keys_are_stored(sealed: Cluster) -> None:
-    """Packets with invented senders cannot fill the memory."""
+    """Key use is recorded only for members, so packets with invented senders cannot exhaust memory."""
     node = sealed.hosts["a"].node
     sealed.ask("a", SetKeyring(KeyRing((OLD, PLAIN))))
     for number in range(MEMBERS_MAX):
@@ -285,7 +285,11 @@ def play(cluster: Cluster, name: str, recorded: list[tuple[str, Send]], what: ty
 
 
 def test_a_replayed_admission_admits_no_other_newcomer(sealed: Cluster) -> None:
-    """Decisions would not ask a member that is on no roster about its addresses."""
+    """
+    A replayed admission admits no other newcomer.
+
+    Decisions would not ask a member that is on no roster about its addresses.
+    """
     sealed.sent.clear()
     sealed.add("x", join="a")
     sealed.run(2.0)
@@ -301,7 +305,7 @@ def test_a_replayed_admission_admits_no_other_newcomer(sealed: Cluster) -> None:
 
 
 def test_a_replayed_witness_reply_does_not_confirm_an_old_disk(sealed: Cluster) -> None:
-    """The reply was for an earlier process."""
+    """A replayed witness reply does not confirm an old disk, because it was meant for an earlier process."""
     sealed.allocate("a", "one")
     sealed.run(2.0)
     sealed.crash("a")

@@ -44,7 +44,7 @@ def formed(
 
 
 def number(answer: Any) -> int:
-    """The address of the /24 in an answer, as a number."""
+    """Returns the address of the /24 in a response, as a number."""
     assert isinstance(answer, Allocated), answer
     (one,) = answer.allocation.addresses
     return int(one.range.start) - BASE
@@ -79,12 +79,12 @@ def three(cluster: MakeCluster, make_pool: MakePool) -> Cluster:
 
 
 def test_all_nodes_allocate_the_lowest_address(three: Cluster) -> None:
-    """At first, a owns all of them."""
+    """Every node allocates the lowest free address, although a initially owns all the low addresses."""
     assert list(range(30)) == [given(three, "cab"[count % 3], f"k{count}") for count in range(30)]
 
 
 def test_with_per_node_the_order_holds_in_each_block(cluster: MakeCluster) -> None:
-    """Each node gives out the lowest address of its own block, after the block's gateway."""
+    """With `per_node`, each node allocates the lowest address of its own block, after the gateway."""
     made = formed(cluster, parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], "per_node": "/26"}))
     found = {at: [given(made, at, f"{at}{count}") for count in range(3)] for at in "cab"}
 
@@ -94,7 +94,7 @@ def test_with_per_node_the_order_holds_in_each_block(cluster: MakeCluster) -> No
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_the_lowest_free_address_is_always_next(cluster: MakeCluster, make_pool: MakePool, seed: int) -> None:
-    """This holds after any allocations and releases at any node."""
+    """The lowest free address is always next, after any allocations and releases at any node."""
     made = formed(cluster, make_pool("p", "10.0.0.0/27"), names="abcde", seed=seed, cooldown_s=0)
     rng = Random(seed)
     held: dict[int, tuple[str, str]] = {}
@@ -110,7 +110,7 @@ def test_the_lowest_free_address_is_always_next(cluster: MakeCluster, make_pool:
 
 
 def test_a_released_address_is_next_after_its_cooldown(three: Cluster) -> None:
-    """Higher ones are allocated until then."""
+    """A released address is next once its cooldown has ended, and higher ones are allocated until then."""
     for count in range(9):
         given(three, "cab"[count % 3], f"k{count}")
     released(three, "a", "k4")  # address 4
@@ -122,7 +122,7 @@ def test_a_released_address_is_next_after_its_cooldown(three: Cluster) -> None:
 
 
 def test_unreachable_owners_are_skipped(three: Cluster) -> None:
-    """The others allocate the lowest of their addresses, and a of its own."""
+    """While daemon a is unreachable, each side allocates the lowest of the addresses that it owns."""
     three.cut = {"a"}
     begun = three.now
     assert [SECOND] == [given(three, "c", "at once")]
@@ -139,7 +139,7 @@ def test_unreachable_owners_are_skipped(three: Cluster) -> None:
 
 
 def test_at_its_deadline_a_request_gets_a_local_address(three: Cluster) -> None:
-    """It is the lowest one of its daemon."""
+    """At its deadline, a request gets the lowest address that its own daemon has."""
     three.cut = {"c"}
 
     assert given(three, "c", "k", wait_s=0.1) == THIRD
@@ -147,7 +147,7 @@ def test_at_its_deadline_a_request_gets_a_local_address(three: Cluster) -> None:
 
 
 def test_simultaneous_requests_get_different_addresses(three: Cluster) -> None:
-    """Together they get the lowest ones."""
+    """Concurrent requests get different addresses, which together are the lowest ones."""
     numbers = [three.ask("abc"[count % 3], Allocate(f"k{count}", wait_s=10)) for count in range(30)]
     three.run(10)
 
@@ -156,7 +156,7 @@ def test_simultaneous_requests_get_different_addresses(three: Cluster) -> None:
 
 @pytest.mark.slow
 def test_sequential_pools_work_on_a_bad_network(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """All requests get different addresses."""
+    """All requests for a sequential pool get different addresses, even on a lossy network."""
     made = formed(cluster, make_pool("p", "10.0.0.0/26"), loss=0.2)
     made.late = 0.1
     numbers = [made.ask("abc"[count % 3], Allocate(f"k{count}", wait_s=60)) for count in range(64)]
@@ -168,7 +168,7 @@ def test_sequential_pools_work_on_a_bad_network(cluster: MakeCluster, make_pool:
 def test_all_addresses_of_a_sequential_pool_can_be_allocated(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
-    """Then requests are refused without waiting for cooldowns."""
+    """A sequential pool can be filled, and then rejects requests without waiting for cooldowns."""
     made = formed(cluster, make_pool("p", "10.0.0.0/29"))
     assert list(range(8)) == [given(made, "cab"[count % 3], f"k{count}") for count in range(8)]
 
@@ -195,7 +195,7 @@ def test_blocks_and_ranges_are_allocated_in_sequence_too(three: Cluster) -> None
 
 
 def test_both_families_are_allocated_in_sequence(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A request gets the lowest address of each, or none."""
+    """A dual-stack request gets the lowest address of each family, or none at all."""
     pool = make_pool("p", "10.0.0.0/24")
     family, what, length = parse_cidr("fd00::/120")
     made = formed(cluster, replace(pool, ranges=(*pool.ranges, PoolRange(family, what, length))))
@@ -208,7 +208,7 @@ def test_both_families_are_allocated_in_sequence(cluster: MakeCluster, make_pool
 
 
 def test_the_next_pool_is_used_when_the_first_is_full(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """No reachable member has a free address of the first one then."""
+    """The next pool is used when no reachable member has a free address in the first."""
     made = formed(cluster, make_pool("p", "10.0.0.0/30"), make_pool("q", "10.0.0.64/26"))
     wants = (Want(pools=("p", "q")),)
 
@@ -229,7 +229,7 @@ def test_the_order_can_change(three: Cluster) -> None:
 
 
 def test_the_messages_for_a_sequential_allocation(three: Cluster) -> None:
-    """An owner below refuses or grants one address. There are no refills."""
+    """In a sequential allocation, a lower owner refuses or grants one address, and there are no refills."""
     costs: list[dict[str, int]] = []
     for count, name in enumerate("aacca"):
         since = len(three.sent)
@@ -245,7 +245,11 @@ def test_the_messages_for_a_sequential_allocation(three: Cluster) -> None:
 
 
 def test_the_messages_with_many_owners(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Each owner below names its lowest address, and one grants it: two round trips and one grant at most."""
+    """
+    With many owners, a sequential allocation takes at most two round trips and one grant.
+
+    Each lower owner reports its lowest address, and one grants it.
+    """
     made = formed(cluster, make_pool("p", "10.0.0.0/24"), names="abcdef")
     for count, name in enumerate("bcdefa"):
         assert given(made, name, f"k{count}") == count
@@ -262,7 +266,7 @@ def test_the_messages_with_many_owners(cluster: MakeCluster, make_pool: MakePool
 
 
 def test_the_order_changes_during_a_search(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A refill replaces the search for a lower address, and the node still gets all addresses of others."""
+    """If the order changes during a search, a refill replaces it, and the node still gets all addresses."""
     before = replace(make_pool("p", "10.0.0.0/29"), order=Order.SEQUENTIAL, cooldown_s=COOLDOWN_S)
     three = formed(cluster, before)
     three.lose(SpaceRequest)

@@ -1,4 +1,4 @@
-"""An elector is restored from a snapshot, while the only other one that knows a decision is off."""
+"""An elector is restored from a snapshot while the only other elector that knows a decision is down."""
 
 from __future__ import annotations
 
@@ -101,7 +101,11 @@ def meet(it: Cluster) -> None:
 
 
 def test_a_long_sync_wait_keeps_a_restored_elector_from_voting() -> None:
-    """It decides nothing, admits nobody, and says why. It takes a new identity when the other is back."""
+    """
+    With a long `sync_wait`, a restored elector decides nothing, admits nobody, and reports why.
+
+    It takes a new identity when the other elector is back.
+    """
     it = restored(DAY_S)
     it.add("d", join="b,c")
     refusals = [it.answer(name, ChangePool("green", None, GREEN)) for name in "bc"]
@@ -120,7 +124,7 @@ def test_a_long_sync_wait_keeps_a_restored_elector_from_voting() -> None:
 
 
 def test_a_second_restart_does_not_hide_the_restore() -> None:
-    """Meanwhile the daemon has raised its mark above the one that it lost."""
+    """A second restart does not hide a restore, although the daemon's mark now exceeds the lost one."""
     it = restored(DAY_S)
     for index in range(10):
         it.allocate("b", f"pod-{index}")
@@ -135,7 +139,7 @@ def test_a_second_restart_does_not_hide_the_restore() -> None:
 
 
 def test_an_elector_in_doubt_stores_no_name() -> None:
-    """A new name waits, and other allocations go on."""
+    """An elector that may have been restored stores no name, so only new names have to wait."""
     it = formed()
     it.allocate("b", "k", Allocate("k", sticky=True))
     it.crash("a")
@@ -160,7 +164,11 @@ def test_a_majority_of_the_others_ends_the_doubt(names: str, off: str) -> None:
 
 
 def test_with_the_default_a_restart_beside_a_node_that_is_off_stops_little() -> None:
-    """The daemon allocates within a second, and a change waits until `sync_wait` is over."""
+    """
+    By default, a daemon that restarts while another is down allocates within a second.
+
+    Only changes wait until `sync_wait` is over.
+    """
     it = Cluster()
     it.preset = "lan"
     it.form("abc", P)
@@ -182,7 +190,11 @@ def test_with_the_default_a_restart_beside_a_node_that_is_off_stops_little() -> 
 @pytest.mark.parametrize("further", [0, 3])
 @pytest.mark.parametrize("seed", range(4))
 def test_a_split_ends_and_reports_the_address_that_was_given_twice(seed: int, further: int) -> None:
-    """Both containers keep it. One side may have made further decisions."""
+    """
+    A split ends and reports the duplicate IP, which both containers keep.
+
+    One side may have made further decisions.
+    """
     it = restored(2, seed)
     create(it, "c", GREEN)
     mail = take(it, "c", "mail", GREEN)
@@ -198,7 +210,7 @@ def test_a_split_ends_and_reports_the_address_that_was_given_twice(seed: int, fu
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("lost", [BLUE, replace(BLUE, network="red")], ids=["pool", "network"])
 def test_pools_in_use_on_either_side_stay(seed: int, lost: Pool) -> None:
-    """Their addresses belong to their users."""
+    """After a split, pools in use on either side stay, and their addresses belong to their users."""
     it = restored(2, seed, lost)
     create(it, "c", APART)
     take(it, "c", "mail", APART)
@@ -209,7 +221,11 @@ def test_pools_in_use_on_either_side_stay(seed: int, lost: Pool) -> None:
 
 
 def test_the_rest_of_a_pool_that_overlaps_returns_disabled() -> None:
-    """The other side has gone on, and has restarted, so only the address in use shows the split."""
+    """
+    After a split, the non-overlapping rest of a pool returns as a disabled pool.
+
+    The other side has made more decisions and restarted, so only the address in use reveals the split.
+    """
     it = restored(2, lost=GREEN)
     upper = pool("upper", "10.50.0.128/25")
     create(it, "c", upper)
@@ -228,7 +244,7 @@ def test_the_rest_of_a_pool_that_overlaps_returns_disabled() -> None:
 
 
 def test_a_member_of_the_losing_side_gets_on_the_roster() -> None:
-    """Otherwise later decisions would overlook it."""
+    """A member of the losing side is put on the roster, or later decisions would overlook it."""
     it = restored(2, joins=True)
     for network in ("red", "white", "black"):
         it.answer("c", ChangeNetwork(network, exists=True))
@@ -239,7 +255,7 @@ def test_a_member_of_the_losing_side_gets_on_the_roster() -> None:
 
 
 def test_the_finding_ends_after_an_hour() -> None:
-    """It begins with the cure."""
+    """The finding about a split, which includes the remedy, ends an hour after the split was repaired."""
     it = restored(2)
     create(it, "c", APART)
     it.answer("c", ChangeNetwork("red", exists=True))

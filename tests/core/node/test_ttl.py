@@ -1,4 +1,4 @@
-"""Allocations with a time to live end by themselves, and not before."""
+"""Allocations with a TTL expire automatically, and not early."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def expired(made: Cluster) -> list[str]:
 
 
 def test_an_allocation_expires(three: Cluster) -> None:
-    """Its address cools down before it is free."""
+    """An allocation expires, and its address cools down before it is free."""
     ask(three, ttl_s=TTL_S)
     three.run(TTL_S - 0.1)
     assert keys(three) == ["k"]
@@ -59,7 +59,7 @@ def test_an_allocation_expires(three: Cluster) -> None:
 
 
 def test_a_repeated_request_renews_an_allocation(three: Cluster) -> None:
-    """Its time begins anew, whether the request names a time or not."""
+    """A repeated request restarts the allocation's TTL, whether or not the request specifies one."""
     first = ask(three, ttl_s=TTL_S)
     for again in ({}, {"ttl_s": TTL_S}, {"wants": (Want(Family.V4),)}):
         three.run(TTL_S - 1)
@@ -71,7 +71,7 @@ def test_a_repeated_request_renews_an_allocation(three: Cluster) -> None:
 
 
 def test_a_renewal_can_change_the_time(three: Cluster) -> None:
-    """It may be shorter or longer, or end an allocation without a limit, and survives a crash."""
+    """A renewal can shorten or extend a TTL, or set the first one, and the change survives a crash."""
     first = ask(three)
     assert first.expires_in_s is None
     for ttl_s in (100, 5, 20):
@@ -91,7 +91,7 @@ def test_a_renewal_can_change_the_time(three: Cluster) -> None:
 def test_allocations_of_full_and_disabled_pools_can_be_renewed(
     cluster: MakeCluster, make_pool: MakePool
 ) -> None:
-    """Their keys keep the addresses."""
+    """Allocations in full or disabled pools can be renewed, and keep their addresses."""
     made = cluster()
     pool = make_pool("p", "10.0.0.0/32")
     made.add("a", seeds="a", join="a", pools=(pool,))
@@ -105,7 +105,7 @@ def test_allocations_of_full_and_disabled_pools_can_be_renewed(
 
 
 def test_a_refused_request_renews_nothing(three: Cluster) -> None:
-    """The key asks for other addresses, and its time goes on."""
+    """A rejected request for other addresses does not renew the key's TTL."""
     ask(three, ttl_s=TTL_S)
     three.run(TTL_S - 1)
     answer = three.answer("a", Allocate("k", wants=(Want(Family.V4, prefix_length=30),), ttl_s=TTL_S))
@@ -118,7 +118,7 @@ def test_a_refused_request_renews_nothing(three: Cluster) -> None:
 
 @pytest.mark.parametrize("ttl_s", [0, -1, TTL_MAX_S + 1])
 def test_an_invalid_time_is_refused(three: Cluster, ttl_s: int) -> None:
-    """It is zero, or too long."""
+    """A TTL that is zero or too long is rejected."""
     answer = three.answer("a", Allocate("k", ttl_s=ttl_s))
 
     assert isinstance(answer, Refusal)
@@ -126,7 +126,7 @@ def test_an_invalid_time_is_refused(three: Cluster, ttl_s: int) -> None:
 
 
 def test_answers_have_the_remaining_time(three: Cluster) -> None:
-    """These are the allocation, the list, and look-ups by key and by address."""
+    """The remaining TTL is in the responses to allocations, lists, and lookups by key and by address."""
     given = ask(three, ttl_s=TTL_S)
     ask(three, "ever")
     three.run(4)
@@ -143,7 +143,7 @@ def test_answers_have_the_remaining_time(three: Cluster) -> None:
 
 @pytest.mark.parametrize("down_s", [1, 3 * TTL_S])
 def test_after_a_restart_the_time_begins_anew(three: Cluster, down_s: float) -> None:
-    """So keys can renew their allocations, however long the daemon was down."""
+    """A restart resets each TTL, so keys can renew their allocations, however long the daemon was down."""
     ask(three, ttl_s=TTL_S)
     three.run(TTL_S - 1)
     three.crash("a")
@@ -157,7 +157,7 @@ def test_after_a_restart_the_time_begins_anew(three: Cluster, down_s: float) -> 
 
 
 def test_allocations_do_not_expire_before_a_daemon_serves(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A key that asks while the daemon waits for members gets its addresses."""
+    """Allocations do not expire while the daemon waits for members, so a key still gets its addresses."""
     made = cluster()
     made.form("abc", make_pool("p", "10.0.0.0/24"))
     made.run(5)
@@ -173,7 +173,7 @@ def test_allocations_do_not_expire_before_a_daemon_serves(cluster: MakeCluster, 
 
 
 def test_an_old_time_does_not_end_a_new_allocation(three: Cluster) -> None:
-    """The key was released or collected, and asked again."""
+    """An old TTL does not end the new allocation of a key that was released or collected in between."""
     for over in (Release("k"), Collect("k", ())):
         ask(three, ttl_s=TTL_S)
         three.run(TTL_S - 1)
@@ -186,7 +186,7 @@ def test_an_old_time_does_not_end_a_new_allocation(three: Cluster) -> None:
 
 
 def test_a_waiting_request_gets_an_expired_address(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """No other address is free."""
+    """A waiting request gets an expired address if no other address is free."""
     made = cluster()
     made.add("a", seeds="a", join="a", pools=(replace(make_pool("p", "10.0.0.0/31"), cooldown_s=0),))
     made.run(5)
@@ -199,7 +199,7 @@ def test_a_waiting_request_gets_an_expired_address(cluster: MakeCluster, make_po
 
 
 def test_many_allocations_can_expire_together(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """They are released in several steps, and each one once."""
+    """Many allocations that expire together are released in several steps, each once."""
     made = cluster()
     made.add("a", seeds="a", join="a", pools=(make_pool("p", "10.0.0.0/20"),))
     made.run(5)
@@ -212,7 +212,7 @@ def test_many_allocations_can_expire_together(cluster: MakeCluster, make_pool: M
 
 
 def test_a_time_begins_anew_at_another_daemon(three: Cluster) -> None:
-    """A durable allocation is transferred, and renewed or ended there."""
+    """A transferred durable allocation restarts its TTL, and is renewed or expires at its new daemon."""
     given = ask(three, ttl_s=TTL_S, durable=True)
     three.run(TTL_S - 1)
     assert isinstance(three.answer("a", Leave()), LeaveProgress)
@@ -231,7 +231,7 @@ def test_a_time_begins_anew_at_another_daemon(three: Cluster) -> None:
 
 
 def test_an_expired_allocation_does_not_stop_a_leaver(three: Cluster) -> None:
-    """That of a pod keeps a daemon from leaving until then."""
+    """A pod's allocation blocks a leave only until it expires."""
     ask(three, ttl_s=TTL_S)
     assert isinstance(three.answer("a", Leave()), Refusal)
     three.run(TTL_S)
@@ -242,7 +242,7 @@ def test_an_expired_allocation_does_not_stop_a_leaver(three: Cluster) -> None:
 
 
 def test_all_addresses_of_a_key_expire_together(three: Cluster) -> None:
-    """These are single addresses and blocks."""
+    """All of a key's addresses expire together, both single addresses and blocks."""
     ask(three, ttl_s=TTL_S, wants=(Want(Family.V4), Want(Family.V4, prefix_length=30)))
     three.run(TTL_S + 0.1)
 

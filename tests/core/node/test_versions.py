@@ -17,7 +17,7 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 SINCE = {"PingRequest": 2, "Ping.hints": 2, "Ping.stream": 2, "Ack.hints": 2}
 WIRES = {version: Wire(Schema(version, since=SINCE)) for version in (1, 2, 3)}
 PRODUCT = {version: Wire(Schema(version)) for version in (WIRE_VERSION - 1, WIRE_VERSION)}
-"""The release before, and this one."""
+"""The wire formats of the previous release and of this one."""
 
 
 def start(cluster: Cluster, name: str, version: int, wires: Mapping[int, Wire] = WIRES) -> None:
@@ -76,7 +76,7 @@ def advice(cluster: Cluster, name: str) -> set[str]:
 
 
 def test_a_daemon_of_0_2_is_refused(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Neither side accepts the packets of the other, although this release reads wire version 3."""
+    """A 0.2.0 daemon and a current one reject each other's packets, although this release reads version 3."""
     made = three(cluster, make_pool, WIRE_VERSION - 1, PRODUCT)
     made.crash("a")
     start(made, "a", WIRE_VERSION, PRODUCT)
@@ -89,7 +89,11 @@ def test_a_daemon_of_0_2_is_refused(cluster: MakeCluster, make_pool: MakePool) -
 
 @pytest.mark.slow
 def test_a_daemon_of_0_3_is_reported_until_its_upgrade(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Current daemons are never reported, although their first packets have wire version 3."""
+    """
+    A 0.3.0 daemon is reported until it is upgraded.
+
+    Current daemons are never reported, although their first packets have wire version 3.
+    """
     made = three(cluster, make_pool, WIRE_VERSION, PRODUCT)
     assert WIRE_VERSION - 1 in {send.packet[0] for _, send in made.sent}
     assert "wire-version" not in made.events()
@@ -108,7 +112,7 @@ def test_a_daemon_of_0_3_is_reported_until_its_upgrade(cluster: MakeCluster, mak
 
 
 def test_a_downgrade_is_noticed(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """A daemon that gets a version that it cannot read says so, and then gets the other one."""
+    """A downgraded daemon reports that it cannot read a wire version, and then gets the older version."""
     made = three(cluster, make_pool, 2)
     made.drop = lambda name, _send: name == "b"  # its first packets after the start are lost
     made.crash("b")
@@ -123,7 +127,7 @@ def test_a_downgrade_is_noticed(cluster: MakeCluster, make_pool: MakePool) -> No
 
 
 def test_daemons_two_releases_apart_do_not_talk(cluster: MakeCluster, make_pool: MakePool) -> None:
-    """Each side counts the other as dead, and reports why."""
+    """Daemons that are two releases apart count each other as dead, and report why."""
     made = three(cluster, make_pool, 1)
     made.crash("b")
     start(made, "b", 3)
@@ -144,7 +148,7 @@ def test_daemons_two_releases_apart_do_not_talk(cluster: MakeCluster, make_pool:
 
 
 def test_packets_of_unknown_versions_change_nothing(cluster: MakeCluster) -> None:
-    """They are answered, reported or dropped."""
+    """Packets of unknown versions get a reply, or are reported or dropped, and change nothing."""
     made = cluster()
     made.add("a", seeds="a")
     made.run(1)

@@ -24,7 +24,7 @@ def owned(cluster: Cluster, name: str) -> tuple[Range, ...]:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_a_busy_node_gets_whole_blocks(cluster: MakeCluster, seed: int) -> None:
-    """It gets another one whenever it runs short."""
+    """A busy node gets another whole block whenever it runs short."""
     made = cluster(seed)
     made.form("abc", POOL)
     made.run(5)
@@ -40,7 +40,7 @@ def test_a_busy_node_gets_whole_blocks(cluster: MakeCluster, seed: int) -> None:
 
 
 def test_a_full_node_gets_parts_of_blocks(cluster: MakeCluster) -> None:
-    """When no whole block is free, it gets all other addresses, too."""
+    """When no whole block is free, a node gets parts of blocks, until it has all remaining addresses."""
     made = cluster(1)
     small = parse_pool({"name": "pods", "ranges": "10.244.0.0/24", "gateway": "none", "block_size": "/26"})
     made.form("abc", small)

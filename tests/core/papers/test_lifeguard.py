@@ -89,22 +89,22 @@ class Member:
                 return asked
 
     def ack(self) -> None:
-        """The target of this round answers the ping."""
+        """Lets the target of this round ack the ping."""
         self.hear(int(self.ping.target.name[1:]), Ack(self.ping.probe, self.ping.target, 0))
 
     def nack(self, requests: list[SendMessage]) -> None:
-        """The helpers answer that they have no ack."""
+        """Lets the helpers reply that they have no ack."""
         for tell in requests:
             assert isinstance(tell.message, PingRequest)
             self.hear(tell.target.port - 1, Nack(tell.message.probe))
 
     def hear(self, index: int, message: Ack | Nack | Ping | PingRequest | Rumour) -> list[SendMessage]:
-        """The member with this number sends a message. Returns the answers."""
+        """Delivers a message from the member with this number, and returns the replies."""
         effects = self.gossip.receive(header(index), message, DIGEST, self.now)
         return [effect for effect in effects if isinstance(effect, SendMessage)]
 
     def fall_ill(self, score: int) -> None:
-        """Fails this many rounds without any answer."""
+        """Fails this many rounds without any reply."""
         while self.gossip.health < score:
             self.wake()
 

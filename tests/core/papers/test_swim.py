@@ -55,7 +55,7 @@ class Group:
         return Header(b"cluster1", member.members.me.peer, member.members.me.endpoint)
 
     def perform(self, index: int, effects: list[Effect]) -> None:
-        """Delivers the messages of a member, and all answers, at once."""
+        """Immediately delivers the messages of a member, and all replies."""
         queue = deque((index, effect) for effect in effects)
         while queue:
             source, effect = queue.popleft()
@@ -187,7 +187,7 @@ def test_section_4_1_rumours_ride_on_pings_and_acks() -> None:
 
 
 def test_section_4_1_a_rumour_rides_on_the_next_ack() -> None:
-    """It needs no separate packet."""
+    """A rumour travels on the next ack, and needs no separate packet."""
     group = Group(20)
     news = Rumour(Peer("news", 1), Endpoint("192.0.2.1", 1), ALIVE, 0)
     group.members[3].receive(group.header(group.members[4]), news, DIGEST, 0.0)
@@ -243,7 +243,7 @@ RULES = [
 def test_section_4_2_what_overrides_what(
     said: MemberState, number: int, held: MemberState, other: int, overridden: bool
 ) -> None:
-    """Their incarnation numbers decide which of alive, suspect and confirm wins, as listed there."""
+    """Incarnation numbers decide which of alive, suspect and confirm wins, as listed in the paper."""
     peer = Peer("m", 1)
 
     assert overridden == supersedes(Rumour(peer, HERE, said, number), Rumour(peer, HERE, held, other))
@@ -278,7 +278,7 @@ def test_section_4_2_differs_hearsay_of_a_death_that_nobody_suspected() -> None:
 
 
 def test_section_4_2_only_the_member_itself_raises_its_number() -> None:
-    """Only the suspect answers with a higher number, when it hears of the suspicion."""
+    """Only the suspect itself raises its incarnation number, when it hears of the suspicion."""
     group = Group(6)
     accused = Rumour(Peer("m5", 1), Endpoint("192.0.2.1", 6), SUSPECT, 0)
     group.members[0].receive(group.header(group.members[1]), accused, DIGEST, 0.0)

@@ -472,7 +472,7 @@ class TestPackets:
         assert codec.encoded_size(message) == len(after) - len(before)
 
     def test_equal_values_are_one_object(self) -> None:
-        """The same run or member in two packets becomes the same object."""
+        """The same run or member in two packets is decoded to the same object."""
         here = membership.Rumour(ME, HERE.endpoint, MemberState.ALIVE, 0)
         said = (anti_entropy.Ownership(RING, (RUN,)), here)
         shares = (
@@ -490,11 +490,11 @@ class TestPackets:
 
     @given(HEADER)
     def test_the_header_is_limited(self, header: Header) -> None:
-        """Most of a datagram is left to messages."""
+        """The header's size is limited, so that most of a datagram is left for messages."""
         assert len(codec.encode_packet(header, ())) <= codec.HEADER_BYTES_MAX < DATAGRAM_BYTES_MAX // 2
 
     def test_bytes_are_stable(self) -> None:
-        """Daemons of different builds understand each other."""
+        """The encoded bytes are stable, so that daemons of different builds understand each other."""
         expected = (
             "02e2da95be"  # version, checksum,
             "dc0002"  # an array of two
@@ -521,7 +521,7 @@ class TestNewerDaemons:
     """Packets of newer daemons."""
 
     def test_unknown_message_is_skipped(self) -> None:
-        """The other messages of the packet are decoded."""
+        """An unknown message is skipped, and the other messages of the packet are decoded."""
         assert (HERE, (PING,)) == codec.decode_packet(packet(RAW_HEADER, [99, "new", [[None]]], RAW_PING))
 
     def test_appended_fields_are_ignored(self) -> None:
@@ -541,7 +541,7 @@ class TestNewerDaemons:
 
     @pytest.mark.parametrize("version", [0, 1, 2, 5, 0x91, 255])
     def test_another_version_is_refused(self, version: int) -> None:
-        """The error names this version and the supported ones."""
+        """A packet of another wire version is rejected, naming that version and the supported ones."""
         with pytest.raises(
             PeerError, match=f"^wire version {version} is not supported; this daemon supports 3 and 4$"
         ):
@@ -645,7 +645,7 @@ class Grown:
 
 @dataclass(frozen=True, slots=True)
 class Fresh:
-    """A message that version 3 brought."""
+    """A message that was added in version 3."""
 
     SINCE: ClassVar[int] = 3
 
@@ -677,14 +677,14 @@ class TestVersions:
         assert expected == msgpack.unpackb(WIRES[version + 1].common.encode_message(FULL))
 
     def test_the_version_before_has_the_same_bytes(self) -> None:
-        """A release encodes it as the previous release did."""
+        """A release encodes the previous wire version exactly as the previous release did."""
         for version in (2, 3, 4):
             newer, older = WIRES[version].common, WIRES[version - 1].own
 
             assert older.encode_packet(HERE, [FULL, PING]) == newer.encode_packet(HERE, [FULL, PING])
 
     def test_a_missing_message_is_left_out(self) -> None:
-        """In a version that does not have the message, it has no bytes."""
+        """A message encodes to no bytes in a version that does not have it."""
         wire = WIRES[3]
 
         assert wire.common.encode_message(FRESH) == b""
@@ -693,7 +693,11 @@ class TestVersions:
         assert (HERE, (FRESH, PING)) == wire.decode_packet(wire.own.encode_packet(HERE, [FRESH, PING]))
 
     def test_missing_fields_of_a_version_have_defaults(self) -> None:
-        """Further entries are read, as the version byte may be damaged."""
+        """
+        Fields that a version lacks get their defaults.
+
+        If they are present anyway, they are read, because the version byte may be damaged.
+        """
         told: Any = WIRES[3].decode_packet(WIRES[2].own.encode_packet(HERE, [FULL]))[1]
         later = packet(RAW_HEADER, [100, ["a", 1], [["b", 2]], ["d", 4], 8], version=2)
 
@@ -725,7 +729,7 @@ class TestVersions:
 
     @pytest.mark.parametrize(("ours", "theirs"), [(1, 2), (1, 3), (2, 3), (3, 1), (4, 1), (4, 2)])
     def test_an_unsupported_version_has_a_sender(self, ours: int, theirs: int) -> None:
-        """The packet is refused, and its header can be read."""
+        """A packet of an unsupported version is rejected, but its header can be read."""
         header = Header(bytes(8), ME, HERE.endpoint, theirs)
         sent = WIRES[theirs].own.encode_packet(header, [FULL])
         with pytest.raises(
@@ -736,7 +740,7 @@ class TestVersions:
         assert (ME, HERE.endpoint) == (refused.value.header.sender, refused.value.header.endpoint)
 
     def test_an_unsupported_version_without_a_header(self) -> None:
-        """The packet is refused as malformed."""
+        """A packet of an unsupported version without a header is rejected as malformed."""
         for bad in (packet(5, version=9), packet(version=9), framed(b"\xc1", version=9)):
             with pytest.raises(PeerError) as refused:
                 codec.decode_packet(bad)
@@ -744,13 +748,13 @@ class TestVersions:
             assert not isinstance(refused.value, codec.VersionError)
 
     def test_new_fields_are_last(self) -> None:
-        """The tables can only leave out last fields with defaults."""
+        """New fields come last, because the tables can only omit trailing fields with defaults."""
         for since in ({"Grown.perhaps": 2}, {"Grown.many": 2, "Grown.perhaps": 2, "Grown.late": 2}):
             with pytest.raises(AssertionError, match="new fields must be last"):
                 codec.Wire(codec.Schema(2, {100: Grown}, since))
 
     def test_the_marks_of_versions_are_correct(self) -> None:
-        """Each needed field has a version, and no version is later than the present one."""
+        """Each required field has a version, and no version is later than the current one."""
         assert codec.SCHEMA.needed <= set(codec.SCHEMA.since)
         assert all(1 < version <= codec.WIRE_VERSION for version in codec.SCHEMA.since.values())
 
@@ -780,20 +784,20 @@ class TestHostilePackets:
         ],
     )
     def test_the_cache_does_not_accept_invalid_values(self, right: list[object], wrong: list[object]) -> None:
-        """Such a value can be equal to a valid one that was decoded before, as 1 and True are."""
+        """The cache does not accept an invalid value that equals a cached valid one, as True equals 1."""
         codec.decode_packet(packet(RAW_HEADER, right))
 
         with pytest.raises(PeerError):
             codec.decode_packet(packet(RAW_HEADER, wrong))
 
     def test_a_packet_above_the_limit_is_refused(self) -> None:
-        """Its content is not read."""
+        """A packet above the size limit is rejected without reading its content."""
         with pytest.raises(PeerError, match=f"^packet of {STREAM_BYTES_MAX + 1} bytes$"):
             codec.decode_packet(bytes(STREAM_BYTES_MAX + 1))
 
     @given(st.binary(max_size=200))
     def test_random_bytes(self, content: bytes) -> None:
-        """They cause no other error than `PeerError`."""
+        """Random bytes cause no error other than `PeerError`."""
         for attempt in (content, bytes((codec.WIRE_VERSION,)) + content, framed(content)):
             with pytest.raises(PeerError):
                 codec.decode_packet(attempt)
@@ -801,7 +805,7 @@ class TestHostilePackets:
     @pytest.mark.slow
     @given(damaged(PACKETS))
     def test_damaged_packets(self, content: bytes) -> None:
-        """With a correct checksum, they are refused, or have messages that can be encoded."""
+        """A damaged packet with a correct checksum is rejected, or has messages that can be encoded."""
         try:
             header, said = codec.decode_packet(framed(content[1 + codec.CHECKSUM_BYTES :]))
         except PeerError:
@@ -812,7 +816,11 @@ class TestHostilePackets:
     @pytest.mark.slow
     @given(PACKETS, st.data())
     def test_flipped_packets(self, whole: bytes, data: st.DataObject) -> None:
-        """A packet in which any one bit has changed is refused. With the other version it says the same."""
+        """
+        A packet with a flipped bit is rejected, unless it only changes to the other supported version.
+
+        In that case it decodes to the same messages.
+        """
         content = bytearray(whole)
         content[data.draw(st.integers(0, len(content) - 1))] ^= 1 << data.draw(st.integers(0, 7))
         if content[0] == codec.WIRE.common.version:
@@ -853,13 +861,13 @@ class TestEncoding:
 
     @pytest.mark.parametrize(("reason", "message"), WRONG_VALUES)
     def test_messages_beyond_the_limits_are_not_encoded(self, reason: str, message: Message) -> None:
-        """The error names the field."""
+        """Encoding a message beyond the limits fails with an error that names the field."""
         with pytest.raises(ValueError, match=reason):
             codec.encode_packet(HERE, [message])
 
     @pytest.mark.slow
     def test_the_number_of_messages_is_limited(self) -> None:
-        """A packet has as many as its counter allows."""
+        """A packet holds at most as many messages as its counter allows."""
         most = [transfer.GrantAck(1)] * codec.MESSAGES_MAX
 
         assert tuple(most) == codec.decode_packet(codec.encode_packet(HERE, most))[1]
@@ -879,7 +887,7 @@ class TestRecords:
     @pytest.mark.slow
     @given(ANY_RECORD, st.data())
     def test_a_flipped_bit_is_detected(self, one: Record, data: st.DataObject) -> None:
-        """It can be anywhere in a record."""
+        """A flipped bit is detected anywhere in a record."""
         content = bytearray(codec.encode_record(one))
         bit = data.draw(st.integers(0, 8 * len(content) - 1))
         content[bit // 8] ^= 1 << bit % 8
@@ -890,7 +898,7 @@ class TestRecords:
     @pytest.mark.slow
     @given(st.binary(max_size=100) | damaged(ANY_RECORD.map(codec.encode_record)))
     def test_random_and_damaged_bytes(self, content: bytes) -> None:
-        """They cause no other error than `StorageError`."""
+        """Random and damaged records cause no error other than `StorageError`."""
         try:
             one = codec.decode_record(content)
         except StorageError:
@@ -901,7 +909,7 @@ class TestRecords:
     @pytest.mark.slow
     @given(st.binary(max_size=100) | damaged(ANY_RECORD.map(lambda record: codec.encode_record(record)[9:])))
     def test_a_digest_does_not_make_a_record_valid(self, body: bytes) -> None:
-        """The body is checked too, and causes no other error than `StorageError`."""
+        """A record's body is validated despite a correct digest, and causes no error but `StorageError`."""
         try:
             one = codec.decode_record(record(body))
         except StorageError:
@@ -921,7 +929,7 @@ class TestRecords:
         assert records.Identity(ME) == codec.decode_record(record(msgpack.packb(raw)))
 
     def test_defaults_are_left_out(self) -> None:
-        """Last fields with their defaults are not stored, so that a start reads less."""
+        """Trailing fields with default values are not stored, so that a start reads less."""
         one = Assigned("p", Family.V4, Range(1, 2), 24, None)
         leased = records.Leased(Allocation("k", "default", (one,), durable=True))
         raw = (5, ("k", "default", (("p", 4, (1, 2), 24, None),), True))
@@ -930,7 +938,7 @@ class TestRecords:
         assert leased == codec.decode_record(codec.encode_record(leased))
 
     def test_kept_allocations_are_encoded_once(self) -> None:
-        """A vote and the configuration after it share the result. Another list gets its own."""
+        """A vote and the following configuration share the encoding of an identical list of allocations."""
         one = Assigned("p", Family.V4, Range(1, 2), 24, None)
         kept, other = ((Allocation(key, "default", (one,), durable=True),) for key in "ab")
         config = decisions.ClusterConfig(1, (), (), kept=kept)
@@ -943,7 +951,7 @@ class TestRecords:
         assert codec.decode_record(codec.encode_record(later)) == later
 
     def test_a_value_with_only_defaults_is_an_empty_array(self) -> None:
-        """It can be read in every place."""
+        """A value with only defaults is stored as an empty array, which can be read in every position."""
         raw = [5, ["k", "default", [["p", 4, [1, 2], 24, None, []]], True]]
         one = Assigned("p", Family.V4, Range(1, 2), 24, None)
 
@@ -952,13 +960,13 @@ class TestRecords:
         )
 
     def test_another_version_is_refused(self) -> None:
-        """A record of another version, as it was written, is not damaged, and refused by naming both."""
+        """An intact record of another version is rejected, naming both versions, and not called damaged."""
         body = msgpack.packb([1, ["node-1", 1 << 60]])
         with pytest.raises(OtherReleaseError, match="record version 2; this release reads 1"):
             codec.decode_record(b"\x02" + codec._record_digest(body, 2) + body)
 
     def test_a_damaged_version_is_detected(self) -> None:
-        """The record is damaged, and not one of another version."""
+        """A record with a damaged version is reported as damaged, and not as a record of another version."""
         with pytest.raises(StorageError, match="digest") as refused:
             codec.decode_record(b"\x02" + codec.encode_record(records.Identity(ME))[1:])
 
@@ -969,14 +977,14 @@ class TestDigests:
     """Hashes that daemons compare."""
 
     def test_cluster_id_is_stable(self) -> None:
-        """It is a hash of the birth's bytes, which are the same on every build."""
+        """The cluster id is a hash of the genesis bytes, which are the same in every build."""
         genesis = ClusterGenesis(bytes(range(16)), (ME,), ())
         content = msgpack.packb([bytes(range(16)), [["node-1", 1 << 60]], []])
 
         assert blake2b(content, digest_size=8, person=b"birth").digest() == codec.cluster_id(genesis)
 
     def test_a_birth_with_pools_is_hashed_as_in_every_release(self) -> None:
-        """Otherwise a cluster would get another id with an upgrade."""
+        """A genesis with pools is hashed as in every release, or an upgrade would change the cluster id."""
         genesis = ClusterGenesis(
             bytes(16), (ME,), (Pool("p", "default", (PoolRange(Family.V4, Range(0, 256), 24),)),)
         )
@@ -990,7 +998,7 @@ class TestDigests:
     @settings(max_examples=25)
     @given(BIRTH, BIRTH)
     def test_cluster_ids_differ(self, one: ClusterGenesis, other: ClusterGenesis) -> None:
-        """Two different births have different ids."""
+        """Two different genesis values give different cluster ids."""
         assert (one == other) == (codec.cluster_id(one) == codec.cluster_id(other))
 
     @pytest.mark.parametrize("family", Family)
@@ -1014,7 +1022,7 @@ class TestDigests:
         assert digests[0] == codec.run_digests(ring_id, key)(Run(10, 20, Token(0, 1), ME, ME))
 
     def test_the_key_of_digests_needs_the_nonce(self) -> None:
-        """Only members know the nonce, so nobody else can construct equal digests."""
+        """The digest key depends on the nonce, so that only members can construct colliding digests."""
         births = [ClusterGenesis(bytes(15) + bytes((last,)), (ME,), ()) for last in range(2)]
         digests = {codec.member_digest(ME, HERE.endpoint, 0, codec.digest_key(genesis)) for genesis in births}
 
@@ -1022,7 +1030,7 @@ class TestDigests:
 
 
 def test_reports_can_name_all_members() -> None:
-    """Sentences in a report are much longer than other texts if a cluster is large."""
+    """A report can name all members of a large cluster, which needs much longer texts than other fields."""
     names = ", ".join(f"node-{number}" for number in range(5000))
     report = MemberReport("1", "leaving", names, (), problems=(Problem("not-ready", names),))
     answers = [remote.RemoteResponse(1, report=report), remote.RemoteResponse(2, Refused("not-ready", names))]
@@ -1032,6 +1040,6 @@ def test_reports_can_name_all_members() -> None:
 
 @pytest.mark.parametrize("hint", [bytes, Annotated[int | None, Between(1, 2)]])
 def test_a_missing_or_misplaced_limit_is_found(hint: Any) -> None:
-    """Such a class gets no codec, so the daemon does not start."""
+    """A class with a missing or misplaced limit gets no codec, so the daemon does not start."""
     with pytest.raises(AssertionError, match=r"Wrong\.value: bytes need `Between`"):
         fields.codec_of(make_dataclass("Wrong", [("value", hint)]))

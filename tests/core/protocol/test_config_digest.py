@@ -33,7 +33,7 @@ CONFIG = ClusterConfig(5, (A,), (P,))
     ],
 )
 def test_another_result_has_another_digest(other: ClusterConfig) -> None:
-    """The digest does not depend on the pools that were hashed before."""
+    """A different configuration has a different digest, regardless of the pools that were hashed before."""
     digest = config_digest(other, PoolSum())
 
     assert digest != config_digest(CONFIG, PoolSum())
@@ -41,7 +41,7 @@ def test_another_result_has_another_digest(other: ClusterConfig) -> None:
 
 
 def test_the_digest_stays_the_same_in_all_releases() -> None:
-    """It leaves out fields that earlier releases drop."""
+    """The digest is the same in all releases, because it omits fields that earlier releases drop."""
     block = HeldBlock("a", P.ranges[0].family, P.ranges[0].range)
     marked = replace(CONFIG, pools=(replace(P, keeps_families=True, held_blocks=(block,)),))
 

@@ -33,19 +33,19 @@ KEYS = st.lists(
 
 @given(KEYS)
 def test_text_round_trip(keys: list[Key]) -> None:
-    """The same keys are read in the same order."""
+    """Writing and reading a key ring gives the same keys in the same order."""
     assert KeyRing(tuple(keys)) == parse_keyring(format_keyring(keys))
 
 
 def test_comments_and_blank_lines_are_ignored() -> None:
-    """A repeated key counts once."""
+    """Comments and blank lines are ignored, and a repeated key counts once."""
     text = f"# ours\n\n  {OLD.text}   # since May\r\nplain # for now\n{OLD.text}\n"
 
     assert KeyRing((OLD, PLAIN)) == parse_keyring(text)
 
 
 def test_an_id_is_not_part_of_the_key() -> None:
-    """It has six hexadecimal digits, and differs from key to key."""
+    """A key's id has six hexadecimal digits, differs from key to key, and is not part of the key."""
     assert ("plain", False) == (PLAIN.id, OLD.id == NEW.id)
     for key in (OLD, NEW):
         assert key.tag == bytes.fromhex(key.id)
@@ -60,7 +60,7 @@ def test_a_key_is_not_shown() -> None:
 
 @pytest.mark.parametrize("length", [1, 15, 17, 24, 31, 33, 64])
 def test_other_lengths_are_refused(length: int) -> None:
-    """A key has 16 or 32 bytes."""
+    """A key is rejected unless it has 16 or 32 bytes."""
     with pytest.raises(ConfigError, match=f"16 or 32 bytes, not {length}"):
         Key(bytes(length))
 
@@ -70,7 +70,7 @@ def test_other_lengths_are_refused(length: int) -> None:
     ["", "secret", "AAAA", "!!!!", "Plain", OLD.text + "=", OLD.text[:-3], "é", OLD.text + " " + NEW.text],
 )
 def test_invalid_keys_are_refused(line: str) -> None:
-    """No message repeats the text, which may be half a key."""
+    """An invalid key is rejected without repeating its text, which may be half a key."""
     with pytest.raises(ConfigError) as caught:
         parse_key(line)
     assert not line or line not in str(caught.value)
@@ -83,13 +83,13 @@ def test_a_wrong_line_is_named() -> None:
 
 
 def test_an_empty_file_is_refused() -> None:
-    """To accept unencrypted packets, the file must have the word `plain`."""
+    """An empty file is rejected. To accept unencrypted packets, the file must have the word `plain`."""
     with pytest.raises(ConfigError, match="it has no key"):
         parse_keyring("# nothing yet\n")
 
 
 def test_the_number_of_keys_is_limited() -> None:
-    """Two keys with one id are refused too, as packets could not name them."""
+    """Too many keys are rejected, and so are two keys with one id, which packets could not tell apart."""
     many = tuple(Key(bytes((number,)) * 16) for number in range(KEYS_MAX + 1))
     with pytest.raises(ConfigError, match="not 17"):
         KeyRing(many)
@@ -98,7 +98,7 @@ def test_the_number_of_keys_is_limited() -> None:
 
 
 def test_rotation() -> None:
-    """Adding, using and removing a key leads from one to the next. Each step can be repeated."""
+    """Adding, using and removing a key rotates from one key to the next. Each step can be repeated."""
     both = KeyRing((OLD,)).adding(NEW)
     assert (OLD, NEW) == both.keys
     assert both == both.adding(NEW)
@@ -109,7 +109,7 @@ def test_rotation() -> None:
 
 
 def test_the_key_in_use_cannot_be_removed() -> None:
-    """Nor can a daemon use a key that it does not have."""
+    """The key in use cannot be removed, and a daemon cannot use a key that it does not have."""
     with pytest.raises(ConfigError, match="choose another key first"):
         KeyRing((OLD, NEW)).removing(OLD.id)
     with pytest.raises(ConfigError, match=f"no key {NEW.id}.*there are {OLD.id}, plain"):
@@ -117,7 +117,7 @@ def test_the_key_in_use_cannot_be_removed() -> None:
 
 
 def test_plain_counts_as_a_key() -> None:
-    """A cluster gets its first key in the same steps as any other one."""
+    """`plain` counts as a key, so a cluster gets its first key in the same steps as any later key."""
     first = UNSEALED.adding(NEW)
 
     assert (PLAIN, NEW) == first.keys

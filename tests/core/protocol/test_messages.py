@@ -9,5 +9,5 @@ from weaveipam.core.protocol.messages import Message
 
 
 def test_every_message_can_be_sent() -> None:
-    """Each class has a tag."""
+    """Every message class has a tag, so that it can be sent."""
     assert {*get_args(Message)} <= {*codec._MESSAGES.values()}

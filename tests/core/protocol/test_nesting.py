@@ -178,7 +178,7 @@ def test_two_prefixes_have_different_addresses(kind: PrefixKind) -> None:
     ],
 )
 def test_a_clash_names_a_place_that_is_free(prefixes: list[tuple[str, PrefixKind]], sentence: str) -> None:
-    """The sentence has the broken rule, and the nearest place for the prefix."""
+    """The message for a clash gives the broken rule, and the nearest free place for the prefix."""
     wrong = prefix(*prefixes[-1])
 
     assert [f"{wrong}: {sentence}"] == clashes([prefix(*entry) for entry in prefixes])
@@ -213,12 +213,12 @@ def test_a_clash_names_a_place_that_is_free(prefixes: list[tuple[str, PrefixKind
 def test_a_refused_address_names_another_prefix(
     prefixes: list[tuple[str, PrefixKind]], kind: PrefixKind, sentence: str
 ) -> None:
-    """The sentence has the broken rule, and the nearest prefix that allows it."""
+    """The message for a rejected address gives the broken rule, and the nearest prefix that allows it."""
     assert sentence == address_problem([prefix(*entry) for entry in prefixes], prefix("10.1.0.5", kind))
 
 
 def test_a_prefix_that_contains_others_cannot_be_removed() -> None:
-    """The refusal names the outermost of them."""
+    """Removing a prefix that contains others is rejected, naming the outermost of them."""
     pool, inner = prefix("10.1.0.0/16", POOL), prefix("10.1.2.0/24", POOL)
     prefixes = [TOP, inner, pool, prefix("::a01:0/112", AGGREGATE)]
 
@@ -233,7 +233,7 @@ def test_a_prefix_that_contains_others_cannot_be_removed() -> None:
     [("10.0.0.0-10.0.0.9", "10.0.0.0/29, 10.0.0.8/31"), ("::1-::2", "::1, ::2")],
 )
 def test_a_prefix_is_a_cidr(text: str, parts: str) -> None:
-    """Ranges that are no CIDR, which could overlap without being inside of each other, are no prefixes."""
+    """A prefix must be a CIDR, because other ranges could overlap without containing each other."""
     with pytest.raises(ValueError, match=re.escape(f"{text} is no CIDR, but is made of {parts}")):
         prefix(text, POOL)
 
@@ -273,7 +273,7 @@ def test_prefixes_without_clashes_obey_the_table(prefixes: list[Prefix]) -> None
 @pytest.mark.slow
 @given(st.lists(some_prefix(), max_size=8), some_prefix())
 def test_a_suggested_place_is_allowed(prefixes: list[Prefix], new: Prefix) -> None:
-    """A prefix can be in the place that the sentence calls free."""
+    """A prefix is allowed in the place that the message suggests."""
     assume(not clashes(prefixes))
     for problem in clashes([*prefixes, new]):
         found = re.search(r"; (\S+) in (\S+) '\w' is free$", problem)

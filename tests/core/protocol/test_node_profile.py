@@ -22,7 +22,7 @@ UPLINK = Link("eth0", (ip_interface("192.0.2.1/24"),), "02:00:00:00:00:01", "rec
 
 
 def test_it_is_read_as_it_was_written() -> None:
-    """Keys and fields of a later release are ignored."""
+    """A profile is read as it was written, and keys and fields of a later release are ignored."""
     node = NodeProfile((UPLINK,), (ADDRESS,), {ADDRESS: "m"}, {ADDRESS: "no"}, selectors=(7,))
     probe_results = ProbeResults(
         (ADDRESS,), (ADDRESS,), 2, (ADDRESS,), ("eth0",), is_deaf=True, has_lost_gateway=True
@@ -41,13 +41,13 @@ def test_it_is_read_as_it_was_written() -> None:
     [None, [], {"links": [[]]}, {"links": 7}, {"gateways": [7]}, {"conflicts": []}, {"is_running": "no"}],
 )
 def test_other_forms_are_refused(document: Any) -> None:
-    """The error is always a ValueError."""
+    """A malformed profile always raises ValueError."""
     with pytest.raises(ValueError, match="Error: "):
         profile_from_document(document)
 
 
 def test_a_large_host_keeps_its_uplink() -> None:
-    """Its profile fits, with one address of each network and the interface of the default route."""
+    """A large host's profile fits, with one address per network and the interface of the default route."""
     crowded = UPLINK._replace(addresses=tuple(ip_interface(f"192.0.2.{n}/24") for n in range(1, 250)))
     others = [Link(f"vlan{n}", (ip_interface(f"10.0.{n}.1/24"),)) for n in range(250)]
 
@@ -58,7 +58,11 @@ def test_a_large_host_keeps_its_uplink() -> None:
 
 
 def test_too_many_terms_cost_no_link() -> None:
-    """The node still announces, and the daemons choose by hash."""
+    """
+    A profile with too many terms drops them and keeps its links, so the node still announces.
+
+    The daemons then choose by hash.
+    """
     node = NodeProfile((UPLINK,), terms={f"192.0.2.{n}": 2 for n in range(250)})
 
     assert NodeProfile((UPLINK,)) == profile_from_document(json.loads(content_of(node, 2000)))

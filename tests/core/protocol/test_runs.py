@@ -24,13 +24,13 @@ def some_runs(draw: st.DrawFn) -> tuple[Run, ...]:
 @pytest.mark.slow
 @given(some_runs())
 def test_round_trip(runs: tuple[Run, ...]) -> None:
-    """The same runs are restored."""
+    """Converting runs to integers and back restores the same runs."""
     assert restored(*flattened(runs)) == runs
 
 
 @given(st.lists(PEERS, max_size=3), st.lists(st.integers(-1, 3), max_size=18))
 def test_any_integers_are_runs_or_refused(peers: list[Peer], integers: list[int]) -> None:
-    """Restored runs give the same integers again."""
+    """Any integers are either rejected, or restored to runs that give the same integers again."""
     try:
         runs = restored(peers, integers)
     except ValueError:
@@ -41,7 +41,7 @@ def test_any_integers_are_runs_or_refused(peers: list[Peer], integers: list[int]
 
 @pytest.mark.parametrize("second", [Run(2, 6, Token(0, 0), Peer("a", 1), Peer("a", 1)), None])
 def test_unsorted_runs_are_refused(second: Run | None) -> None:
-    """So are runs that overlap."""
+    """Unsorted or overlapping runs are rejected."""
     first = Run(4, 8, Token(0, 0), Peer("a", 1), Peer("a", 1))
     last = second or first._replace(start=0, stop=4)
     with pytest.raises(ValueError, match="not sorted"):

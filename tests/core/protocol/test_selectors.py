@@ -82,7 +82,7 @@ PIECES = st.sampled_from([*"ab5/.-=!<>(), \t\r\n", " in ", " notin (", "é", "\0
 
 @given(st.lists(PIECES, max_size=12))
 def test_any_text_is_read_or_refused(pieces: list[str]) -> None:
-    """The error names a character of the text."""
+    """Any text is either parsed, or rejected with an error that names one of its characters."""
     text = "".join(pieces)
     try:
         selector = parse_selector(text)
@@ -123,7 +123,7 @@ def test_any_text_is_read_or_refused(pieces: list[str]) -> None:
     ],
 )
 def test_documented_examples(text: str, labels: dict[str, str], expected: bool) -> None:
-    """These examples are in Kubernetes' documentation."""
+    """The examples in the Kubernetes documentation work as documented."""
     assert expected == parse_selector(text).matches(labels)
 
 
@@ -150,7 +150,7 @@ def test_documented_examples(text: str, labels: dict[str, str], expected: bool) 
     ],
 )
 def test_greater_and_less_compare_integers(text: str, value: str | None, expected: bool) -> None:
-    """They have 64 bits. A label that is missing, or no integer, never matches."""
+    """`>` and `<` compare 64-bit integers. A label that is missing, or is not an integer, never matches."""
     assert expected == parse_selector(text).matches({} if value is None else {"cores": value})
 
 
@@ -184,7 +184,7 @@ def test_greater_and_less_compare_integers(text: str, value: str | None, expecte
     ],
 )
 def test_each_selector_has_one_text(text: str, canonical: str) -> None:
-    """It is sorted by key, has sorted values, and uses the shortest signs."""
+    """A selector's canonical text is sorted by key, has sorted values, and uses the shortest operators."""
     assert canonical == str(parse_selector(text))
 
 
@@ -227,7 +227,7 @@ def test_each_selector_has_one_text(text: str, canonical: str) -> None:
     ],
 )
 def test_errors_name_the_place(text: str, character: int, problem: str) -> None:
-    """They have the first wrong character, and what was expected there."""
+    """A syntax error gives the first wrong character, and what was expected there."""
     with pytest.raises(ValueError, match=r"^character") as caught:
         parse_selector(text)
 
@@ -296,7 +296,7 @@ def test_values(value: str, good: bool) -> None:
 
 
 def test_every_wrong_label_is_named() -> None:
-    """Each invalid key or value has its own sentence."""
+    """Each invalid label key or value gets its own message."""
     assert [] == labels_problems({"tier": "cache", "example.com/zone": ""})
 
     problems = labels_problems({"-a": "x", "b": "y z", "c": True, 5: "x"})

@@ -35,7 +35,7 @@ def shape(hint: Any) -> str:
 
 
 def test_no_message_changes_within_a_version() -> None:
-    """If it did, daemons of two releases would refuse each other's packets."""
+    """No message changes within a wire version, or two releases would reject each other's packets."""
     lines = [f"{tag} {shape(message)}" for tag, message in sorted(SCHEMA.messages.items())]
 
     assert SHAPES[WIRE_VERSION] == blake2b("\n".join(lines).encode(), digest_size=8).hexdigest()

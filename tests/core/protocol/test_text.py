@@ -1,4 +1,4 @@
-"""Text files of users."""
+"""Decoding the text files that users provide."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def test_encodings_and_line_ends(encoding: str, end: str) -> None:
 
 
 def test_utf16_is_refused_for_formats_in_utf8() -> None:
-    """The message names the encoding. A byte-order mark of UTF-8 is ignored."""
+    """A UTF-8 format rejects UTF-16, naming the encoding, and ignores a UTF-8 byte-order mark."""
     assert TEXT == decode_utf8(TEXT.encode("utf-8-sig"))
     with pytest.raises(ValueError, match="the file is UTF-16: save it as UTF-8"):
         decode_utf8(TEXT.encode("utf-16"))
@@ -27,14 +27,14 @@ def test_utf16_is_refused_for_formats_in_utf8() -> None:
 
 @pytest.mark.parametrize("decode", [decode_text, decode_utf8])
 def test_another_encoding_is_refused(decode: type) -> None:
-    """The message names the line, but not the byte, which may be part of a secret."""
+    """The error for another encoding names the line, but not the byte, which may be part of a secret."""
     with pytest.raises(ValueError, match=r"^line 2: not UTF-8; save the file as UTF-8$"):
         decode(("# a\r" + TEXT).encode("cp1252"))
 
 
 @given(st.binary())
 def test_any_bytes_are_text_or_refused(content: bytes) -> None:
-    """In lenient mode only damaged UTF-16 is refused."""
+    """Any bytes are either decoded or rejected. In lenient mode, only damaged UTF-16 is rejected."""
     try:
         assert "\r" not in decode_text(content, lenient=True)
     except ValueError as error:

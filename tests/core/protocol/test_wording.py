@@ -1,4 +1,4 @@
-"""Names that sentences suggest to users."""
+"""The names that messages suggest to users."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ def test_only_a_name_that_is_alike_is_suggested(name: str, expected: str) -> Non
 
 
 def test_the_nearest_of_many_is_found() -> None:
-    """This holds however many names there are that do not resemble it."""
+    """The most similar name is found, however many dissimilar names there are."""
     assert " Did you mean rack-7?" == did_you_mean("rak-7", [*(f"zone-{n}" for n in range(5000)), "rack-7"])
 
 
 def test_after_a_few_names_the_others_are_counted() -> None:
-    """A sentence stays short, however many names there are."""
+    """A message lists a few names and counts the rest, so that it stays short."""
     names = [f"n{number}" for number in range(NAMED_MAX + 3)]
     assert "n0, n1, n2, n3, n4" == listed(names[:NAMED_MAX])
     assert "n0, n1, n2, n3, n4 and 3 more" == listed(names)

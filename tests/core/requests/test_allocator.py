@@ -1,4 +1,4 @@
-"""Answers to clients, searches for them, and refills."""
+"""Responses to clients, the searches for their addresses, and refills."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ BLUE = PoolSlice("blue", V4)
 BIRTH = ClusterGenesis(
     bytes(16), (ME, YOU), (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 4), 30),)),)
 )
-"""Two addresses are mine."""
+"""This node owns two addresses."""
 HEADER = header(YOU)
 SETTINGS = AllocationSettings(watermark_min=1, pending_max=2)
 ANY = SpaceQuery(BLUE, (), 1)
@@ -54,7 +54,7 @@ class World:
         self.clients, self.releases = manager.allocator, manager.releases
 
     def go_on(self, steps: list[Step], now: float = 0.0) -> list[Step]:
-        """Some steps, and their consequences."""
+        """Returns some steps, followed by the steps that they cause."""
         return [*steps, *self.manager.settle(now)]
 
     def allocate(self, number: int, wait_s: float = 5.0) -> list[Step]:
@@ -80,7 +80,7 @@ def world() -> World:
 
 
 def answers(steps: Sequence[Step]) -> list[object]:
-    """The answers to clients."""
+    """Returns the responses to clients."""
     return [step.response for step in steps if isinstance(step, Reply)]
 
 
@@ -94,7 +94,7 @@ def needs(steps: list[Step]) -> list[Need]:
 
 
 def test_a_local_address_is_allocated_at_once(world: World) -> None:
-    """No member is asked. A repeated request gets the same address."""
+    """A local address is allocated without asking any member, and a repeat gets the same address."""
     (first,) = answers(world.allocate(1))
     (again,) = answers(world.clients.allocate(9, Allocate("k1"), 0.0))
 
@@ -104,7 +104,7 @@ def test_a_local_address_is_allocated_at_once(world: World) -> None:
 
 
 def test_a_dry_run_allocates_nothing(world: World) -> None:
-    """It finds free addresses here or at others, whatever its key has."""
+    """A dry run searches for free addresses here or at other members, whatever its key already has."""
     block = Allocate("k1", wants=(Want(prefix_length=31),), dry_run=True)
     for number in (1, 2):
         (found,) = answers(world.clients.allocate(number, block, 0.0))
@@ -116,7 +116,7 @@ def test_a_dry_run_allocates_nothing(world: World) -> None:
 
 
 def test_equal_requests_wait_for_one_search(world: World) -> None:
-    """If no address is free here, they wait while others are asked. Too many are refused."""
+    """Without a free local address, equal requests wait for one search. Too many are rejected."""
     for number in (1, 2):
         world.allocate(number)
     steps = [*world.allocate(3), *world.allocate(4)]
@@ -130,7 +130,7 @@ def test_equal_requests_wait_for_one_search(world: World) -> None:
 
 
 def test_a_request_is_refused_after_all_owners(world: World) -> None:
-    """They are asked for free addresses first, and then for cooling ones."""
+    """A request is rejected only after all owners were asked for free addresses, and then cooling ones."""
     for number in (1, 2):
         world.allocate(number)
     steps = world.refuse(world.allocate(3))
@@ -158,7 +158,7 @@ def test_a_waiting_request_gets_a_cooling_address_last(world: World) -> None:
 
 
 def test_a_request_is_refused_at_its_deadline(world: World) -> None:
-    """A cancelled request gets no answer."""
+    """A request is rejected at its deadline, and a cancelled request gets no response."""
     world.readiness.serving = False
     assert world.allocate(1, wait_s=1.0) == []
     assert world.allocate(2, wait_s=1.0) == []
@@ -171,7 +171,7 @@ def test_a_request_is_refused_at_its_deadline(world: World) -> None:
 
 
 def test_a_node_asks_others_once_admitted(world: World) -> None:
-    """Until then, requests without a local address wait."""
+    """Requests without a local address wait until the node is admitted and may ask others."""
     world.readiness.admitted = False
     for number in (1, 2):
         world.allocate(number)
@@ -183,7 +183,7 @@ def test_a_node_asks_others_once_admitted(world: World) -> None:
 
 
 def test_a_node_that_runs_low_asks_for_a_refill(world: World) -> None:
-    """It asks again after a pause that doubles a few times."""
+    """A node that runs low asks for a refill, and asks again after a pause that doubles a few times."""
     steps = [*world.allocate(1), *world.allocate(2)]
     assert needs(steps) == [Need.REFILL]
     now = 0.0
@@ -202,7 +202,7 @@ def test_a_node_that_runs_low_asks_for_a_refill(world: World) -> None:
 
 
 def test_a_donor_asks_for_no_refill_at_once() -> None:
-    """It does so after it has used some of its other addresses, or if it has none."""
+    """A donor asks for a refill only after it has used some of its other addresses, or if it has none."""
     world = World(replace(SETTINGS, watermark_min=2))
     world.local.give_away(V4, Range(0, 1), YOU)
     assert world.searches.refill_all(0.0) == []
@@ -214,7 +214,7 @@ def test_a_donor_asks_for_no_refill_at_once() -> None:
 
 
 def test_searches_in_removed_pools_end(world: World) -> None:
-    """There are no refills of these pools either."""
+    """Searches and refills end when their pool is removed."""
     for number in (1, 2, 3):
         world.allocate(number)
     world.local.set_pools((), (), 0.0)
@@ -225,7 +225,7 @@ def test_searches_in_removed_pools_end(world: World) -> None:
 
 
 def test_a_pool_with_unknown_owners_is_not_exhausted(world: World) -> None:
-    """A node may learn of a pool before it learns of the owners. The request waits, and then asks them."""
+    """A request waits, instead of failing, while the node knows a pool but not yet its owners."""
     ring = RingId("default", Family.V6)
     green = Pool("green", "default", (PoolRange(Family.V6, Range(0, 4), 126),))
     world.local.set_pools((*BIRTH.pools, green), (), 0.0)

@@ -1,4 +1,4 @@
-"""Whether a key may use its addresses again, by the answers of their owners."""
+"""Whether a key may use its addresses again, according to their owners' replies."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ V4 = RingId("default", Family.V4)
 BIRTH = ClusterGenesis(
     bytes(16), (ME, YOU), (Pool("p", "default", (PoolRange(Family.V4, Range(0, 8), 29),)),)
 )
-"""The lower half is mine, the upper one yours."""
+"""This node owns the lower half, and the other member the upper half."""
 SETTINGS = AllocationSettings.preset("test")
 HEADER = Header(bytes(8), YOU, Endpoint("you", 1))
 
@@ -61,7 +61,7 @@ class World:
         return allocation
 
     def say(self, what: Range, key: str) -> None:
-        """The owner answers that a key there has an address."""
+        """Lets the owner reply that one of its keys has an address."""
         self.see(YOU, MemberState.ALIVE)
         held = Allocation(key, "default", (Assigned("p", Family.V4, what, 29, None),), durable=False)
         self.recovery.ask_soon(0.0)
@@ -84,12 +84,12 @@ def world() -> World:
 
 
 def test_own_addresses_need_no_confirmation(world: World) -> None:
-    """The key may use them again."""
+    """A key may use addresses that its own daemon owns without a confirmation."""
     assert world.confirmation.of(world.hold(1, 2)) is OwnerResponse.CONFIRMED
 
 
 def test_containers_of_one_machine_share_an_address(world: World) -> None:
-    """The owner confirms the address for their common key."""
+    """Containers of one machine share an address, which the owner confirms for their common key."""
     held = world.hold(1, 5, 6, key=shared_key("vm"))
     assert world.confirmation.of(held) is OwnerResponse.AWAITED
     world.say(Range(5, 6), shared_key("vm"))
@@ -99,7 +99,7 @@ def test_containers_of_one_machine_share_an_address(world: World) -> None:
 
 
 def test_an_address_of_another_key_is_lost(world: World) -> None:
-    """The owner names that key, and grants nothing."""
+    """If another key has the address, it is lost: the owner names that key, and grants nothing."""
     held = world.hold(5)
     world.say(Range(5, 6), "other")
 
@@ -118,7 +118,7 @@ def test_an_address_of_another_key_is_lost(world: World) -> None:
 def test_only_a_running_owner_is_awaited(
     world: World, peer: Peer, state: MemberState, answer: OwnerResponse
 ) -> None:
-    """A later identity of the owner does not know what the earlier one has confirmed."""
+    """Only a running owner is awaited, as its later identity does not know what the earlier one confirmed."""
     held = world.hold(5)
     world.see(peer, state)
 
@@ -126,12 +126,12 @@ def test_only_a_running_owner_is_awaited(
 
 
 def test_an_address_in_no_pool_is_lost(world: World) -> None:
-    """No owner can confirm it, and the next pool with it may allocate it to any key."""
+    """An address in no pool is lost: no owner can confirm it, and a later pool may allocate it to any key."""
     assert world.confirmation.of(world.hold(100)) is OwnerResponse.LOST
 
 
 def test_the_refusal_names_the_owner(world: World) -> None:
-    """It also has the address, and what to do."""
+    """The refusal names the owner and the address, and says what to do."""
     refusal = world.confirmation.why_not(world.hold(5))
 
     assert refusal.reason is Reason.NOT_READY

@@ -1,4 +1,4 @@
-"""The sentences for refused requests."""
+"""The messages that explain rejected requests."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def waiting(*, taken: SpaceQuery | None = None) -> WaitingClient:
 
 
 def test_an_unreachable_owner_is_the_nearest_cause() -> None:
-    """The sentence has the number of its addresses, and the advice about it."""
+    """The message for an unreachable owner gives the number of its addresses, and advice about it."""
     line = AddressQuery(V4, (BLUE,), (), 1)
     refusal = why_none(local(), line, waiting(), {ME})
 
@@ -61,14 +61,14 @@ def test_an_unreachable_owner_is_the_nearest_cause() -> None:
 
 
 def test_a_range_with_an_unreachable_owner_can_be_widened() -> None:
-    """Widening helps without waiting for the owner."""
+    """The message suggests widening a range with an unreachable owner, which helps without waiting."""
     query = AddressQuery(V4, (BLUE,), (Range(0, 64),), 1, ranged=True)
 
     assert "To get addresses now, widen the range" in why_none(local(), query, waiting(), {ME}).detail
 
 
 def test_a_running_daemon_is_not_called_unreachable() -> None:
-    """Its earlier identity owns the addresses."""
+    """A running daemon is not called unreachable when its earlier identity owns the addresses."""
     later = Peer(OTHER.name, OTHER.incarnation + 1)
     detail = why_none(local(), AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, later}).detail
 
@@ -76,7 +76,7 @@ def test_a_running_daemon_is_not_called_unreachable() -> None:
 
 
 def test_a_refused_block_has_a_remedy() -> None:
-    """All members have answered, so only a release or a smaller block helps."""
+    """If all members have replied, the message for a block suggests a release or a smaller block."""
     line = AddressQuery(V4, (BLUE,), (), 16)
     detail = why_none(local(), line, waiting(), {ME, OTHER}).detail
 
@@ -85,7 +85,7 @@ def test_a_refused_block_has_a_remedy() -> None:
 
 
 def test_withheld_addresses_are_counted() -> None:
-    """They are not free while a change of their pool waits for the users."""
+    """The message counts addresses that are withheld while a change of their pool waits for the users."""
     made = local()
     made.set_pools(BIRTH.pools, (RingRanges(V4, (Range(0, 40),)),), 0.0)
     detail = why_none(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, OTHER}).detail
@@ -94,7 +94,7 @@ def test_withheld_addresses_are_counted() -> None:
 
 
 def test_the_largest_unreachable_owners_are_named() -> None:
-    """After a few names, the others are counted."""
+    """The message names the few largest unreachable owners, and counts the others."""
     many = tuple(Peer(f"n{i}", 1) for i in range(7))
     genesis = replace(BIRTH, seeds=(ME, *many))
     made = LocalState(ME, AllocationSettings())
@@ -108,7 +108,7 @@ def test_the_largest_unreachable_owners_are_named() -> None:
 
 
 def test_a_refused_block_names_the_best_candidate() -> None:
-    """It also has the size of the largest free block of this node."""
+    """The message for a block names the best candidate, and the size of this node's largest free block."""
     line = AddressQuery(V4, (BLUE,), (), 64)
     one = waiting()
     goal = SpaceQuery(BLUE, (), 64)
@@ -120,7 +120,7 @@ def test_a_refused_block_names_the_best_candidate() -> None:
 
 
 def test_an_address_in_use_is_refused_with_its_node() -> None:
-    """Its owner has said that it is in use."""
+    """If the owner reports that an address is in use, the message names its node."""
     line = AddressQuery(V4, (BLUE,), (Range(40, 41),), 1)
     found = why_none(local(), line, waiting(taken=SpaceQuery(BLUE, line.within, 1)), {ME, OTHER})
 
@@ -130,7 +130,7 @@ def test_an_address_in_use_is_refused_with_its_node() -> None:
 
 
 def test_an_address_of_an_unreachable_owner_is_refused_with_its_name() -> None:
-    """The pool is not exhausted then."""
+    """The message for an unreachable owner's address names the owner, and does not report exhaustion."""
     line = AddressQuery(V4, (BLUE,), (Range(40, 41),), 1)
     found = why_none(local(), line, waiting(), {ME})
 
@@ -139,13 +139,13 @@ def test_an_address_of_an_unreachable_owner_is_refused_with_its_name() -> None:
 
 
 def test_a_late_refusal_names_the_cause() -> None:
-    """This is the daemon itself before it serves, and other daemons afterwards."""
+    """A timeout blames the daemon itself before it serves, and other daemons afterwards."""
     assert "the daemon is not ready: seed b is silent" == why_late(waiting(), None, "seed b is silent")
     assert "within 3 s. Try" in why_late(waiting(), None, "")
 
 
 def test_a_late_refusal_names_silent_members() -> None:
-    """It includes those of earlier searches for the request."""
+    """A timeout names the unresponsive members, including those of earlier searches for the request."""
     goal = SpaceQuery(BLUE, (), 1)
     one = waiting()
     one.failed[goal] = Search(goal, Need.FREE, silent=[OTHER])
@@ -155,7 +155,7 @@ def test_a_late_refusal_names_silent_members() -> None:
 
 
 def full(*pools: str, within: tuple[Range, ...] = ()) -> str:
-    """The sentence when all addresses of some pools of eight are in use."""
+    """Returns the message for pools of eight addresses that are all in use."""
     made = LocalState(ME, AllocationSettings())
     starts = range(0, 8 * len(pools), 8)
     made.join_cluster(
@@ -175,7 +175,11 @@ def full(*pools: str, within: tuple[Range, ...] = ()) -> str:
 
 
 def test_a_range_that_covers_its_pool_is_explained_by_the_full_pool() -> None:
-    """`check` then reports only `pool-full`. The web UI looks for the words `pool p is full`."""
+    """
+    A full range that covers its pool is explained as a full pool, so `check` reports only `pool-full`.
+
+    The web UI looks for the words `pool p is full`.
+    """
     detail = full("p", within=(Range(0, 8),))
 
     assert detail.startswith("range 0.0.0.0/29 is full (8 of 8 in use), so pool p is full too.")
@@ -183,7 +187,7 @@ def test_a_range_that_covers_its_pool_is_explained_by_the_full_pool() -> None:
 
 
 def test_the_full_range_or_pool_is_named() -> None:
-    """A range that was requested comes before its pool. Of many pools, some are named."""
+    """The message names the full range if one was requested, and otherwise some of the full pools."""
     assert full("p") == (
         "pool p is full (8 of 8 in use). Release addresses, or add a range to the definition of the pool."
     )

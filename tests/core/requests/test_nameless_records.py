@@ -39,7 +39,7 @@ def replicas(made: Cluster, name: str) -> list[str]:
 
 
 def test_an_allocation_behind_unanswered_releases_is_reported(three: Cluster) -> None:
-    """The releases of an isolated daemon fill its window, so the allocation is never sent."""
+    """An allocation is reported as unreplicated if an isolated daemon's releases fill its send window."""
     keys = allocate(three, "c", UNDER_WAY_MAX)
     three.run(1)
     three.cut = {"c"}
@@ -58,7 +58,11 @@ def test_an_allocation_behind_unanswered_releases_is_reported(three: Cluster) ->
 
 
 def test_an_allocation_beyond_the_limit_is_replicated_when_there_is_room(three: Cluster) -> None:
-    """Until then `check` reports it, with the limit."""
+    """
+    An allocation beyond the limit is replicated once there is room.
+
+    Until then, `check` reports it together with the limit.
+    """
     host = three.hosts["c"]
     host.settings = replace(host.settings, allocation=replace(host.settings.allocation, names_max=2))
     three.start("c")
@@ -78,7 +82,7 @@ def test_an_allocation_beyond_the_limit_is_replicated_when_there_is_room(three: 
 
 
 def test_a_release_raises_the_token_once(three: Cluster) -> None:
-    """Each new token is a synchronous write, and news for all members."""
+    """A release raises the token only once, as each new token is a synchronous write and news for all."""
     ring, addresses = three.allocate("c", "", Allocate("vm", durable=True)).ranges[0]
     three.run(1)
     rings = three.running("c")._local.rings
@@ -91,7 +95,7 @@ def test_a_release_raises_the_token_once(three: Cluster) -> None:
 
 
 def test_a_single_daemon_stores_no_replicas() -> None:
-    """A copy on the same disk protects nothing."""
+    """A single daemon stores no replicas, because a copy on the same disk protects nothing."""
     made = Cluster()
     made.form("a", pool("p", "10.0.0.0/24"))
     made.run(5)
@@ -103,7 +107,7 @@ def test_a_single_daemon_stores_no_replicas() -> None:
 
 
 def test_an_elector_of_0_3_does_not_count_as_a_replica(three: Cluster) -> None:
-    """That release deletes such a record at the next decision, so the owner reports it as unreplicated."""
+    """An elector of 0.3.0 does not count as a replica, because it deletes the record at the next decision."""
     three.outdated = {"a", "b"}
     for name in "ab":
         three.start(name)

@@ -42,12 +42,16 @@ def chosen(
 
 
 def test_a_request_without_labels_gets_pools_without_selectors() -> None:
-    """It gets no manual pools either."""
+    """A request without labels gets only pools that have no selectors and are not manual."""
     assert ("a-all",) == chosen()
 
 
 def test_a_request_for_ranges_inside_a_manual_pool_gets_it() -> None:
-    """A network configuration can name them, as those of whereabouts do. Larger ranges mean other pools."""
+    """
+    A request for ranges inside a manual pool gets that pool, and larger ranges get other pools.
+
+    A network configuration can specify such ranges, as those of whereabouts do.
+    """
     for ranges in ((Range(65, 79),), (Range(65, 68), Range(70, 80)), (Range(0, 16), Range(64, 80))):
         assert ("a-all", "by-hand") == chosen(Want(Family.V4, within=ranges))
     for ranges in ((Range(0, 1 << 20),), (Range(60, 80),), (Range(0, 16),), (Range(64, 80), Range(60, 65))):
@@ -73,14 +77,14 @@ def test_a_request_for_ranges_inside_a_manual_pool_gets_it() -> None:
 def test_pools_that_select_the_client_come_first(
     subject: Subject, node: dict[str, str], expected: tuple[str, ...]
 ) -> None:
-    """All their selectors must match. Pools without selectors come last."""
+    """Pools whose selectors all match the client come first, and pools without selectors come last."""
     assert expected == chosen(subject=subject, node=node)
 
 
 @pytest.mark.parametrize("selector", ["env notin (prod)", "env!=prod", "!gpu", "env=prod", "gpu"])
 @pytest.mark.parametrize("of", ["namespace", "pod"])
 def test_an_unknown_label_is_not_absent(of: str, selector: str) -> None:
-    """A pool that selects by it does not serve the request, and the refusal names the label."""
+    """A pool that selects by an unknown label does not serve the request, and the refusal names the label."""
     pools = Pools((pool("apart", 1, **{f"{of}_selector": selector}),), 0)
     key = "gpu" if "gpu" in selector else "env"
 
@@ -94,7 +98,7 @@ def test_an_unknown_label_is_not_absent(of: str, selector: str) -> None:
 
 
 def test_known_labels_are_complete() -> None:
-    """A request with labels of a pod or namespace has all of them."""
+    """If a request has labels of a pod or namespace, they count as complete."""
     pools = Pools((pool("apart", 1, namespace_selector="env notin (prod)", pod_selector="!gpu"),), 0)
     told = Allocate("k", subject=Subject("ns", labels=(), namespace_labels=(("env", "test"),)))
 
@@ -102,12 +106,12 @@ def test_known_labels_are_complete() -> None:
 
 
 def test_named_pools_are_used_whatever_they_select() -> None:
-    """They are tried in the order of the request, and no others are. Manual pools can be named too."""
+    """Only the named pools are tried, in order, whatever they select. Manual pools can be named too."""
     assert ("web", "by-hand") == chosen(Want(pools=("web", "by-hand")))
 
 
 def test_a_fallback_adds_matching_pools() -> None:
-    """They come after the named ones, and none comes twice."""
+    """A fallback adds the matching pools after the named ones, without duplicates."""
     want = Want(pools=("web", "a-all"), fallback=True)
 
     assert ("web", "a-all", "edge") == chosen(want, node={"zone": "edge"})
@@ -115,12 +119,12 @@ def test_a_fallback_adds_matching_pools() -> None:
 
 
 def test_a_request_can_select_pools_by_label() -> None:
-    """They are tried in the order of their names."""
+    """Pools that a request selects by label are tried in the order of their names."""
     assert ("by-hand", "edge") == chosen(Want(selector="tier=gold"))
 
 
 def test_an_address_names_its_pool() -> None:
-    """The selectors of the pool do not matter then."""
+    """A specific address determines its pool, regardless of the pool's selectors."""
     assert "by-hand" in chosen(Want(Family.V4, within=(Range(64, 65),)))  # type: ignore[operator]  # no refusal
 
 
@@ -134,7 +138,7 @@ def test_an_address_names_its_pool() -> None:
     ],
 )
 def test_an_impossible_choice_is_refused_with_its_reason(want: Want, reason: Reason, sentence: str) -> None:
-    """The refusal has the wrong value, and suggests a right one."""
+    """An impossible pool choice is rejected, quoting the wrong value and suggesting a right one."""
     refusal = chosen(want)
 
     assert isinstance(refusal, Refusal)
@@ -143,7 +147,7 @@ def test_an_impossible_choice_is_refused_with_its_reason(want: Want, reason: Rea
 
 
 def test_a_refusal_has_the_selectors_of_the_pools() -> None:
-    """It also has the labels of the request."""
+    """A refusal shows the pools' selectors and the request's labels."""
     pools = Pools((pool("edge", 1, node_selector="zone=edge"), pool("by-hand", 4, manual=True)), 0)
 
     refusal = candidates(Allocate("k").choice, Want(), pools, {"zone": "core"})
@@ -154,7 +158,7 @@ def test_a_refusal_has_the_selectors_of_the_pools() -> None:
 
 
 def test_a_refusal_does_not_list_all_pools() -> None:
-    """It names some, and manual pools come last."""
+    """A refusal lists only some of the pools, with manual pools last."""
     many = [pool(f"m{number}", 8 * number, manual=True) for number in range(9)]
     pools = Pools((*many, pool("z", 100, node_selector="zone=edge")), 0)
 
@@ -167,7 +171,7 @@ def test_a_refusal_does_not_list_all_pools() -> None:
 
 
 def test_a_pool_for_services_serves_no_pod() -> None:
-    """A pod gets none of its addresses, even if it names the pool, its labels or an address."""
+    """A pod gets no address of a Service pool, even if it specifies the pool, its labels or an address."""
     labels = (("tier", "gold"), ("weaveipam.io/services", "local"))
     pools = Pools((pool("lan", 0, manual=True, labels=labels),), 0)
     pod = Allocate("k", subject=Subject("shop", "web"))

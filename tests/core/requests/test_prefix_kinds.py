@@ -40,7 +40,7 @@ def chosen(want: Want, names: tuple[str, ...] = ALL) -> tuple[str, ...]:
 
 
 def refused(want: Want, names: tuple[str, ...] = ALL) -> str:
-    """Why none matches. The test fails if one does."""
+    """Returns why no pool matches. The test fails if one does."""
     found = fitting(want, "default", names, POOLS)
     assert isinstance(found, Refusal), found
     assert Reason.INVALID is found.reason
@@ -81,7 +81,7 @@ def test_pools_match_by_kind(want: Want, expected: tuple[str, ...]) -> None:
 
 
 def test_named_pools_keep_their_order() -> None:
-    """Those that do not match are left out. A loopback matches if it is named."""
+    """Named pools keep their order, without those that do not match. A named loopback pool matches."""
     assert ("lo", "net") == chosen(Want(pools=("lo", "top", "net")), ("lo", "top", "net"))
 
 
@@ -108,11 +108,11 @@ def test_named_pools_keep_their_order() -> None:
     ],
 )
 def test_a_refusal_has_the_rule(want: Want, names: tuple[str, ...], said: str) -> None:
-    """It also has the pools that broke it, and others that match."""
+    """A refusal gives the rule, the pools that broke it, and other pools that match."""
     assert said in refused(want, names)
 
 
 def test_without_kinds_all_pools_match() -> None:
-    """This holds for requests that name no kind."""
+    """If no pool has a kind, all pools match a request that specifies no kind."""
     assert ("far",) == fitting(Want(prefix_length=28), "red", ("far",), POOLS)
     assert isinstance(fitting(Want(Family.V4, kind="pool"), "red", ("far",), POOLS), Refusal)

@@ -47,7 +47,7 @@ def test_the_cache_changes_no_answer(pools: tuple[Pool, ...]) -> None:
 
 
 def test_all_pods_share_an_entry() -> None:
-    """Their keys, names and times choose no pool."""
+    """All pods share a cache entry, because their keys, names and times do not affect the pool choice."""
     pools = Pools((ALL,), 0)
     pods = [Allocate(pod, name=pod, sticky_name=pod, subject=Subject("ns", pod), at=ord(pod)) for pod in "ab"]
 
@@ -55,7 +55,7 @@ def test_all_pods_share_an_entry() -> None:
 
 
 def test_invalid_requests_are_not_cached() -> None:
-    """Keys and labels are checked each time."""
+    """Invalid requests are not cached, and keys and labels are validated each time."""
     there = Pools((ALL,), 0)
     refusal = resolve(Allocate(""), there)
     assert isinstance(refusal, Refusal)
@@ -65,7 +65,7 @@ def test_invalid_requests_are_not_cached() -> None:
 
 
 def test_the_cache_is_bounded() -> None:
-    """Many different requests do not fill the memory."""
+    """The cache is bounded, so many different requests do not exhaust memory."""
     there = Pools((ALL, KEPT), 0)
     for number in range(2 * CACHED_MAX):
         resolve(Allocate("k", name=str(number)), there)

@@ -70,7 +70,7 @@ def test_without_a_family_ipv4_comes_first() -> None:
 
 
 def test_an_excluded_address_is_refused() -> None:
-    """The refusal says that the pool sets it aside."""
+    """A request for an excluded address is rejected, saying that the pool excludes it."""
     want = Want(Family.V4, within=(Range(0, 1),))
     refusal = resolve(Allocate("k", wants=(want,)), POOLS)
 
@@ -80,14 +80,14 @@ def test_an_excluded_address_is_refused() -> None:
 
 
 def test_a_query_for_one_range_of_its_size_is_exact() -> None:
-    """Two ranges, or a larger one, leave a choice."""
+    """A query for one range of its own size is exact, whereas two ranges or a larger one leave a choice."""
     assert AddressQuery(V4, (BLUE,), (Range(4, 5),), 1).exact
     assert not AddressQuery(V4, (BLUE,), (Range(4, 6),), 1).exact
     assert not AddressQuery(V4, (BLUE,), (Range(4, 5), Range(7, 8)), 1).exact
 
 
 def test_an_allocation_satisfies_the_same_request() -> None:
-    """It does not satisfy another one."""
+    """An allocation satisfies the request that created it, but not a different request."""
     held = Allocation("k", "default", (Assigned("blue", Family.V4, Range(4, 5), 28, None),), durable=False)
 
     assert satisfies(held, (AddressQuery(V4, (BLUE,), (), 1),))
@@ -132,7 +132,7 @@ def refused(want: Want, name: str = "") -> str:
 
 
 def test_an_index_counts_over_the_ranges_of_a_pool() -> None:
-    """It counts from 0 over the ranges of one family in their order, with excluded addresses."""
+    """An index counts from 0 over a pool's ranges of one family, in order, including excluded addresses."""
     assert AddressQuery(V4, (OPEN,), (Range(18, 19),), 1) == resolved(Want(index=2))
     assert AddressQuery(V4, (OPEN,), (Range(32, 33),), 1) == resolved(Want(index=4))
     assert AddressQuery(
@@ -141,21 +141,21 @@ def test_an_index_counts_over_the_ranges_of_a_pool() -> None:
 
 
 def test_an_index_outside_the_pool_is_refused() -> None:
-    """So is the index of an excluded address."""
+    """An index outside the pool, or of an excluded address, is rejected."""
     assert "its IPv4 addresses are 0 to 11" in refused(Want(index=12))
     assert "0.0.0.17 cannot be allocated from pool kept" in refused(Want(index=1))
     assert "Leave out the range" in refused(Want(index=1, prefix_length=31))
 
 
 def test_a_name_gets_its_pre_allocated_address() -> None:
-    """Without one of that family, it gets any address."""
+    """A name gets its pre-allocated address, or any address if it has none in that family."""
     assert AddressQuery(V4, (APART,), (Range(33, 34),), 1) == resolved(Want(), name="vm")
     assert AddressQuery(V6, (PoolSlice("kept", V6),), (), 1) == resolved(Want(Family.V6), name="vm")
     assert AddressQuery(V4, (OPEN,), (), 1) == resolved(Want(), name="another")
 
 
 def test_a_pre_allocated_address_needs_its_name() -> None:
-    """Other requests for it are refused."""
+    """A request for a pre-allocated address is rejected unless it has the right name."""
     want = Want(Family.V4, within=(Range(33, 34),))
 
     assert "kept for vm" in refused(want)
@@ -164,13 +164,13 @@ def test_a_pre_allocated_address_needs_its_name() -> None:
 
 
 def test_a_reserved_address_must_be_named() -> None:
-    """Its query has the reserved slice of the pool. A range with other addresses too has not."""
+    """A query covers the pool's reserved slice only if it asks for nothing but reserved addresses."""
     assert (APART,) == resolved(Want(Family.V4, within=(Range(38, 39),))).slices
     assert (OPEN,) == resolved(Want(Family.V4, within=(Range(32, 40),))).slices
 
 
 def test_a_repeated_request_keeps_its_family() -> None:
-    """The first request would have taken any family."""
+    """A repeated request keeps its address family, although the first request allowed any family."""
     held = Allocation("k", "default", (Assigned("kept", Family.V6, Range(4, 5), 128, None),), durable=False)
     request = Allocate("k", wants=(Want(),))
 
@@ -182,7 +182,7 @@ def test_a_repeated_request_keeps_its_family() -> None:
 
 
 def test_a_repeated_request_for_another_pool_keeps_that_pool() -> None:
-    """The key has an address of one pool, and asks for an address of another one."""
+    """A repeated request for an address of another pool is not redirected to the key's current pool."""
     held = Allocation("k", "default", (Assigned("kept", Family.V4, Range(4, 5), 24, None),), durable=False)
     request = Allocate("k", wants=(Want(Family.V4, within=(Range(200, 201),)),))
 
@@ -190,7 +190,7 @@ def test_a_repeated_request_for_another_pool_keeps_that_pool() -> None:
 
 
 def test_a_refused_address_has_its_place() -> None:
-    """It is in no pool, in another one, or excluded."""
+    """The refusal for an address says whether it is in no pool, in another pool, or excluded."""
     blue, red = (
         Pool(name, "default", (PoolRange(Family.V4, Range(at, at + 8), 29, excluded=(Range(at, at + 1),)),))
         for name, at in (("blue", 0), ("red", 16))
@@ -215,7 +215,7 @@ def test_a_refused_address_has_its_place() -> None:
 
 
 def test_a_range_of_a_pool_with_selectors_is_refused_with_the_selector() -> None:
-    """Other pools are not named."""
+    """The refusal for a range of a pool with selectors names the selector, and no other pools."""
     apart = Pool(
         "apart",
         "default",
@@ -237,7 +237,7 @@ def test_a_range_of_a_pool_with_selectors_is_refused_with_the_selector() -> None
 
 
 def test_a_wholly_reserved_family_is_left_out() -> None:
-    """Only a request that names the family, or has an address kept in it, still asks for it."""
+    """A fully reserved family is omitted, unless the request specifies it or has an address kept in it."""
     six = Range(1 << 70, 1 << 71)
     ranges = (PoolRange(Family.V4, Range(16, 32), 28), PoolRange(Family.V6, six, 57, reserved=(six,)))
     kept = (Preallocation("vm", Family.V6, six.start),)

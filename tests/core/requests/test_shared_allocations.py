@@ -34,12 +34,12 @@ def allocations() -> AllocationTable:
 
 
 def test_only_sharing_containers_have_the_shared_key() -> None:
-    """Others with the same name have allocations of their own."""
+    """Only sharing containers use the shared key. Others with the same name have their own allocations."""
     assert [KEY, "k"] == [key_for(request("k")), key_for(Allocate("k", sticky=True, sticky_name="vm"))]
 
 
 def test_each_container_finds_the_shared_allocation(allocations: AllocationTable) -> None:
-    """It does so by its own key. The allocation has the labels of the latest container."""
+    """Each container finds the shared allocation by its own key. It has the latest container's labels."""
     found = [allocations.get("default", key) for key in ("cni/n/1/eth0", "cni/n/2/eth0", KEY)]
 
     assert [existing_for(allocations, request("cni/n/3/eth0"))] * 3 == found
@@ -49,7 +49,7 @@ def test_each_container_finds_the_shared_allocation(allocations: AllocationTable
 
 
 def test_a_known_container_is_not_written_again(allocations: AllocationTable) -> None:
-    """A new boot of the host is."""
+    """Attaching a known container writes nothing, unless the host has rebooted."""
     assert attach(allocations, HELD, request("cni/n/1/eth0")) is None
     written = attach(allocations, HELD, request("cni/n/1/eth0", boot="b"))
 
@@ -60,7 +60,7 @@ def test_a_known_container_is_not_written_again(allocations: AllocationTable) ->
 
 
 def test_the_last_container_ends_the_allocation(allocations: AllocationTable) -> None:
-    """`detach` returns None then, as for an allocation of one key."""
+    """For the last container, `detach` returns None, as it does for an unshared allocation."""
     assert detach(allocations, HELD, ["cni/n/1/eth0"]) is not None
     assert allocations.get("default", "cni/n/1/eth0") is None
     assert detach(allocations, HELD, ["cni/n/1/eth0"]) is None
@@ -68,7 +68,11 @@ def test_the_last_container_ends_the_allocation(allocations: AllocationTable) ->
 
 
 def test_a_collection_releases_unused_shared_allocations(allocations: AllocationTable) -> None:
-    """Those that a container still uses stay, also in other networks."""
+    """
+    A collection releases unused shared allocations.
+
+    Those that a container still uses stay, also in other networks.
+    """
     assert ((), 1) == _outcome(allocations, Collect("cni/n/", ("cni/n/2/eth0",)))
     attach(allocations, HELD, request("cni/m/1/eth0"))
     assert ((), 1) == _outcome(allocations, Collect("cni/n/", ()))
@@ -86,5 +90,5 @@ def _outcome(allocations: AllocationTable, asked: Collect) -> tuple[tuple[str, .
     [(KEY, True), (kept_key("vm"), True), (shared_key("db"), False), (kept_key("db"), False), ("vm", False)],
 )
 def test_keys_of_one_name_are_no_conflict(other: str, expected: bool) -> None:
-    """Two of them can have the same address."""
+    """Two keys that share one name can have the same address without a conflict."""
     assert (expected, expected) == (is_shared(KEY, other), is_shared(other, KEY))

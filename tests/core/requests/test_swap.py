@@ -34,7 +34,7 @@ def local(*taken: tuple[RingId, int]) -> tuple[LocalState, Allocation]:
 
 
 def test_a_kept_address_is_used_once() -> None:
-    """Two queries do not get the same one."""
+    """Two queries do not get the same kept address."""
     _, kept = local((V4, 1), (V4, 9))
     blue, red = (
         AddressQuery(V4, (PoolSlice("blue", V4),), (), 1),
@@ -46,7 +46,7 @@ def test_a_kept_address_is_used_once() -> None:
 
 
 def test_replaced_addresses_cool_down() -> None:
-    """The key gets the new address, and the address of the name itself."""
+    """Replaced addresses cool down, and the key gets the new address and the name's own address."""
     made, kept = local((V4, 1))
     made.pools.mark_used(V4, Range(9, 10))
     fresh = made.pools.assigned(V4, Range(9, 10))

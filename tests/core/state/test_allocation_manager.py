@@ -47,7 +47,7 @@ def counts(pool_space: PoolSpace) -> tuple[int, int, int]:
 
 
 def test_durable_allocations_survive_the_host(local: LocalState) -> None:
-    """Others are written less safely, and survive only the process."""
+    """Durable allocations are synced to survive a power failure. Others survive only a process crash."""
     found: list[Durability] = []
     for durable in (False, True):
         allocation, persist = allocate(local, "k", durable=durable)
@@ -60,7 +60,7 @@ def test_durable_allocations_survive_the_host(local: LocalState) -> None:
 
 
 def test_a_lease_becomes_durable(local: LocalState) -> None:
-    """The key keeps its addresses."""
+    """An allocation that becomes durable keeps its addresses."""
     pod, _ = allocate(local, "k")
     durable, persist = AllocationManager(local).renew(pod, 0.0, durable=True, ttl_s=None)
 
@@ -70,7 +70,7 @@ def test_a_lease_becomes_durable(local: LocalState) -> None:
 
 
 def test_what_was_taken_and_put_back_is_free(local: LocalState) -> None:
-    """A request that fails in part allocates nothing."""
+    """Addresses that were taken and put back are free, so a request that fails in part allocates nothing."""
     taken = AllocationManager(local).take(BLUE, 4, (), cooling=True)
     assert taken is not None
     AllocationManager(local).put_back(taken)
@@ -79,7 +79,7 @@ def test_what_was_taken_and_put_back_is_free(local: LocalState) -> None:
 
 
 def test_cooling_addresses_that_are_put_back_go_on_cooling(local: LocalState) -> None:
-    """They cool as long as before, as one range."""
+    """Cooling addresses that are put back keep their remaining cooldown, as one range."""
     block, _ = allocate(local, "block", 8)
     AllocationManager(local).release([block], 1.0)
     local.record_cooldowns()
@@ -111,5 +111,5 @@ def test_the_rest_of_a_cooling_block_goes_on_cooling(local: LocalState) -> None:
 
 
 def test_releasing_nothing_writes_nothing(local: LocalState) -> None:
-    """Without an allocation there is nothing to write."""
+    """Releasing a key without an allocation writes nothing."""
     assert AllocationManager(local).release([], 0.0) == []

@@ -18,7 +18,7 @@ def allocation(key: str, start: int, size: int = 1, network: str = "default") ->
 
 
 def test_found_by_key_and_by_every_address_of_a_block() -> None:
-    """Neighbouring addresses are not found."""
+    """A block is found by its key and by each of its addresses, but not by adjacent addresses."""
     allocations = AllocationTable()
     single, block = allocation("one", 7), allocation("net", 8, 8)
     allocations.add(single)
@@ -31,7 +31,7 @@ def test_found_by_key_and_by_every_address_of_a_block() -> None:
 
 
 def test_removed_allocations_are_gone() -> None:
-    """Their keys and addresses can be used again."""
+    """The keys and addresses of removed allocations can be used again."""
     allocations = AllocationTable()
     block = allocation("net", 8, 8)
     allocations.add(block)
@@ -61,7 +61,7 @@ def test_an_address_is_never_leased_twice() -> None:
 
 
 def test_lists_are_sorted_and_prefixes_exact() -> None:
-    """Allocations are listed by key."""
+    """Allocations are listed in the order of their keys, and key prefixes match exactly."""
     allocations = AllocationTable()
     for key, start in (("b/2", 2), ("a/1", 1), ("b/1", 3)):
         allocations.add(allocation(key, start))
@@ -72,7 +72,7 @@ def test_lists_are_sorted_and_prefixes_exact() -> None:
 
 
 def test_found_by_labels() -> None:
-    """An allocation needs all of the labels."""
+    """A search by labels finds only allocations that have all of the labels."""
     allocations = AllocationTable()
     both = {"namespace": "db", "pod": "web-0"}
     for start, network, labels in ((1, "default", both), (2, "blue", both), (3, "default", {"pod": "web-0"})):
@@ -85,7 +85,7 @@ def test_found_by_labels() -> None:
 
 
 def test_found_by_a_range_of_addresses() -> None:
-    """Each allocation is listed once, by address. Blocks that begin before the range are included."""
+    """A search by range lists each allocation once, by address, including blocks that begin before it."""
     allocations = AllocationTable()
     block, later = allocation("net", 8, 8), allocation("a", 20)
     several = Allocation(

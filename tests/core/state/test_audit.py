@@ -44,13 +44,17 @@ def test_nothing_is_wrong_with_what_is_right() -> None:
 
 
 def test_owners_that_are_not_there_are_named() -> None:
-    """Each unreachable owner has the number of its addresses."""
+    """Each unreachable owner is reported with the number of its addresses."""
     assert {OTHER: 32} == owned_away(made(), {ME})
     assert {} == owned_away(made(), {ME, OTHER})
 
 
 def test_pods_that_are_gone_are_reported_until_their_release() -> None:
-    """The sentence has the command that works on any host. Keys without addresses do not count."""
+    """
+    Vanished pods are reported until their release, with a command that works on any host.
+
+    Keys without addresses do not count.
+    """
     local = made()
     local.vanished = ReportVanished(("released", "k"))
     (problem,) = audit(local)
@@ -63,7 +67,7 @@ def test_pods_that_are_gone_are_reported_until_their_release() -> None:
 
 
 def test_pods_without_an_allocation_are_reported() -> None:
-    """The sentence has each address, and the key that has it too."""
+    """Pods without an allocation are reported with each address, and with any key that also has it."""
     local = made()
     pods = (UnallocatedPod("shop/web", "0.0.0.9"), UnallocatedPod("shop/db", "0.0.0.1", "k"))
     local.vanished = ReportVanished((), pods)
@@ -74,7 +78,7 @@ def test_pods_without_an_allocation_are_reported() -> None:
 
 
 def test_accounts_that_do_not_add_up_are_found() -> None:
-    """So are an address that is free and lent at once, and an allocation that is not counted."""
+    """The audit finds wrong counts, an address that is both free and lent, and an uncounted allocation."""
     local = made()
     local.pools.spaces[PoolSlice("blue", V4)].space.add(Range(5, 6))
     local.pools.spaces[PoolSlice("green", V4)].used += 1

@@ -41,7 +41,7 @@ def coalescing() -> Coalescer:
 
 
 def test_what_is_gained_is_due_once_after_a_pause(coalescing: Coalescer) -> None:
-    """The pause begins when the addresses are gained first."""
+    """Gained addresses are due for coalescing once, after a pause that begins with the first gain."""
     coalescing.expect(V4, Range(4, 8), 1.0)
     coalescing.expect(V4, Range(8, 12), 2.0)
     coalescing.expect(V4, Range(4, 8), 3.0)
@@ -54,7 +54,7 @@ def test_what_is_gained_is_due_once_after_a_pause(coalescing: Coalescer) -> None
 
 
 def test_after_a_restart_only_what_has_neighbours_is_due(coalescing: Coalescer) -> None:
-    """A run without a neighbour of the same owner cannot be joined."""
+    """After a restart, only runs with a neighbour of the same owner are due, as no others can be joined."""
     coalescing.restore(V4, Ring.of([run(0, 4, OTHER), run(4, 8)]), Range(4, 8), 0.0)
     assert coalescing.wake_at == math.inf
     coalescing.restore(V4, RING, Range(4, 8), 0.0)
@@ -62,14 +62,14 @@ def test_after_a_restart_only_what_has_neighbours_is_due(coalescing: Coalescer) 
 
 
 def test_all_that_touches_becomes_one_run(coalescing: Coalescer) -> None:
-    """Only runs that this daemon may restate are joined."""
+    """Adjacent runs are joined into one, if this daemon may restate them."""
     merged = merge(RING, coalescing.joined(V4, RING, Range(8, 12), 0)).ring
 
     assert [(part.start, part.stop) for part in merged] == [(0, 4), (4, 16), (16, 20), (20, 24)]
 
 
 def test_an_old_token_is_renewed_unless_the_run_cannot_be_restated(coalescing: Coalescer) -> None:
-    """A run needs no neighbour for that."""
+    """An old token is renewed even if its run has no neighbour, unless the run cannot be restated."""
     alone = Ring.of([run(4, 8), run(16, 20, ME, LEAVER)])
 
     assert [Token(7, 2)] == [part.token for part in coalescing.joined(V4, alone, Range(4, 8), 7)]

@@ -55,7 +55,7 @@ def both() -> tuple[Pools, CooldownRecords]:
 
 
 def test_nothing_is_written_twice(both: tuple[Pools, CooldownRecords]) -> None:
-    """Nor is a range whose cooldown has begun and ended since."""
+    """A cooling range is written once, and not at all if its cooldown began and ended between writes."""
     held, records = both
     released(held, RED, Range(30, 31))
     held.spaces[RED].space.remove(Range(30, 31))
@@ -64,7 +64,7 @@ def test_nothing_is_written_twice(both: tuple[Pools, CooldownRecords]) -> None:
 
 
 def test_allocating_a_part_leaves_a_record_of_what_still_cools(both: tuple[Pools, CooldownRecords]) -> None:
-    """The records follow a range that is split."""
+    """Allocating part of a cooling range leaves records for the parts that are still cooling."""
     held, records = both
     held.spaces[BLUE].space.remove(Range(4, 6))
     held.spaces[RED].space.remove(Range(22, 23))
@@ -104,7 +104,11 @@ def test_a_restart_deletes_outdated_records() -> None:
 def test_a_range_that_goes_on_cooling_in_another_slice_stays_on_disk(
     both: tuple[Pools, CooldownRecords],
 ) -> None:
-    """This happens when a change of pools reserves it. The slice that it has left may report last."""
+    """
+    A cooling range stays on disk when a pool change moves it to the reserved slice.
+
+    The slice that it has left may report its change last.
+    """
     held, records = both
     held.spaces[RED].space.remove(Range(20, 24))
     held.spaces[BLUE].space.release(Range(20, 24), 1.0)

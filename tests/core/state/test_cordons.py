@@ -10,7 +10,7 @@ A, B = Peer("a", 1), Peer("b", 1)
 
 
 def test_a_cordon_ends_when_it_is_withdrawn_or_not_repeated() -> None:
-    """One missing notice does not end it."""
+    """A cordon ends when it is withdrawn or no longer repeated, but not after one missing notice."""
     cordons = Cordons(AllocationSettings())
     for peer in (A, B):
         cordons.note(peer, 0.0, cordoned=True)

@@ -15,14 +15,14 @@ from weaveipam.core.state.expiry import LOOKS_MAX, STALE_MAX, Expirations
 
 
 def allocation(key: str, ttl_s: int | None) -> Allocation:
-    """An allocation of one address. None: it does not end."""
+    """Returns an allocation of one address. With a `ttl` of None, it does not expire."""
     return Allocation(
         key, "default", (Assigned("p", Family.V4, Range(0, 1), 24, None),), durable=False, ttl_s=ttl_s
     )
 
 
 def test_without_a_ttl_nothing_ends() -> None:
-    """Such an allocation has no timer."""
+    """An allocation without a `ttl` has no timer, and never expires."""
     expirations = Expirations()
     ever = allocation("k", None)
     expirations.add(ever)
@@ -35,7 +35,7 @@ def test_without_a_ttl_nothing_ends() -> None:
 
 
 def test_a_time_begins_when_it_is_told_to() -> None:
-    """Until `begin`, the whole `ttl` is left."""
+    """An allocation has its whole `ttl` left until `begin` is called."""
     expirations = Expirations()
     lease = allocation("k", 5)
     expirations.add(lease)
@@ -50,7 +50,7 @@ def test_a_time_begins_when_it_is_told_to() -> None:
 
 
 def test_the_longest_overdue_come_first() -> None:
-    """Each allocation is returned once."""
+    """Expired allocations are returned once each, the longest overdue first."""
     expirations = Expirations()
     for key, ttl_s in (("c", 3), ("a", 1), ("b", 2)):
         expirations.add(allocation(key, ttl_s))
@@ -76,7 +76,7 @@ def test_timers_of_what_is_over_do_not_pile_up() -> None:
 
 
 def test_many_that_were_renewed_are_put_back_a_few_at_a_time() -> None:
-    """So one look at `wake_at` is cheap. The result may be too early at first."""
+    """Renewed timers are requeued a few at a time, so `wake_at` is cheap, but may be too early at first."""
     expirations = Expirations()
     allocations = [allocation(f"k{number:03}", 10) for number in range(10 * LOOKS_MAX)]
     for lease in allocations:
@@ -124,7 +124,7 @@ class Model(RuleBasedStateMachine):
         self.begun()
 
     def begun(self) -> None:
-        """The same in the table."""
+        """Starts the TTL of all new allocations in the reference table."""
         for key, (allocation, ends_at) in self.held.items():
             if ends_at is None:
                 assert allocation.ttl_s is not None
@@ -161,7 +161,7 @@ class Model(RuleBasedStateMachine):
 
     @invariant()
     def wakes_in_time(self) -> None:
-        """`wake_at` is the next end."""
+        """`wake_at` is the time of the next expiry."""
         ends = [at for _, at in self.held.values()]
         assert self.expirations.wake_at == (
             -math.inf if None in ends else min(filter(None, ends), default=math.inf)

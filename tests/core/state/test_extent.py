@@ -33,7 +33,7 @@ def test_networks_have_addresses_of_their_own() -> None:
 
 
 def test_newly_excluded_addresses_are_removed_too() -> None:
-    """They are in one entry with those that leave the pool."""
+    """Newly excluded addresses count as removed, in one entry with the addresses that leave the pool."""
     assert removed_ranges([pool("p", 0, 10, Range(1, 2))], [pool("p", 0, 8, Range(1, 2), Range(4, 5))]) == (
         RingRanges(RING, (Range(4, 5), Range(8, 10))),
     )

@@ -12,7 +12,7 @@ FOUR = parse_pool({"name": "four", "ranges": "10.0.0.0/24"})
 SIX = parse_pool({"name": "six", "ranges": "fd00::/64"})
 OLD_FOUR = parse_pool({"name": "four", "ranges": "10.0.0.0/24", "gateway": "none"})
 OLD_SIX = parse_pool({"name": "six", "ranges": "fd00::/64", "gateway": "none"})
-"""As release 0.1.0 created it."""
+"""An IPv6 pool as release 0.1.0 created it."""
 
 
 @pytest.mark.parametrize("is_initial", [True, False])
@@ -31,10 +31,14 @@ OLD_SIX = parse_pool({"name": "six", "ranges": "fd00::/64", "gateway": "none"})
 def test_only_an_ipv6_pool_of_the_first_release_serves_all(
     four: Pool, six: Pool, *, serves: bool, is_initial: bool
 ) -> None:
-    """This holds whether the cluster was formed with its IPv4 pool or without pools."""
+    """
+    An added IPv6 pool serves all clients only if release 0.1.0 created it.
+
+    This holds whether the cluster was formed with its IPv4 pool or without pools.
+    """
     assert serves == ("six" in serving_all((four, six), (four,) if is_initial else ()))
 
 
 def test_the_pools_that_a_cluster_was_formed_with_serve_all() -> None:
-    """Their gateways do not matter."""
+    """The pools that a cluster was formed with serve all clients, regardless of their gateways."""
     assert {"four", "six"} == serving_all((FOUR, SIX), (FOUR, SIX))

@@ -23,7 +23,7 @@ def rings(*owners: Peer) -> Rings:
 
 
 def test_foreign_addresses_are_listed_by_owner() -> None:
-    """The part of each owner is one entry, however many runs it has."""
+    """Foreign addresses are listed in one entry per owner, however many runs they span."""
     foreign = ForeignAllocations(ME, AllocationTable())
     foreign.add(BLOCK)
     held = rings(ME, ME, ME, OTHER, OTHER, THIRD)
@@ -37,7 +37,7 @@ def test_foreign_addresses_are_listed_by_owner() -> None:
 
 
 def test_allocations_that_are_owned_again_are_dropped() -> None:
-    """An allocation stays while another daemon owns a part of it, or until it is released."""
+    """An allocation stays foreign while another daemon owns a part of it, or until it is released."""
     foreign = ForeignAllocations(ME, AllocationTable())
     foreign.add(BLOCK)
     foreign.drop_owned(rings(*[ME] * 6).owns, V4, (Range(0, 12),))

@@ -39,7 +39,7 @@ def world(*, known: bool = True) -> World:
 
 
 def test_repeated_with_growing_pauses_until_acknowledged() -> None:
-    """All repeats are equal."""
+    """A grant is repeated unchanged, with growing pauses, until it is acknowledged."""
     sender = world()
     sent = []
     for _ in range(3):
@@ -51,7 +51,7 @@ def test_repeated_with_growing_pauses_until_acknowledged() -> None:
 
 
 def test_acknowledged_is_forgotten_on_disk_too() -> None:
-    """The record is deleted. A second acknowledgement does nothing."""
+    """An acknowledgement deletes the grant's record, and a second acknowledgement does nothing."""
     sender = world()
     (persist,) = sender.grants.acknowledged(5, RECEIVER)
 
@@ -61,7 +61,7 @@ def test_acknowledged_is_forgotten_on_disk_too() -> None:
 
 
 def test_only_the_receiver_can_acknowledge() -> None:
-    """Another identity of the receiver cannot."""
+    """Only the receiver can acknowledge a grant, and not another identity with its name."""
     sender = world()
 
     assert [] == sender.grants.acknowledged(5, Peer("receiver", 2))
@@ -87,7 +87,7 @@ def test_restored_is_repeated_at_once() -> None:
 
 
 def test_a_doubled_request_is_recognised() -> None:
-    """A request is the same if its number and its sender are."""
+    """A duplicate request is recognized by its number and its sender."""
     sender = world()
 
     assert sender.grants.answered(RECEIVER, 9)
@@ -95,7 +95,11 @@ def test_a_doubled_request_is_recognised() -> None:
 
 
 def test_the_grant_of_a_name_has_arrived_with_the_name() -> None:
-    """The other addresses in it may be restated while the grant is still under way."""
+    """
+    A name's grant counts as arrived only when the name's own address is restated.
+
+    Its other addresses may be restated while the grant is still in flight.
+    """
     v6 = RingId("default", Family.V6)
     named = Run(NAMES.start, NAMES.start + 1, Token(0, 1), RECEIVER, ME)
     grants, rings = Grants(SETTINGS), Rings(ME, b"")
@@ -110,7 +114,7 @@ def test_the_grant_of_a_name_has_arrived_with_the_name() -> None:
 
 
 def test_the_last_receiver_of_a_key_counts() -> None:
-    """When an earlier receiver is removed, the later one stays known."""
+    """A key's last receiver stays known when an earlier receiver is removed."""
     key = Allocation("k", "default", (), durable=True)
     ring = RingId("default", Family.V4)
     grants = Grants(SETTINGS)

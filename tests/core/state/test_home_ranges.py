@@ -35,7 +35,7 @@ def naming(*ranges: Range, family: Family | None = Family.V4) -> Allocate:
 
 
 def test_the_label_is_that_of_the_configuration() -> None:
-    """Every daemon has this label."""
+    """Home ranges use the host label that the configuration gives every daemon."""
     assert HOST_LABEL == CONFIGURED_LABEL
 
 
@@ -86,7 +86,7 @@ def test_ranges_that_requests_name() -> None:
 
 
 def test_named_ranges_survive_a_change_of_pools() -> None:
-    """They apply to the new pools."""
+    """Ranges that requests have named still apply after a change of pools."""
     local = LocalState(ME, SETTINGS)
     local.join_cluster(ClusterGenesis(bytes(16), (ME,), (BLUE,)))
     home_ranges = HomeRanges(local)
@@ -97,7 +97,7 @@ def test_named_ranges_survive_a_change_of_pools() -> None:
 
 
 def test_named_ranges_are_bounded() -> None:
-    """The oldest are dropped first."""
+    """The number of named ranges is limited, and the oldest are dropped first."""
     home_ranges = home_ranges_of(BLUE)
     for index in range(NAMED_MAX + 1):
         home_ranges.name(naming(Range(2 * index, 2 * index + 2)))

@@ -10,7 +10,7 @@ from weaveipam.core.state.inspections import INSPECTIONS_MAX, Inspections
 
 
 def test_an_inspection_is_wanted_once_and_is_open_until_its_own_report() -> None:
-    """A report of a look that began earlier does not end it."""
+    """An inspection is requested once, and the report of an earlier inspection does not end it."""
     inspections, first, second = Inspections(), Inspection(Depth.HOST, 1), Inspection(Depth.HOST, 2)
 
     steps = [step for asked in (first, first, second) for step in inspections.want(asked)]
@@ -24,7 +24,11 @@ def test_an_inspection_is_wanted_once_and_is_open_until_its_own_report() -> None
 
 
 def test_the_last_findings_cost_nothing() -> None:
-    """The page and the metrics ask for them all the time. They do not need the probes."""
+    """
+    Reading the last findings starts no inspection and omits the probes.
+
+    The web UI and the metrics read them constantly.
+    """
     inspections = Inspections()
     inspections.take(ReportNetwork(NodeNetwork(routes=True, probes=(Probe("b", Family.V4),))))
 
@@ -34,7 +38,7 @@ def test_the_last_findings_cost_nothing() -> None:
 
 
 def test_the_earliest_inspections_are_dropped() -> None:
-    """The memory does not grow with the number of checks."""
+    """The earliest inspections are dropped, so that memory does not grow with the number of checks."""
     inspections = Inspections()
     for number in range(INSPECTIONS_MAX + 1):
         inspections.want(Inspection(Depth.HOST, number))

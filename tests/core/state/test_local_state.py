@@ -120,7 +120,7 @@ def addresses(ranges: Iterable[Range]) -> set[int]:
 
 
 def cooling(local: LocalState) -> set[int]:
-    """The cooling addresses. This ends their cooldown."""
+    """Returns the cooling addresses, and ends their cooldown."""
     return addresses(local.pools.spaces[BLUE].space.end_cooldowns(float("inf")))
 
 
@@ -198,7 +198,7 @@ def test_a_new_identity_keeps_only_allocations(todo: list[tuple[int, int, int]])
 
 
 def test_lent_addresses_are_not_allocated() -> None:
-    """Until the loan ends, also after a restart. Then they cool, and then they are free."""
+    """Lent addresses are not allocated, even after a restart, until the loan and then a cooldown end."""
     world = World()
     used = Lent(Loan(V4, Range(6, 8), "k"), OTHER)
     world.persist(world.local.lend([used, Lent(Loan(V4, Range(20, 21), "not-mine"), OTHER)], 5.0))
@@ -215,7 +215,7 @@ def test_lent_addresses_are_not_allocated() -> None:
 
 
 def test_frozen_records_of_an_earlier_release_are_replaced_by_a_cooldown() -> None:
-    """Each address has one owner now, so nothing else is needed."""
+    """Frozen records of an earlier release become a cooldown, because each address now has one owner."""
     world = World()
     frozen = Frozen(V4, Range(4, 8))
     world.disk[frozen.record_key] = frozen
@@ -227,7 +227,7 @@ def test_frozen_records_of_an_earlier_release_are_replaced_by_a_cooldown() -> No
 
 
 def test_all_choose_the_same_of_two_equal_tokens() -> None:
-    """The daemon that loses the address does not allocate it again."""
+    """All daemons choose the same of two equal tokens, and the loser does not allocate the address again."""
     world = World()
     world.act(0, 0, 0)
     (held,) = world.local.allocations
@@ -241,7 +241,7 @@ def test_all_choose_the_same_of_two_equal_tokens() -> None:
 
 
 def test_lost_addresses_are_reported_and_stay_allocated() -> None:
-    """They are not allocated again after their release."""
+    """Lost addresses are reported and stay allocated, and are not allocated again after their release."""
     world = World()
     world.act(0, 0, 0)
     (held,) = world.local.allocations
@@ -270,7 +270,11 @@ def test_an_address_that_comes_back_in_use_is_not_free() -> None:
 
 
 def test_only_what_another_owns_is_foreign_after_a_restart() -> None:
-    """Neighbouring allocations, and the same addresses in other rings, are not."""
+    """
+    After a restart, only addresses that another daemon owns are foreign.
+
+    Adjacent allocations, and the same addresses in other rings, are not.
+    """
     pools = [
         Pool(f"{network}-{family}", network, (PoolRange(family, Range(0, SIZE), 27),))
         for network in ("default", "red")
@@ -304,7 +308,7 @@ def test_only_what_another_owns_is_foreign_after_a_restart() -> None:
 
 
 def test_a_lease_whose_ranges_are_not_on_disk_yet_stays_leased() -> None:
-    """The daemon may have stopped before it stored its share of the first division."""
+    """An allocation survives a restart even if the daemon had not stored its share of the first division."""
     held = Allocation("k", "default", (Assigned("blue", Family.V4, Range(3, 4), 27, None),), durable=False)
     local = LocalState(ME, SETTINGS)
     local.restore(BIRTH, BIRTH.pools, [Leased(held)], 0.0)
@@ -315,7 +319,7 @@ def test_a_lease_whose_ranges_are_not_on_disk_yet_stays_leased() -> None:
 
 
 def test_ranges_gained_before_a_restart_are_joined_after_it() -> None:
-    """The daemon may have stopped before it joined them."""
+    """Ranges that the daemon gained but had not joined before it stopped are joined after the restart."""
     world = World()
     change = world.local.merge(V4, Ring.of([Run(16, 20, Token(0, 1), ME, OTHER)]))
     world.persist([change.persist])
@@ -328,7 +332,7 @@ def test_ranges_gained_before_a_restart_are_joined_after_it() -> None:
 
 
 def test_foreign_uses_are_listed() -> None:
-    """Allocations in grants that are not acknowledged yet are included."""
+    """The list of foreign uses includes allocations in grants that are not acknowledged yet."""
     world = World()
     for at in (3, 5, 6):
         one = world.local.pools.assigned(V4, Range(at, at + 1))

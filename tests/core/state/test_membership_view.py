@@ -12,7 +12,7 @@ ENDPOINT = Endpoint("192.0.2.2", 6783)
 
 
 def test_an_earlier_identity_is_not_the_member() -> None:
-    """Of one name only the latest identity can be reached. An earlier one is shown with its incarnation."""
+    """Only a name's latest identity is reachable. An earlier identity is shown with its incarnation."""
     members = Members(Peer("me", 1), Endpoint("192.0.2.1", 6783), 0.0)
     members.hear(Rumour(Peer("beta", 7), ENDPOINT, MemberState.ALIVE, 0), 0.0)
 

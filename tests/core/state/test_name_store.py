@@ -21,7 +21,7 @@ def record(epoch: int, kept: Allocation | None = None, name: str = "db") -> Name
 
 
 def test_a_record_is_on_stable_storage_before_the_reply() -> None:
-    """A repeated request is answered without a write."""
+    """A record is on stable storage before the reply, and a repeated request needs no write."""
     store = NameStore()
     entries = [NameEntry(7, NameAction.STORE, record(1))]
     (write,), reply = store.answer(entries)
@@ -32,7 +32,7 @@ def test_a_record_is_on_stable_storage_before_the_reply() -> None:
 
 
 def test_the_order_of_records_does_not_matter() -> None:
-    """The higher token counts, and then the record with addresses."""
+    """In any order of arrival, the higher token wins, and then the record with addresses."""
     records = [record(1, KEPT), record(2), record(2, KEPT)]
 
     assert NameStore(records).all() == NameStore(reversed(records)).all() == (record(2, KEPT),)
@@ -40,7 +40,7 @@ def test_the_order_of_records_does_not_matter() -> None:
 
 
 def test_a_late_end_leaves_a_later_use_alone() -> None:
-    """The end of the later use deletes it."""
+    """A late end of an earlier use leaves a name's record alone, and the end of the later use deletes it."""
     store = NameStore([record(2)])
 
     assert store.answer([NameEntry(1, NameAction.END, record(1))])[0] == []
@@ -50,7 +50,7 @@ def test_a_late_end_leaves_a_later_use_alone() -> None:
 
 
 def test_a_look_stores_nothing() -> None:
-    """It says which names have a record."""
+    """A lookup reports which names have a record, and stores nothing."""
     store = NameStore([record(2)])
     looks = [NameEntry(1, NameAction.LOOK, record(0)), NameEntry(2, NameAction.LOOK, record(0, name="new"))]
 

@@ -34,13 +34,13 @@ def left(pools: tuple[Pool, ...], outer: Pool) -> list[tuple[int, int]]:
 
 
 def test_the_parent_is_the_smallest_that_covers() -> None:
-    """Only pools of the same network and family count, in any order."""
+    """A pool's parent is the smallest covering pool of the same network and family, in any order."""
     for pools in (ALL, ALL[::-1]):
         assert {"net": "top", "supply": "top", "inner": "supply"} == nest(pools).parents
 
 
 def test_addresses_of_a_child_are_not_its_parents() -> None:
-    """A pool without others inside it has all its addresses."""
+    """A parent loses the addresses of its children, and a pool without children has all its addresses."""
     assert [(16, 32)] == left(ALL, TOP)
     assert [(32, 40), (48, 64)] == left(ALL, SUPPLY)
     assert [(40, 48)] == left(ALL, INNER)
@@ -78,7 +78,7 @@ def test_pools_that_are_not_prefixes(outer: Pool, why: str) -> None:
 
 
 def test_the_prefixes_of_a_network() -> None:
-    """Pools without a kind, and those of other networks, are left out."""
+    """A network's prefixes omit pools without a kind, and the pools of other networks."""
     assert ["elsewhere"] == [prefix.name for prefix in prefixes(ALL, "red")]
     assert {"inner", "top", "six", "supply", "net"} == {prefix.name for prefix in prefixes(ALL, "default")}
 

@@ -49,7 +49,7 @@ def test_unknown_and_unaligned_addresses_are_no_blocks() -> None:
 
 
 def test_blocks_of_a_huge_range() -> None:
-    """The search ends at the first spare block, and does not look at billions of others."""
+    """The search in a huge range stops at the first spare block, without scanning billions of others."""
     size, stop = 1 << 64, 1 << 96
     ring = Ring.of([run(0, stop // 2, 0, A), run(stop // 2, stop, 0, B)])
 
@@ -64,7 +64,7 @@ EDGES = st.lists(st.integers(1, 1023), max_size=8, unique=True).map(sorted)
 @pytest.mark.slow
 @given(EDGES, st.data())
 def test_a_claim_makes_the_block_the_owners(edges: list[int], data: st.DataObject) -> None:
-    """The blocks of all others stay the same."""
+    """A claim makes a block its owner's, and leaves the blocks of all other nodes unchanged."""
     starts, stops = [0, *edges], [*edges, 1024]
     ring = Ring.of(
         Run(start, stop, Token(data.draw(st.integers(0, 2)), data.draw(st.integers(0, 3))), owner, author)

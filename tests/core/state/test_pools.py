@@ -31,7 +31,7 @@ RED = Pool("red", "default", (PoolRange(Family.V4, Range(16, 32), 28),))
 
 
 def test_excluded_addresses_are_owned_but_not_assignable() -> None:
-    """They do not count as free."""
+    """Excluded addresses have an owner, but do not count as free."""
     pools = Pools((BLUE,), 0)
     pools.gain(V4, Range(0, 16))
     pool_space = pools.spaces[PoolSlice("blue", V4)]
@@ -81,7 +81,7 @@ def test_what_a_run_says_of_a_ring_is_inside_its_domain() -> None:
 
 
 def test_look_ups_find_the_first_and_the_last_address() -> None:
-    """Addresses beside the range are not found."""
+    """Lookups find the first and last address of a range, but not the addresses beside it."""
     pools = Pools((BLUE,), 0)
 
     for address, expected in ((0, "blue"), (15, "blue"), (16, None), (31, None), (39, "blue"), (40, None)):
@@ -90,7 +90,7 @@ def test_look_ups_find_the_first_and_the_last_address() -> None:
 
 
 def test_assigned_carries_prefix_length_and_gateway() -> None:
-    """They come from the range of the address."""
+    """An assigned address carries the prefix length and gateway of its range."""
     pools = Pools((BLUE,), 0)
 
     first, second = pools.assigned(V4, Range(5, 6)), pools.assigned(V4, Range(33, 34))
@@ -100,7 +100,7 @@ def test_assigned_carries_prefix_length_and_gateway() -> None:
 
 
 def test_parts_keep_the_order_asked_for() -> None:
-    """Without named pools, they are sorted by name."""
+    """Pool slices keep the requested order, or are sorted by name if no pools are specified."""
     pools = Pools((RED, BLUE), 0)
 
     def order(family: Family, *names: str) -> tuple[str, ...]:
@@ -114,7 +114,7 @@ def test_parts_keep_the_order_asked_for() -> None:
 
 
 def test_removed_addresses_are_not_allocated() -> None:
-    """The daemon still owns them."""
+    """Addresses that were removed from a pool are not allocated, although the daemon still owns them."""
     pools = Pools((RED,), 0)
     pools.gain(V4, Range(16, 32))
     pools.remove_free(V4, Range(0, 20))
@@ -124,7 +124,7 @@ def test_removed_addresses_are_not_allocated() -> None:
 
 
 def test_hints_are_powers_of_two() -> None:
-    """A pool without free addresses has no hint."""
+    """Hints are powers of two, and a pool without free addresses has no hint."""
     pools = Pools((RED, BLUE), 0)
     pools.gain(V4, Range(16, 32))
     (hint,) = pools.hints()
@@ -133,7 +133,7 @@ def test_hints_are_powers_of_two() -> None:
 
 
 def test_many_hints_take_turns() -> None:
-    """All fit into a datagram, and each pool gets its turn."""
+    """With many pools, the hints take turns, so that they always fit into a datagram."""
     names = [f"{number:02}{'p' * 61}" for number in range(40)]
     ranges = [Range(number << 4, number + 1 << 4) for number in range(40)]
     pools = Pools(

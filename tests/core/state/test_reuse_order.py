@@ -29,7 +29,7 @@ def released(pools: Pools) -> list[Cooled]:
 
 
 def test_a_restart_keeps_the_order_of_the_latest_addresses() -> None:
-    """They come after all others, the oldest first, and their number is bounded."""
+    """After a restart, recently released addresses still come last, oldest first, up to a limit."""
     running, restarted = started(), started()
     records = released(running)
     ReuseOrder().restore(restarted, reversed(records))
@@ -41,7 +41,11 @@ def test_a_restart_keeps_the_order_of_the_latest_addresses() -> None:
 
 
 def test_addresses_that_are_no_longer_free_leave_the_order() -> None:
-    """They are not allocated, and the first write after a restart deletes their records."""
+    """
+    Addresses that are no longer free leave the reuse order, and are not allocated.
+
+    The first write after a restart deletes their records.
+    """
     pools, order = started(), ReuseOrder()
     records = released(pools)
     pools.lose(SLICE.ring, Range(OWNED[1], OWNED.stop))

@@ -66,7 +66,7 @@ def test_gains_and_losses_are_exact() -> None:
 
 
 def test_what_moves_this_nodes_addresses_survives_the_host() -> None:
-    """Changes between other daemons survive only the process."""
+    """Changes to this node's addresses survive a power failure, and others only a process crash."""
     rings = Rings(ME, b"")
     mine = rings.merge(V4, Ring.of([run(0, 10, ME)])).persist
     theirs = rings.merge(V4, Ring.of([run(10, 20, OTHER)])).persist
@@ -77,7 +77,7 @@ def test_what_moves_this_nodes_addresses_survives_the_host() -> None:
 
 
 def test_fingerprints_agree_whatever_the_order_and_differ_with_the_content() -> None:
-    """Fewer statements give another fingerprint."""
+    """Fingerprints do not depend on the order of statements, but differ if a statement is missing."""
     statements = [Ring.of([run(i, i + 40, Peer(f"p{i}", 1), i)]) for i in range(0, 100, 10)]
     first, other, less = Rings(ME, b"k"), Rings(OTHER, b"k"), Rings(ME, b"k")
     for statement in statements:
@@ -92,7 +92,7 @@ def test_fingerprints_agree_whatever_the_order_and_differ_with_the_content() -> 
 
 
 def test_an_old_statement_changes_nothing() -> None:
-    """It needs no write."""
+    """An old statement changes nothing, and needs no write."""
     rings = Rings(ME, b"")
     rings.merge(V4, Ring.of([run(0, 10, ME, 5)]))
     change = rings.merge(V4, Ring.of([run(0, 10, OTHER, 4)]))
@@ -103,7 +103,7 @@ def test_an_old_statement_changes_nothing() -> None:
 
 
 def test_telling_what_is_lacking_brings_both_to_the_same_state() -> None:
-    """Each daemon sends only runs that the other one lacks."""
+    """Two daemons converge by sending only the runs that the other lacks."""
     rings, other = Rings(ME, b""), Rings(OTHER, b"")
     for daemon in (rings, other):
         daemon.merge(V4, Ring.of([run(0, 10, ME), run(10, 20, OTHER)]))
@@ -122,7 +122,7 @@ def test_telling_what_is_lacking_brings_both_to_the_same_state() -> None:
 
 
 def test_rings_that_nobody_has_are_empty_tables_and_leave_nothing_behind() -> None:
-    """Questions about unknown rings are answered, and use no memory."""
+    """Queries about unknown rings get empty tables, and use no memory."""
     rings = Rings(ME, b"some key")
     rings.merge(V4, Ring.of([run(0, 10, ME)]))
     before = codec.run_digests.cache_info().currsize
@@ -147,7 +147,7 @@ def test_rings_that_nobody_has_are_empty_tables_and_leave_nothing_behind() -> No
     ],
 )
 def test_known_statements_need_no_merge(told: list[Run], known: bool) -> None:
-    """Merging them would change nothing. Conflicts are always merged."""
+    """Known statements need no merge, because it would change nothing. Conflicts are always merged."""
     rings = Rings(ME, b"key")
     rings.merge(V4, Ring.of([run(0, 10, ME, 2), run(10, 20, OTHER, 1)]))
     assert known is rings.knows(Ownership(V4, tuple(told)))
@@ -157,7 +157,7 @@ def test_known_statements_need_no_merge(told: list[Run], known: bool) -> None:
 
 
 def test_a_message_matches_the_whole_ring_or_not() -> None:
-    """It matches only if it contains exactly the runs of the ring."""
+    """A message matches a ring only if it contains exactly the runs of that ring."""
     rings = Rings(ME, b"key")
     mine = (run(0, 10, ME, 2), run(10, 20, OTHER, 1))
     rings.merge(V4, Ring.of(mine))

@@ -18,7 +18,7 @@ V6 = RingId("default", Family.V6)
 
 @given(st.text(max_size=64))
 def test_a_name_is_one_address_that_pools_give(name: str) -> None:
-    """It is always the same, and never the excluded first address."""
+    """A name always maps to the same address, and never to the excluded first address."""
     addresses = name_address(name)
 
     assert addresses == name_address(name)
@@ -32,7 +32,7 @@ def test_names_apart_are_addresses_apart() -> None:
 
 
 def test_only_what_is_sticky_has_a_name() -> None:
-    """Without a name, the key is the name."""
+    """Only a sticky request has a name, which defaults to its key."""
     assert ["", "k", "n"] == [
         sticky_name_of(Allocate("k", name="n")),
         sticky_name_of(Allocate("k", sticky=True)),
@@ -41,7 +41,7 @@ def test_only_what_is_sticky_has_a_name() -> None:
 
 
 def test_a_pool_of_names_serves_nothing_else() -> None:
-    """No request gets an address of it."""
+    """No request gets an ordinary address from a name pool."""
     blue = Pool("blue", "default", (PoolRange(Family.V4, Range(0, 256), 24),))
     names = Pool("names", "default", (PoolRange(Family.V6, NAMES, 64),))
     pools = Pools((blue, names), 1.0)

@@ -29,13 +29,13 @@ def local() -> LocalState:
 
 
 def test_statements_that_overlap_are_refused(local: LocalState) -> None:
-    """No correct daemon sends them."""
+    """Overlapping statements are rejected, because no correct daemon sends them."""
     runs = (Run(0, 4, Token(0, 1), OTHER, OTHER), Run(2, 6, Token(0, 1), OTHER, OTHER))
     assert local.trusted(Ownership(V4, runs)) is None
 
 
 def test_statements_outside_the_pools_are_left_out(local: LocalState) -> None:
-    """Their sender knows other pools."""
+    """Statements outside the pools are ignored, because their sender knows other pools."""
     runs = (Run(0, SIZE + 1, Token(0, 1), OTHER, OTHER),)
     inside = (Run(0, SIZE, Token(0, 1), OTHER, OTHER),)
     assert local.trusted(Ownership(V4, runs)) == Ring.of(inside)
@@ -43,7 +43,7 @@ def test_statements_outside_the_pools_are_left_out(local: LocalState) -> None:
 
 
 def test_unknown_decisions_are_not_trusted(local: LocalState) -> None:
-    """Their statements are merged once the decision is known here."""
+    """Statements of an unknown decision are merged only once the decision is known here."""
     said = Ownership(V4, (Run(0, SIZE, Token(1, 0), OTHER, OTHER),))
     assert local.trusted(said) == Ring.of(())
     local.trust.update(frozenset(), (), frozenset(), 1)
@@ -51,14 +51,14 @@ def test_unknown_decisions_are_not_trusted(local: LocalState) -> None:
 
 
 def test_members_being_removed_are_not_trusted(local: LocalState) -> None:
-    """Nothing new from them is merged, whoever sends it."""
+    """No new statement of a member that is being removed is merged, whoever sends it."""
     said = Ownership(V4, (Run(0, SIZE, Token(0, 1), ME, OTHER),))
     local.trust.update(frozenset((OTHER,)), (), frozenset(), 0)
     assert local.trusted(said) == Ring.of(())
 
 
 def test_removed_members_get_nothing(local: LocalState) -> None:
-    """Nor do members that are being removed."""
+    """Members that are removed, or are being removed, get no addresses."""
     trust, removed = local.trust, Peer("gone", 1)
     trust.update(frozenset((OTHER,)), (), frozenset((removed,)), 1)
 
@@ -67,7 +67,11 @@ def test_removed_members_get_nothing(local: LocalState) -> None:
 
 
 def test_statements_of_closed_members_still_count(local: LocalState) -> None:
-    """New members must learn who owns their addresses. But nothing counts that a closed member sends."""
+    """
+    A closed member's statements still count, because new members must learn who owns its addresses.
+
+    However, nothing counts that the closed member itself sends.
+    """
     said = Ownership(V4, (Run(0, SIZE, Token(0, 1), ME, OTHER),))
     local.trust.update(frozenset(), (OTHER,), frozenset(), 1)
 
@@ -79,7 +83,7 @@ def test_statements_of_closed_members_still_count(local: LocalState) -> None:
 
 @pytest.mark.parametrize("epoch", [EPOCH_MAX + 1, (1 << 64) - 1])
 def test_an_epoch_near_the_end_is_not_trusted(local: LocalState, epoch: int) -> None:
-    """Its owner could not raise it any more."""
+    """An epoch near the maximum is not trusted, because its owner could not raise it any more."""
     run = Run(4, 8, Token(0, epoch), ME, OTHER)
 
     assert local.trusted(Ownership(V4, (run,))) is None

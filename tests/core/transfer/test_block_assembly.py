@@ -60,7 +60,7 @@ class World:
         self.hear(self.assembly.advance(0.0))
 
     def answered(self, request: PeerRequest, answer: PeerResponse | None, now: float) -> list[Step]:
-        """As `Requester.answered`."""
+        """Implements `Requester.answered`."""
         return self.assembly.answered(request, answer, now)
 
     @property
@@ -78,7 +78,7 @@ class World:
         self.sent += [step for step in steps if isinstance(step, SendMessage)]
 
     def find(self) -> None:
-        """The owner answers that all its pieces are free."""
+        """Lets the owner reply that all its pieces are free."""
         survey = self.last.message
         assert isinstance(survey, PieceSurvey)
         self.hear(self.requests.receive(YOU, PieceFindings(survey.request, survey.pieces), 0.0))
@@ -120,7 +120,7 @@ def test_free_pieces_are_found_and_then_requested() -> None:
 
 
 def test_a_refused_piece_allows_another_attempt() -> None:
-    """An owner may have used its piece since it answered that it is free."""
+    """A refused piece allows another attempt, as the owner may have used it since reporting it as free."""
     world = World()
     world.find()
     world.refuse()
@@ -139,7 +139,7 @@ def test_fails_if_no_candidate_is_free() -> None:
 
 
 def test_a_silent_owner_is_asked_again_and_reported() -> None:
-    """The search notes which owners did not answer."""
+    """An unresponsive owner is asked again, and the search records that it did not reply."""
     world = World()
     for _ in range(SETTINGS.donor_tries):
         assert world.assembly.outcome is None

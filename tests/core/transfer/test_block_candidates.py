@@ -62,7 +62,7 @@ def test_candidates_are_the_aligned_blocks_of_several(owners: list[Peer], used: 
 
 @given(OWNERS, st.sampled_from([2, 8, 64]))
 def test_own_addresses_and_pieces_make_up_a_block(owners: list[Peer], size: int) -> None:
-    """They cover the block without gaps, and pieces of one owner do not touch."""
+    """A candidate's own addresses and pieces cover it without gaps, and one owner's pieces do not touch."""
     for candidate in found(owners, set(), size):
         parts = sorted([*candidate.own, *(piece.addresses for piece in candidate.pieces)])
         assert [part.stop for part in parts[:-1]] == [part.start for part in parts[1:]]
@@ -76,7 +76,7 @@ def test_own_addresses_and_pieces_make_up_a_block(owners: list[Peer], size: int)
 
 
 def test_blocks_with_most_own_addresses_come_first() -> None:
-    """Of equal ones, those with fewer owners come first."""
+    """Blocks with the most local addresses come first, and among equals, those with fewer owners."""
     owners = [ME, YOU, YOU, THEY] + [ME, YOU, YOU, YOU] + [ME, ME, ME, YOU] + [THEY] * 52
     assert [candidate.block.start for candidate in found(owners, set(), 4)] == [8, 4, 0]
 

@@ -1,4 +1,4 @@
-"""Sentences about conflicts, for operators."""
+"""Messages about conflicts, for operators."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ME, OTHER = Peer("me", 1), Peer("other", 1)
 
 
 def test_a_conflict_names_both_keys_and_daemons() -> None:
-    """An address in use twice is one problem."""
+    """A duplicate IP is reported as one problem, which names both keys and both daemons."""
     twice = UsedTwice(V4, Range(5, 6), KeyHolder("web", ME), KeyHolder("db", OTHER))
     foreign = Foreign(V4, Range(5, 6), "web", OTHER, adopted=True)
     found = conflict_problems(Conflicts((foreign,), (), (twice,)))
@@ -24,7 +24,7 @@ def test_a_conflict_names_both_keys_and_daemons() -> None:
 
 
 def test_foreign_addresses_are_counted_by_owner() -> None:
-    """Each owner has one sentence for the addresses that it reserves, and one for the others."""
+    """Each owner gets one message for the foreign addresses that it reserves, and one for the others."""
     foreign = tuple(Foreign(V4, Range(at, at + 1), f"k{at}", OTHER, adopted=at != 3) for at in range(20))
     late, kept = conflict_problems(Conflicts(foreign, (), ()))
 

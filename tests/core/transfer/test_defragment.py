@@ -76,7 +76,11 @@ def test_the_largest_islands_stay() -> None:
 
 
 def test_the_search_of_a_fragmented_ring_stops_early() -> None:
-    """It finds the only island with a reachable neighbour, although that one comes last."""
+    """
+    The search of a fragmented ring stops early, but finds the only island with a reachable neighbour.
+
+    That island comes last in the ring.
+    """
     ring = ring_of(*[(ME, 2), (SHE, 1)] * (3 * FOUND_MAX), (ME, 1), (YOU, 1))
 
     found = given_away(daemon(ring), YOU)
@@ -86,7 +90,11 @@ def test_the_search_of_a_fragmented_ring_stops_early() -> None:
 
 
 def test_each_range_of_a_manual_pool_stays_divided() -> None:
-    """Otherwise one member would get all addresses of a controller's pool object."""
+    """
+    Each range of a manual pool stays divided.
+
+    Otherwise one member would get all addresses of a controller's pool object.
+    """
     ring = ring_of(*[(ME, 4), (YOU, 6)] * 3)
     usual = pool("blue", Range(0, 9), Range(10, 19), Range(20, 29))
 
@@ -117,7 +125,7 @@ def test_touching_runs_are_one_island() -> None:
 
 
 def test_excluded_addresses_are_given_away() -> None:
-    """They go with the free addresses around them, or alone."""
+    """Excluded addresses are transferred, alone or with the free addresses around them."""
     ring = ring_of((ME, 1), (YOU, 1), (ME, 4), (YOU, 1), (ME, 3), (YOU, 1), (ME, 3))
     blue = pool("blue", Range(0, 14), excluded=(Range(0, 1), Range(7, 8)))
 
@@ -144,14 +152,14 @@ def test_islands_for_any_request_stay_first() -> None:
     ("there", "receiver"), [((YOU, SHE), SHE), ((YOU,), YOU), ((ME,), None)], ids=["both", "one", "none"]
 )
 def test_the_larger_neighbour_receives_an_island(there: tuple[Peer, ...], receiver: Peer | None) -> None:
-    """Only reachable neighbours count."""
+    """An island goes to the larger of its reachable neighbours."""
     ring = ring_of((YOU, 2), (ME, 2), (SHE, 3), (ME, 9), (YOU, 1), (ME, 9))
 
     assert given_away(daemon(ring), *there) == [(Range(2, 4), receiver)]
 
 
 def test_an_island_without_neighbours_stays() -> None:
-    """No member could join it with its own ranges."""
+    """An island without neighbours stays, because no member could join it with its own ranges."""
     runs = [Run(start, start + 4, Token(1, 0), ME, ME) for start in (0, 8, 16)]
     pools = pool("blue", Range(0, 4), Range(8, 12), Range(16, 20))
 
@@ -159,7 +167,7 @@ def test_an_island_without_neighbours_stays() -> None:
 
 
 def test_the_timer_waits_for_quiet_but_not_for_ever() -> None:
-    """It runs while there may be islands, is put off by allocations, and is due in the end all the same."""
+    """The timer runs while there may be islands. Allocations postpone it, but not indefinitely."""
     timer = DefragmentTimer(SETTINGS, Random(1))
     timer.postpone(5.0)
     assert timer.wake_at == math.inf
@@ -219,7 +227,7 @@ def tidied(ring: Ring, whole: Range) -> Ring:
 
 
 def test_the_pause_grows_with_very_many_pools() -> None:
-    """So searches take the same share of the time, however many pools there are."""
+    """The pause grows with the number of pools, so that searches take a constant share of the time."""
     timer = DefragmentTimer(SETTINGS, Random(1), lambda: 20 * SLICES_PER_PAUSE)
     timer.start(0.0)
 

@@ -1,4 +1,4 @@
-"""How an owner answers requests, and what happens to allocations of grants that end."""
+"""How an owner replies to requests, and what happens to the allocations of grants that end."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from weaveipam.core.transfer.leave_plan import RangeBundle
 ME, YOU = Peer("me", 1), Peer("you", 1)
 V4 = RingId("default", Family.V4)
 POOLS = (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 64), 26),)),)
-"""The first 32 addresses are mine, the others yours."""
+"""This daemon owns the first 32 addresses, and the other member owns the rest."""
 HEADER = header(YOU)
 REQUEST = PieceRequest(7, "blue", V4, Range(8, 16))
 
@@ -110,7 +110,7 @@ def test_withheld_addresses_are_not_granted(donor: Donor, local: LocalState) -> 
 
 
 def test_a_block_in_which_a_reserved_address_is_in_use_is_not_given(members: Members) -> None:
-    """Addresses that a key at another member uses count too."""
+    """A block is not granted if a reserved address in it is in use, even by a key at another member."""
     pool_range = replace(POOLS[0].ranges[0], reserved=(Range(9, 10), Range(17, 18)))
     pool = replace(POOLS[0], ranges=(pool_range,), per_node=(NodeBlock(Family.V4, 29),))
     made = LocalState(ME, AllocationSettings())
@@ -126,7 +126,7 @@ def test_a_block_in_which_a_reserved_address_is_in_use_is_not_given(members: Mem
 
 
 def test_sequential_pools_give_the_lowest_address(donor: Donor, local: LocalState) -> None:
-    """The owner grants no more than requested. For `LOOK`, it grants nothing."""
+    """A sequential pool's owner grants its lowest address, no more than requested, and nothing for `LOOK`."""
     local.set_pools((replace(POOLS[0], order=Order.SEQUENTIAL),), (), 1.0)
     asked = SpaceRequest(5, "blue", V4, (Range(3, 60),), 2, Need.LOOK)
     assert messages(donor.give(HEADER, asked, 1.0)) == [PieceFindings(5, (Range(4, 6),))]
@@ -140,7 +140,7 @@ def test_sequential_pools_give_the_lowest_address(donor: Donor, local: LocalStat
 
 
 def test_a_deleted_pool_has_no_pieces(donor: Donor, local: LocalState) -> None:
-    """Daemons that still know the pool are refused."""
+    """Requests for pieces of a deleted pool are refused, even if the requester still knows the pool."""
     local.set_pools((), (), 1.0)
     survey = PieceSurvey(6, "blue", V4, (Range(0, 8),))
 
@@ -149,7 +149,7 @@ def test_a_deleted_pool_has_no_pieces(donor: Donor, local: LocalState) -> None:
 
 
 def test_a_returned_key_is_renamed_if_it_is_in_use(donor: Donor, local: LocalState) -> None:
-    """Its allocation gets a new key if the daemon has used the old one since."""
+    """A returned allocation gets a new key if the daemon has used the old key since."""
 
     def hold(address: int) -> None:
         assigned = local.pools.assigned(V4, Range(address, address + 1))
@@ -174,7 +174,11 @@ def test_a_returned_key_is_renamed_if_it_is_in_use(donor: Donor, local: LocalSta
 
 
 def test_an_address_that_was_transferred_is_not_reported_as_in_use(donor: Donor, local: LocalState) -> None:
-    """The member that asks may not know its new owner yet, and then goes on searching."""
+    """
+    A transferred address is not reported as in use.
+
+    The requester may not know its new owner yet, and then continues its search.
+    """
     request = SpaceRequest(5, "blue", V4, (Range(3, 4),), 1, Need.FREE)
     local.lend([Lent(Loan(V4, Range(3, 4), "k"), YOU)], 100.0)
     assert messages(donor.give(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.TAKEN)]

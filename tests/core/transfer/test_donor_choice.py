@@ -58,13 +58,13 @@ def test_refills_only_ask_owners_with_many_free_addresses(choice: DonorChoice) -
 
 
 def test_owners_with_many_free_addresses_mostly_come_first(choice: DonorChoice) -> None:
-    """The order is random, and weighted by the reported free addresses."""
+    """The order of donors is random, and weighted by their reported free addresses."""
     first = [choice.donors(Search(ANY, Need.FREE))[0] for _ in range(200)]
     assert 150 < first.count(RICH) < 200
 
 
 def test_donors_below_an_address(choice: DonorChoice) -> None:
-    """They are sorted by their lowest address, and only addresses that match the query count."""
+    """Donors below an address are sorted by their lowest address that matches the query."""
     assert choice.donors_below(ANY, math.inf) == [POOR, RICH]
     assert choice.donors_below(ANY, 33) == [POOR, RICH]
     assert choice.donors_below(ANY, 32) == [POOR]

@@ -30,7 +30,7 @@ def all_others(cluster: Cluster, name: str) -> list[str]:
 
 @pytest.mark.parametrize("gateways", [NAMED, FIRST])
 def test_the_owner_of_a_gateway_does_not_give_it_out(gateways: Gateways) -> None:
-    """The daemon whose client names it asks for it, although the owner has no such client."""
+    """A daemon claims its client's gateway from the owner, which has no such client and would allocate it."""
     both = two()
     both.allocate("b", "c", Allocate("c", gateways=gateways))
     both.run(0.1)
@@ -40,7 +40,7 @@ def test_the_owner_of_a_gateway_does_not_give_it_out(gateways: Gateways) -> None
 
 
 def test_a_gateway_is_reserved_when_its_owner_is_back() -> None:
-    """The client does not wait for the owner."""
+    """A client does not wait for its gateway's owner, and the gateway is reserved when the owner is back."""
     both = two()
     both.crash("a")
     assert isinstance(both.responses[both.ask("b", Allocate("c", gateways=NAMED))], Allocated)
@@ -53,7 +53,7 @@ def test_a_gateway_is_reserved_when_its_owner_is_back() -> None:
 
 @pytest.mark.slow
 def test_a_gateway_that_its_owner_has_reserved_stays_there() -> None:
-    """It has one key in the cluster."""
+    """A gateway that its owner has reserved stays there, so it has one key in the cluster."""
     both = two()
     for name in "abab":
         both.allocate(name, f"c{both.now}", Allocate(f"c{both.now}", gateways=NAMED))

@@ -35,7 +35,7 @@ def ring_of(mine: Range, yours: Range) -> Ring:
 
 
 def test_home_ranges_are_given_last_and_one_by_one() -> None:
-    """Other addresses go first, half of them at a time."""
+    """An owner first grants other addresses, half at a time, and then its home range, one by one."""
     pool_space = space_of(Range(0, 72))
 
     assert Range(68, 72) == take_donation(pool_space, asking(Need.FREE), HOME, 4)
@@ -46,7 +46,7 @@ def test_home_ranges_are_given_last_and_one_by_one() -> None:
 
 
 def test_refills_get_nothing_from_a_home_range() -> None:
-    """An owner gives other addresses ahead of need only if it has plenty."""
+    """A refill gets nothing from a home range, and other addresses only if the owner has plenty."""
     assert take_donation(space_of(Range(0, 72)), asking(Need.REFILL), HOME, 5) is None
     assert Range(68, 72) == take_donation(space_of(Range(0, 72)), asking(Need.REFILL), HOME, 4)
     assert take_donation(space_of(Range(0, 64)), asking(Need.REFILL), (Range(0, 128),), 4) is None
@@ -63,7 +63,7 @@ def test_blocks_are_divided_only_if_none_is_free() -> None:
 
 
 def test_an_owner_keeps_its_last_block_for_itself() -> None:
-    """It gives this block only to a client that waits, so that it can allocate while it is cut off."""
+    """An owner grants its last block only to a waiting client, so that it can allocate while isolated."""
     pool_space = PoolSpace((Range(0, 128),), 30.0, block=32)
     pool_space.space.add(Range(32, 64))
     refill, waiting = (SpaceRequest(1, "blue", V4, (), 32, need) for need in (Need.REFILL, Need.FREE))
@@ -74,7 +74,7 @@ def test_an_owner_keeps_its_last_block_for_itself() -> None:
 
 
 def test_a_home_range_of_another_node_is_given_as_a_whole() -> None:
-    """The largest free range is given, even if few addresses are left here."""
+    """For another node's home range, the largest free range is granted, even if few addresses remain here."""
     pool_space = space_of(Range(0, 10), Range(12, 43), Range(100, 128))
     ring = ring_of(Range(0, 128), Range(128, 129))
 
@@ -83,7 +83,7 @@ def test_a_home_range_of_another_node_is_given_as_a_whole() -> None:
 
 
 def test_a_common_home_range_is_divided_once() -> None:
-    """The other daemon gets a part only if it owns much less of the range."""
+    """A shared home range is divided once: the other daemon gets a part only if it owns much less of it."""
     pool_space = space_of(Range(0, 64))
 
     assert Range(32, 64) == take_home_range(

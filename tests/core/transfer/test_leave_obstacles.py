@@ -1,4 +1,4 @@
-"""The obstacles to a leave, in sentences for operators."""
+"""The obstacles to a leave, as messages for operators."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class World:
 
 
 def test_a_daemon_without_pods_can_leave() -> None:
-    """Nothing is in the way of one that owns some addresses, of which only durable allocations are in use."""
+    """A daemon can leave if its only addresses in use belong to durable allocations."""
     world = World()
     world.allocate("claim", world.mine.start, durable=True)
 
@@ -45,7 +45,7 @@ def test_a_daemon_without_pods_can_leave() -> None:
 
 
 def test_pods_prevent_a_leave() -> None:
-    """The refusal names them with their addresses, up to a limit."""
+    """Pods prevent a leave, and the refusal lists them with their addresses, up to a limit."""
     world = World()
     for number in range(SHOWN_MAX + 2):
         world.allocate(f"pod{number}", world.mine.start + number, durable=False)
@@ -56,7 +56,7 @@ def test_pods_prevent_a_leave() -> None:
 
 
 def test_foreign_addresses_prevent_a_leave() -> None:
-    """A key that has one must be released first, durable or not."""
+    """A key with a foreign address prevents a leave until it is released, whether or not it is durable."""
     world = World()
     theirs = next(run.start for run in world.local.rings[RING] if run.owner == OTHER)
     world.allocate("claim", theirs, durable=True)

@@ -55,7 +55,7 @@ def planned(local: LocalState, receivers: Sequence[Peer] = OTHERS) -> list[Range
 
 
 def test_a_fair_share_goes_to_one_neighbour() -> None:
-    """Then no new border is made."""
+    """A fair share goes to one neighbour as a whole, so that the ring gets no new border."""
     a, b = OTHERS[:2]
 
     assert planned(holding(a, ME, b, OTHERS[2])) == [RangeBundle(a, ((V4, Range(64, 128)),))]

@@ -13,7 +13,7 @@ from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 
 def test_searches_are_due_in_order_unless_they_are_removed() -> None:
-    """Each is returned once, and a removed one wakes nobody."""
+    """Paused searches become due in order, once each, and a removed search causes no wake-up."""
     paused = PausedRefills()
     a, b, c = (
         Search(SpaceQuery(PoolSlice(name, RingId("default", Family.V4)), (), 1), Need.REFILL, resume_at=at)

@@ -1,4 +1,4 @@
-"""Requests to owners are repeated until they are answered, cancelled or given up."""
+"""Requests to owners are repeated until they get a reply, are cancelled or are given up."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ REQUEST = PieceRequest(0, "blue", V4, Range(0, 4))
 BIRTH = ClusterGenesis(
     bytes(16), (ME, YOU), (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 64), 26),)),)
 )
-"""The second half is yours."""
+"""The other member owns the second half."""
 
 
 @dataclass
 class Feature:
-    """A requester, and the answers that it got."""
+    """A requester, and the replies that it got."""
 
     told: list[tuple[SpaceQuery, PeerResponse | None]] = field(default_factory=list)
 
     def answered(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:
-        """As `Requester.answered`."""
+        """Implements `Requester.answered`."""
         self.told.append((request.query, answer))
         return []
 
@@ -72,7 +72,7 @@ def number_of(steps: list[Step]) -> int:
 
 
 def test_an_answer_ends_a_request(requests: PeerRequests) -> None:
-    """The requester gets the answer once, and only from the owner that was asked."""
+    """The requester gets a reply once, and only from the owner that was asked."""
     feature, other = Feature(), Feature()
     number = number_of(requests.ask(feature, QUERY, YOU, REQUEST, 1.0))
     assert requests.awaits(feature, QUERY)
@@ -93,7 +93,7 @@ def test_an_answer_ends_a_request(requests: PeerRequests) -> None:
 
 
 def test_unreachable_owners_are_not_asked(requests: PeerRequests, members: Members) -> None:
-    """Nor are unknown owners and earlier identities."""
+    """Unreachable owners, unknown owners and earlier identities are not asked."""
     members.present["they"] = Member(THEY, present=False)
     feature = Feature()
     for peer in (Peer("nobody", 1), THEY, Peer("you", 2)):
@@ -102,7 +102,7 @@ def test_unreachable_owners_are_not_asked(requests: PeerRequests, members: Membe
 
 
 def test_a_request_is_repeated_and_then_given_up(requests: PeerRequests) -> None:
-    """The repeats are equal. A later answer is ignored."""
+    """A request is repeated unchanged and then given up, after which a reply is ignored."""
     feature = Feature()
     first = requests.ask(feature, QUERY, YOU, REQUEST, 1.0)
     for _ in range(SETTINGS.donor_tries - 1):
@@ -116,7 +116,7 @@ def test_a_request_is_repeated_and_then_given_up(requests: PeerRequests) -> None
 
 
 def test_a_request_to_an_owner_that_is_gone_ends_at_once(requests: PeerRequests, members: Members) -> None:
-    """It is not repeated to an unreachable owner."""
+    """A request to an owner that has become unreachable ends immediately, and is not repeated."""
     feature = Feature()
     requests.ask(feature, QUERY, YOU, REQUEST, 1.0)
     members.present.clear()
@@ -139,7 +139,7 @@ def test_answers_to_cancelled_requests_are_ignored(requests: PeerRequests) -> No
 
 
 def test_a_block_is_collected_piece_by_piece(requests: PeerRequests) -> None:
-    """Only the pieces of others are requested."""
+    """A block is collected piece by piece, and only the pieces of other owners are requested."""
     (told,) = requests.collect(Feature(), QUERY, Range(16, 48), 1.0) or []
     assert isinstance(told, SendMessage)
     assert isinstance(told.message, PieceRequest)
@@ -149,7 +149,7 @@ def test_a_block_is_collected_piece_by_piece(requests: PeerRequests) -> None:
 
 @pytest.mark.parametrize(("need", "times"), [(Need.FREE, 1), (Need.REFILL, REFILL_PATIENCE)])
 def test_refills_and_late_daemons_wait_longer(requests: PeerRequests, need: Need, times: int) -> None:
-    """A donor that is late still grants, so the next one is not asked too early."""
+    """Refills and late daemons wait longer before they ask the next donor, as a late donor still grants."""
     requests.round_trip_s = 2.0
     requests.ask(Feature(), QUERY, YOU, SpaceRequest(0, "blue", V4, (), 1, need), 1.0)
 

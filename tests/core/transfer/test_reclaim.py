@@ -1,4 +1,4 @@
-"""How a daemon asks for addresses that are in use here, and how their owner answers."""
+"""How a daemon asks for addresses that are in use here, and how their owner replies."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ BLUE = PoolSlice("blue", V4)
 BIRTH = ClusterGenesis(
     bytes(16), (A, B), (Pool("blue", "default", (PoolRange(Family.V4, Range(0, 16), 28),)),)
 )
-"""The lower half is of `a`, the upper one of `b`."""
+"""Daemon `a` owns the lower half, and `b` the upper half."""
 SETTINGS = AllocationSettings.preset("test")
 
 
@@ -98,9 +98,9 @@ def lost() -> tuple[Side, Side, Allocation]:
 
 def test_the_owner_grants_addresses_in_use() -> None:
     """
-    It grants exactly this address, which cools if it was released meanwhile.
+    The owner grants exactly the address in use, and the user stops asking.
 
-    Then the user stops asking.
+    The address cools down if it was released meanwhile.
     """
     user, owner, _ = lost()
     (asked,) = messages(user.reclaimer.wake(0.0))
@@ -118,7 +118,11 @@ def test_the_owner_grants_addresses_in_use() -> None:
 
 
 def test_addresses_are_reserved_for_a_daemon_that_is_not_admitted() -> None:
-    """For a cooldown after each request, the owner gives it to no other key, even if it is the last one."""
+    """
+    The owner reserves an unadmitted daemon's address for one cooldown after each request.
+
+    No other key gets the address, even if it is the last one.
+    """
     user, owner, _ = lost()
     user.readiness.admitted = False
     (asked,) = messages(user.reclaimer.wake(0.0))
@@ -140,7 +144,7 @@ def test_addresses_are_reserved_for_a_daemon_that_is_not_admitted() -> None:
 
 
 def test_requests_are_repeated_well_within_a_cooldown() -> None:
-    """A change of other addresses does not hasten them."""
+    """Requests are repeated well within a cooldown, and a change of other addresses does not hasten them."""
     user, _, _ = lost()
     now = 0.0
     for _ in range(20):
@@ -154,7 +158,7 @@ def test_requests_are_repeated_well_within_a_cooldown() -> None:
 
 
 def test_an_address_with_two_users_is_reported_at_both() -> None:
-    """It is reported once, and stays with the owner until one of the keys is released."""
+    """A duplicate IP is reported once at both daemons, and stays with its owner until a key is released."""
     user, owner, _ = lost()
     other = owner.use("db", 3)
     (asked,) = messages(user.reclaimer.wake(0.0))
@@ -174,7 +178,7 @@ def test_an_address_with_two_users_is_reported_at_both() -> None:
 
 
 def test_a_key_transferred_before_a_disk_restore_is_released_here() -> None:
-    """The owner has the address under the same key, so the copy here is released."""
+    """A restored key is released here if the owner has its address under the same key."""
     user, owner, _ = lost()
     owner.use("web", 3)
     (asked,) = messages(user.reclaimer.wake(0.0))
@@ -188,7 +192,11 @@ def test_a_key_transferred_before_a_disk_restore_is_released_here() -> None:
 
 @pytest.mark.parametrize("state", [MemberState.DEAD, MemberState.LEFT, MemberState.ALIVE])
 def test_a_reservation_outlasts_the_daemon_of_its_user(state: MemberState) -> None:
-    """A daemon that is down cannot renew it, and its pods still run. One that has left has no pods."""
+    """
+    A reservation outlasts a daemon that is down, because its pods still run and it cannot renew.
+
+    A daemon that has left has no pods.
+    """
     user, owner, _ = lost()
     user.readiness.admitted = False
     (asked,) = messages(user.reclaimer.wake(0.0))
@@ -202,7 +210,11 @@ def test_a_reservation_outlasts_the_daemon_of_its_user(state: MemberState) -> No
 
 
 def test_a_release_ends_the_reservation() -> None:
-    """The address cools at once. A late message about another request changes nothing."""
+    """
+    A release ends the reservation and starts a cooldown immediately.
+
+    A late message about another request changes nothing.
+    """
     user, owner, held = lost()
     user.readiness.admitted = False
     (asked,) = messages(user.reclaimer.wake(0.0))

@@ -31,7 +31,11 @@ def grants(cluster: Cluster) -> int:
 
 @pytest.mark.slow
 def test_each_daemon_fetches_once_and_in_its_turn(cluster: Cluster) -> None:
-    """Most of them have not asked after a third of the time, and all have addresses soon after it."""
+    """
+    Each daemon fetches its first addresses once, in its turn.
+
+    Most have not asked after a third of the time, and all have addresses soon after it.
+    """
     cluster.run(TURNS_S / 3)
     assert grants(cluster) < len(NAMES) / 3
 
@@ -41,7 +45,7 @@ def test_each_daemon_fetches_once_and_in_its_turn(cluster: Cluster) -> None:
 
 @pytest.mark.slow
 def test_a_client_does_not_wait_for_the_turn(cluster: Cluster) -> None:
-    """Its daemon asks at once."""
+    """If a client is waiting, its daemon asks for addresses immediately, without waiting for its turn."""
     cluster.run(0.5)
     began = cluster.now
     for name in NAMES[1:6]:

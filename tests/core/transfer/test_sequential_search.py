@@ -50,7 +50,7 @@ class World:
         )
 
     def answered(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:
-        """As `Requester.answered`."""
+        """Implements `Requester.answered`."""
         self.searches.answered(request, answer)
         return []
 
@@ -67,7 +67,7 @@ class World:
         self.requests.receive(Peer(name, 1), SpaceRefusal(asked[name].request, RefusalReason.NONE_FREE), 0.0)
 
     def find(self, asked: dict[str, SpaceRequest], name: str, address: int) -> None:
-        """An owner answers which address it would give."""
+        """Lets an owner reply which address it would grant."""
         found = PieceFindings(asked[name].request, (Range(address, address + 1),))
         self.requests.receive(Peer(name, 1), found, 0.0)
 
@@ -82,7 +82,7 @@ class World:
 
 @pytest.mark.parametrize("others", ["a", "ab"])
 def test_few_owners_are_asked_one_after_the_other(others: str) -> None:
-    """Each is asked for addresses below those that are free here."""
+    """A few owners are asked one after the other, each for addresses below those that are free here."""
     world = World(others)
     first = world.searches.lowest_here(ANY)
     assert first is not None
@@ -112,7 +112,7 @@ def test_only_owners_of_lower_addresses_are_asked_next() -> None:
 
 
 def test_many_owners_are_first_asked_what_they_would_give() -> None:
-    """Then only the owner of the lowest address is asked to grant it."""
+    """Many owners are first surveyed, and then only the owner of the lowest address is asked to grant it."""
     world = World("abcd")
     looked = world.step()
     assert looked is not None
@@ -133,7 +133,7 @@ def test_many_owners_are_first_asked_what_they_would_give() -> None:
 
 
 def test_the_next_owner_is_asked_if_an_address_is_gone() -> None:
-    """So is another owner, if the granted address is higher than its own."""
+    """The next owner is asked if the lowest address is gone, or if the granted one is higher than its own."""
     world = World("abcd")
     looked = world.step()
     assert looked is not None
@@ -154,7 +154,7 @@ def test_the_next_owner_is_asked_if_an_address_is_gone() -> None:
 
 
 def test_silent_owners_are_skipped() -> None:
-    """They are asked a few times. Unreachable owners are not asked."""
+    """Unresponsive owners are asked a few times and then skipped. Unreachable owners are not asked."""
     world = World("ab")
     del world.members.present["b"]
     assert world.step()
@@ -184,7 +184,7 @@ def test_requests_are_within_the_query() -> None:
 
 
 def test_other_pools_ask_no_owner() -> None:
-    """Without an order, any free address here is good enough."""
+    """A pool that is not sequential asks no owner, because any free local address is good enough."""
     world = World("ab", Order.SPREAD)
     assert world.searches.is_lowest(ANY, 0)
     assert not world.searches.should_ask(ANY, None)

@@ -27,7 +27,11 @@ def wants_of(ipam: Any, interface: str = "net1") -> tuple[Want, ...]:
 @pytest.mark.parametrize("addresses", ["192.168.2.0/24", "192.168.2.30-192.168.2.70"])
 @pytest.mark.parametrize(("first", "second"), ["ab", "bc", "ca"])
 def test_pods_restart_elsewhere_when_their_node_fails(addresses: str, first: str, second: str) -> None:
-    """At least 19 of the 41 addresses remain, whoever owned them, and ownership comes to rest before."""
+    """
+    When the node with the only pod fails, at least 19 of the 41 addresses remain available.
+
+    This holds whoever owned them, and ownership is stable before the failure.
+    """
     made, wants, ring = Cluster(), wants_of(WHEREABOUTS), RingId("default", Family.V4)
     made.form("abc", parse_pool({"name": "lan", "ranges": addresses, "manual": True}))
     made.run(2)
@@ -53,5 +57,5 @@ def test_pods_restart_elsewhere_when_their_node_fails(addresses: str, first: str
     ],
 )
 def test_which_ranges_are_shared(ipam: Any, interface: str, *, shared: bool) -> None:
-    """A node still collects its own subnet."""
+    """A range that all nodes use counts as shared, but a node still collects its own subnet."""
     assert [shared] == [want.shared for want in wants_of(ipam, interface)]

@@ -27,26 +27,26 @@ def ended(search: Search, moves: int = 0, now: float = 0.0, moved: int = 0) -> S
 
 
 def test_cooling_addresses_are_searched_after_free_ones() -> None:
-    """The search fails only after both."""
+    """A search fails only after a round for free addresses and then a round for cooling addresses."""
     search = ended(Search(QUERY, Need.FREE), now=1.0)
     assert (Need.COOLING, False, 1.0) == (search.need, search.failed, search.resume_at)
     assert ended(search).failed
 
 
 def test_a_refill_has_one_round() -> None:
-    """It fails even if the ring has changed."""
+    """A refill fails after one round, even if the ring has changed."""
     assert ended(Search(QUERY, Need.REFILL), moved=1).failed
 
 
 def test_a_round_is_repeated_if_the_ring_changed() -> None:
-    """Addresses may have moved past the search. It pauses first."""
+    """A round is repeated after a pause if the ring changed, as addresses may have moved past the search."""
     search = ended(Search(QUERY, Need.FREE), now=1.0, moved=1)
 
     assert (Need.FREE, False, 1.0 + PAUSE_S) == (search.need, search.failed, search.resume_at)
 
 
 def test_cooling_addresses_are_searched_though_the_ring_keeps_changing() -> None:
-    """But the search does not fail before a round without a change."""
+    """Cooling addresses are searched even if the ring keeps changing, but failing needs a stable round."""
     search = Search(QUERY, Need.FREE)
     needs = [ended(search, moves, moved=1).need for moves in range(100)]
 
@@ -55,7 +55,7 @@ def test_cooling_addresses_are_searched_though_the_ring_keeps_changing() -> None
 
 
 def test_a_silent_owner_is_asked_a_few_times() -> None:
-    """The others are asked first each time. Then it counts as unreachable."""
+    """An unresponsive owner is retried a few times, after the others, and then counts as unreachable."""
     search = Search(QUERY, Need.FREE)
     search.begin((A, B), 0)
     asked = []

@@ -28,7 +28,7 @@ def test_keeps_the_order_of_arrival_and_the_earliest_deadline() -> None:
 
 
 def test_a_removed_request_does_not_wait() -> None:
-    """Dropping it again does nothing."""
+    """A removed request no longer waits, and removing it again does nothing."""
     pending = WaitingClients()
     waiting = WaitingClient(1, Allocate("k"), 5.0, QUERY)
     pending.add(waiting)

@@ -17,7 +17,7 @@ def pauses(retry: Retry, count: int) -> list[float]:
 
 
 def test_pauses_double_up_to_the_longest() -> None:
-    """They stay there for any number of tries."""
+    """Pauses double up to the maximum, and stay there for any number of tries."""
     retry = Retry(1.0, 5.0)
 
     assert retry.at == math.inf
@@ -25,7 +25,7 @@ def test_pauses_double_up_to_the_longest() -> None:
 
 
 def test_a_new_beginning_has_the_first_pause() -> None:
-    """With `soon`, a try comes before it."""
+    """A reset returns to the first pause. With `soon`, one try comes before that pause."""
     retry = Retry(1.0, 5.0, doublings=3)
     retry.soon(7.0)
     assert (retry.at, pauses(retry, 2)) == (7.0, [1.0, 2.0])
@@ -35,7 +35,7 @@ def test_a_new_beginning_has_the_first_pause() -> None:
 
 
 def test_other_waits_leave_the_pauses_alone() -> None:
-    """A stretched pause, the longest one and a stop each concern one try."""
+    """A stretched pause, a maximum pause and a stop each affect only one try."""
     retry = Retry(1.0, 50.0)
     retry.again(0.0, stretch=1.5)
     assert retry.at == 1.5

@@ -59,7 +59,7 @@ def test_text_and_back(family: Family, data: st.DataObject) -> None:
     ],
 )
 def test_ranges_are_read(text: str, start: int, size: int) -> None:
-    """CIDRs, first-last and single addresses."""
+    """CIDRs, first-last ranges and single addresses are parsed."""
     assert Range(start, start + size) == parse_range(text)[1]
 
 
@@ -80,7 +80,7 @@ def test_ranges_are_read(text: str, start: int, size: int) -> None:
     ],
 )
 def test_nonsense_is_refused_with_a_hint(text: str, hint: str) -> None:
-    """The error says what was expected."""
+    """An invalid range is rejected with an error that says what was expected."""
     with pytest.raises(ValueError, match=hint.replace(".", r"\.")):
         parse_range(text)
 
@@ -103,7 +103,7 @@ def test_set_operations(ranges: list[Range], holes: list[Range]) -> None:
 
 @given(small, small)
 def test_meet_and_covers(addresses: Range, other: Range) -> None:
-    """They agree with sets of addresses."""
+    """`meet` and `covers` agree with the same operations on sets of addresses."""
     both = addresses.meet(other)
 
     assert members([addresses]) & members([other]) == members([both] if both else [])
@@ -112,7 +112,7 @@ def test_meet_and_covers(addresses: Range, other: Range) -> None:
 
 @given(st.integers(0, 300), st.integers(1, 300))
 def test_blocks_are_aligned_and_few(start: int, size: int) -> None:
-    """They make up the range, and no two of them could be joined."""
+    """A range is split into aligned blocks that cover it, and no two of them could be joined."""
     parts = list(blocks(Range(start, start + size)))
 
     assert union(parts) == (Range(start, start + size),)
@@ -129,7 +129,7 @@ def test_an_empty_range_is_no_range() -> None:
 
 @given(st.lists(small, max_size=8), small)
 def test_meeting_is_what_ranges_share(ranges: list[Range], what: Range) -> None:
-    """The parts stay as they were split."""
+    """`meeting` returns the addresses that ranges share, split as the original ranges were."""
     disjoint = union(ranges)
     met = meeting(disjoint, what)
 

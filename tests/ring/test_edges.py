@@ -44,7 +44,7 @@ def test_rings_that_share_chunks_compare_like_any_others(mine: list[int], size: 
 
 
 def test_the_rest_of_a_cooling_block_goes_on_cooling() -> None:
-    """Both ends cool as long as before if the middle is taken."""
+    """If the middle of a cooling block is allocated, both ends keep their remaining cooldown."""
     space = Space(10.0)
     space.release(Range(0, 8), 0.0)
 
@@ -55,7 +55,7 @@ def test_the_rest_of_a_cooling_block_goes_on_cooling() -> None:
 
 
 def test_of_blocks_alike_a_donor_gives_the_one_that_it_would_use_last() -> None:
-    """That is the block just behind the cursor."""
+    """Of equal blocks, a donor gives the one that it would use last, just behind the cursor."""
     space = Space(0)
     space.add(Range(0, 4))
     space.add(Range(16, 20))

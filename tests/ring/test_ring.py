@@ -68,7 +68,7 @@ def test_a_ring_contains_its_runs(double: Double, size: int) -> None:
 
 @given(doubles, ranges, tiny)
 def test_within_is_clipped(double: Double, addresses: Range, size: int) -> None:
-    """Only addresses of the range are returned."""
+    """`within` returns only the addresses of the given range."""
     runs = list(ring_of(double, size).within(addresses))
 
     assert {at: entry for at, entry in double.items() if at in addresses} == double_of(runs)
@@ -76,7 +76,7 @@ def test_within_is_clipped(double: Double, addresses: Range, size: int) -> None:
 
 @given(doubles, st.sampled_from(PEERS), tiny)
 def test_owned_by_finds_all_and_only_those(double: Double, peer: Peer, size: int) -> None:
-    """It returns exactly the runs of one owner."""
+    """`owned_by` returns exactly the runs of one owner."""
     ring = ring_of(double, size)
 
     assert [run for run in ring if run.owner == peer] == list(ring.owned_by(peer))
@@ -84,7 +84,7 @@ def test_owned_by_finds_all_and_only_those(double: Double, peer: Peer, size: int
 
 @given(doubles, doubles, tiny)
 def test_merge_takes_the_greater_at_each_address(one: Double, other: Double, size: int) -> None:
-    """The result has runs as long as possible."""
+    """A merge takes the greater statement at each address, and makes runs as long as possible."""
     merged = merge(ring_of(one, size), ring_of(other))
 
     assert joined(one, other) == double_of(merged.ring)
@@ -93,7 +93,7 @@ def test_merge_takes_the_greater_at_each_address(one: Double, other: Double, siz
 
 @given(doubles, doubles, doubles, tiny)
 def test_merge_is_a_join(one: Double, two: Double, three: Double, size: int) -> None:
-    """It is commutative, associative and idempotent."""
+    """Merging is commutative, associative and idempotent."""
     a, b, c = ring_of(one, size), ring_of(two), ring_of(three, size)
 
     assert merge(a, b).ring == merge(b, a).ring
@@ -104,7 +104,7 @@ def test_merge_is_a_join(one: Double, two: Double, three: Double, size: int) -> 
 
 @given(st.lists(doubles, max_size=5), st.randoms(use_true_random=False), tiny)
 def test_any_order_of_any_repeats_converges(parts: list[Double], rng: object, size: int) -> None:
-    """No statement gets older on the way."""
+    """Rings converge in any order of repeated merges, and no statement gets older on the way."""
     shuffled = [*parts, *parts[:2]]
     rng.shuffle(shuffled)  # type: ignore[attr-defined]  # hypothesis gives a Random
     straight, other = ring_of({}, size), EMPTY
@@ -144,7 +144,7 @@ def test_merge_reports_exactly_the_runs_that_changed(one: Double, other: Double,
 
 @given(doubles, doubles)
 def test_conflicts_are_one_token_with_two_owners(one: Double, other: Double) -> None:
-    """Exactly these addresses are reported, with both statements."""
+    """A conflict is reported, with both statements, exactly where one token has two owners."""
     conflicts = merge(ring_of(one), ring_of(other)).conflicts
     named = {at for conflict in conflicts for at in range(conflict.mine.start, conflict.mine.stop)}
 
@@ -159,7 +159,7 @@ def test_conflicts_are_one_token_with_two_owners(one: Double, other: Double) -> 
 
 @given(totals, ranges, st.sampled_from(PEERS), tiny)
 def test_grant_moves_exactly_the_range(total: Double, addresses: Range, receiver: Peer, size: int) -> None:
-    """All other addresses stay the same."""
+    """A grant moves exactly its range, and all other addresses stay the same."""
     mine = {
         at: (token, A, author) if at in addresses else (token, owner, author)
         for at, (token, owner, author) in total.items()
@@ -180,7 +180,7 @@ def test_grant_moves_exactly_the_range(total: Double, addresses: Range, receiver
 
 
 def test_only_owned_addresses_can_be_granted() -> None:
-    """Granting other addresses is a programming error."""
+    """Granting addresses that the donor does not own is a programming error."""
     ring = Ring.of([Run(0, 4, Token(0, 0), A, A), Run(4, 8, Token(0, 0), B, B)])
 
     for addresses in (Range(2, 6), Range(7, 9), Range(20, 21)):
@@ -190,7 +190,7 @@ def test_only_owned_addresses_can_be_granted() -> None:
 
 @given(totals, ranges, tiny)
 def test_coalesce_joins_all_it_may_and_ends(total: Double, addresses: Range, size: int) -> None:
-    """No owner changes, and a second call does nothing."""
+    """Coalescing joins all that it may without changing an owner, and a second call does nothing."""
     ring = ring_of(total, size)
     merged = merge(ring, coalesce(ring, A, addresses)).ring
     runs = list(merged.within(addresses))
@@ -205,7 +205,7 @@ def test_coalesce_joins_all_it_may_and_ends(total: Double, addresses: Range, siz
 
 @given(totals, st.sets(st.sampled_from(PEERS), max_size=2), tiny)
 def test_take_over_moves_everything_of_removed_members(total: Double, removed: set[Peer], size: int) -> None:
-    """Others keep what they have."""
+    """A takeover moves all addresses of removed members, and other members keep theirs."""
     ring = ring_of(total, size)
     receivers = [peer for peer in PEERS if peer not in removed]
     delta = take_over(ring, removed, receivers, 3)
@@ -292,7 +292,7 @@ def test_invalid_runs_are_refused(runs: list[tuple[int, int]]) -> None:
 
 
 def test_violations_names_each_kind() -> None:
-    """Each violated invariant has a sentence."""
+    """`violations` returns a message for each violated invariant."""
     run = Run(0, 4, Token(0, 0), A, A)
 
     assert "overlap" in violations([run, run._replace(start=3, stop=6)])[0]
@@ -304,7 +304,7 @@ def test_violations_names_each_kind() -> None:
 
 
 def test_merging_a_small_change_shares_the_rest() -> None:
-    """Nearly all chunks of a large ring stay the same objects."""
+    """After a small merge, nearly all chunks of a large ring are still the same objects."""
     ring = Ring.of(Run(i, i + 1, Token(0, i % 2), A, A) for i in range(10_000))
     after = merge(ring, grant(ring, Range(5000, 5003), A, B)).ring
     same = {id(chunk) for chunk in ring.chunks} & {id(chunk) for chunk in after.chunks}
@@ -324,7 +324,7 @@ def test_shrinking_rings_do_not_keep_tiny_chunks() -> None:
 
 @given(doubles, doubles)
 def test_laying_many_runs_at_once_is_laying_one_after_the_other(double: Double, other: Double) -> None:
-    """Both ways give the same ring and the same changes."""
+    """Overlaying many runs together gives the same ring and changes as overlaying them one by one."""
     won = merge(ring_of(double), ring_of(other)).won
     at_once = ring_of(double, 1).overlaid(won)
     in_turn = ring_of(double).overlaid(won)
@@ -369,14 +369,14 @@ def test_runs_are_counted_and_weighed_by_where_they_start(
 
 
 def test_there_is_no_run_beyond_the_last() -> None:
-    """A rank without a run is an error."""
+    """Asking for a rank beyond the last run is an error."""
     with pytest.raises(IndexError):
         EMPTY.nth(0)
 
 
 @given(doubles, st.lists(ranges), tiny)
 def test_without_leaves_gaps_and_all_else(double: Double, gaps: list[Range], size: int) -> None:
-    """The result also names exactly the runs that went and came."""
+    """`without` leaves gaps and keeps the rest, and reports exactly the runs that were removed and added."""
     before = ring_of(double, size)
     after, removed, added = before.without(union(gaps))
 

@@ -167,13 +167,13 @@ class SpaceMachine(RuleBasedStateMachine):
 
 
 class LowestFirstMachine(SpaceMachine):
-    """The same for `lowest_first`."""
+    """`SpaceMachine` for a space with `lowest_first`."""
 
     lowest_first = True
 
 
 class PackedMachine(SpaceMachine):
-    """The same for `packed`."""
+    """`SpaceMachine` for a space with `packed`."""
 
     packed = True
 
@@ -184,7 +184,7 @@ TestPackedMachine = PackedMachine.TestCase
 
 
 def test_next_fit_goes_round() -> None:
-    """A released address is not the next one. The cursor goes on, and then starts again."""
+    """A released address is not allocated next, because the cursor moves on and then wraps around."""
     space = Space(0)
     space.add(Range(10, 13))
     first = space.allocate()
@@ -195,7 +195,7 @@ def test_next_fit_goes_round() -> None:
 
 
 def test_the_lowest_first_starts_again_at_the_bottom() -> None:
-    """A released address is the next one if it is the lowest."""
+    """With `lowest_first`, a released address is allocated next if it is the lowest."""
     space = Space(0, lowest_first=True)
     space.add(Range(10, 20))
     assert [10, 11, 12] == [space.allocate() for _ in range(3)]
@@ -208,7 +208,7 @@ def test_the_lowest_first_starts_again_at_the_bottom() -> None:
 
 
 def test_a_packed_space_keeps_whole_blocks_free() -> None:
-    """It uses the lowest addresses, and gives half of the largest free block."""
+    """A packed space allocates the lowest addresses, and donates half of the largest free block."""
     space = Space(0, packed=True)
     space.add(Range(0, 32))
     assert [0, 1] == [space.allocate() for _ in range(2)]
@@ -219,7 +219,7 @@ def test_a_packed_space_keeps_whole_blocks_free() -> None:
 
 
 def test_a_cooling_address_is_the_last_resort() -> None:
-    """The address that has cooled longest comes first, and only on request."""
+    """Cooling addresses are allocated only on request, the one that has cooled longest first."""
     space = Space(60)
     for now, at in enumerate((5, 3, 9)):
         space.release(Range(at, at + 1), now)
@@ -232,7 +232,7 @@ def test_a_cooling_address_is_the_last_resort() -> None:
 
 
 def test_a_donor_keeps_what_it_is_about_to_use() -> None:
-    """It gives the half of its largest block that is further from the cursor."""
+    """A donor gives the half of its largest block that is further from the cursor."""
     space = Space(0)
     space.add(Range(0, 256))
     first = space.donate(1)
@@ -243,7 +243,7 @@ def test_a_donor_keeps_what_it_is_about_to_use() -> None:
 
 
 def test_a_donation_is_at_least_what_was_asked_for() -> None:
-    """The largest block can be given as a whole."""
+    """A donation is at least as large as requested, even if that takes the whole largest block."""
     space = Space(0)
     space.add(Range(0, 16))
 
@@ -275,12 +275,12 @@ def test_whole_families_cost_one_interval(family: Family) -> None:
     ],
 )
 def test_largest_block(addresses: Range, block: Range) -> None:
-    """Of several, the last one is found."""
+    """`largest_block` finds the largest aligned block in a range, and the last one of several."""
     assert block == largest_block(addresses)
 
 
 def test_adding_free_addresses_is_a_programmers_error() -> None:
-    """An address is never free twice."""
+    """Adding an address that is already free is a programming error."""
     space = Space(0)
     space.add(Range(4, 8))
 
@@ -304,7 +304,11 @@ def test_a_donor_keeps_the_half_with_its_cursor() -> None:
 def test_the_cost_of_cutting_a_cooling_range_does_not_grow(
     steps: Callable[[Callable[[], object]], int],
 ) -> None:
-    """Each name of a removed member cuts one. The parts keep their place among older and newer ranges."""
+    """
+    The cost of splitting a cooling range does not grow, as each name of a removed member splits one.
+
+    The parts keep their place among older and newer ranges.
+    """
     costs = []
     for count in (10, 2_000):
         space, older, newer = Space(COOLDOWN_S), Range(9_000, 9_001), Range(0, 1)

@@ -50,12 +50,12 @@ def test_a_function_is_changed_twice() -> None:
 
 @pytest.mark.parametrize("old", ["round(value)", "step"])
 def test_what_is_gone_or_ambiguous_is_refused(old: str) -> None:
-    """The error names the function and the pattern."""
+    """A missing or ambiguous pattern is rejected with an error that names the function and the pattern."""
     with pytest.raises(GoneError, match=rf"`{old.partition('(')[0]}.*rounded.* [02] times"):
         Mutation(rounded, old, "value").check()
 
 
 def test_a_renamed_attribute_is_refused() -> None:
-    """The changed function would raise, and have no defect of the intended kind."""
+    """A mutation that uses a renamed attribute is rejected, as it would raise instead of misbehaving."""
     with pytest.raises(GoneError, match="has no before"):
         Mutation(Mutation.apply, "self.function", "self.before").check()

@@ -6,7 +6,7 @@ from support.skips import lines
 
 
 def test_each_reason_has_one_line() -> None:
-    """A single test has its whole name, and several of one file are counted."""
+    """Each skip reason has one line, with a single test's full name or a count of one file's tests."""
     skipped = [
         ("b.py::test_x[1]", "needs root"),
         ("c.py::test_z", "helm is missing"),

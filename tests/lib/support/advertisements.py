@@ -1,4 +1,4 @@
-"""Router advertisements of IPv6, for hosts in network namespaces."""
+"""IPv6 router advertisements, for hosts in network namespaces."""
 
 from __future__ import annotations
 

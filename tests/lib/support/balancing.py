@@ -1,4 +1,4 @@
-"""Runs the controller of Services, on a real API server and with real daemons."""
+"""Runs the Service controller on a real API server, with real daemons."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ class ServiceCluster(ClaimCluster):
     """One namespace with Services and groups."""
 
     def register(self, manager: Manager) -> None:
-        """Adds the controller of Services."""
+        """Adds the Service controller."""
         controller.register(manager)
 
     async def give(self, name: str, *addresses: str) -> Object:
@@ -63,13 +63,13 @@ class ServiceCluster(ClaimCluster):
         return await self.make(SERVICES, name, spec, annotations=notes)
 
     async def replace(self, name: str, notes: Mapping[str, str]) -> None:
-        """As `kubectl replace`: leaves only these annotations, and neither labels nor finalizers."""
+        """Acts like `kubectl replace`: leaves only these annotations, and no labels or finalizers."""
         old = dict.fromkeys((await self.item(SERVICES, name))["metadata"]["annotations"])
         about = {"annotations": {**old, **notes}, "labels": None, "finalizers": None}
         await self.change(SERVICES, name, metadata=about)
 
     async def served(self, name: str, *expected: str) -> Object:
-        """Waits until a Service has exactly these addresses, and says so."""
+        """Waits until a Service's status, announcements and label reflect exactly these addresses."""
 
         def has(item: Object) -> bool:
             announced = [entry.address for entry in announced_by(item)]
@@ -94,7 +94,7 @@ class ServiceCluster(ClaimCluster):
             await polling.pause(self.reports)
 
     def keys(self) -> dict[str, str]:
-        """The addresses of Services that the daemons have, by their keys."""
+        """Returns the Service addresses that the daemons have allocated, by key."""
         return {
             allocation["key"]: allocation["addresses"][0]["range"]
             for allocation in self.daemon.ask("GET", "/v1/cluster/allocations")["allocations"]
@@ -107,13 +107,13 @@ async def serving_services(
     kubeconfig: Path, daemon: Daemon, namespace: str, **settings: str
 ) -> AsyncIterator[ServiceCluster]:
     """
-    Runs the controller with the rights of its own account, and deletes Services and groups afterwards.
+    Runs the controller with its own RBAC permissions, and deletes Services and groups afterwards.
 
     Args:
-        kubeconfig: Of an administrator.
-        daemon: Allocates the addresses.
-        namespace: Is created. Its groups count.
-        settings: More for the ConfigMap.
+        kubeconfig: An administrator's kubeconfig.
+        daemon: The daemon that allocates the addresses.
+        namespace: The namespace to create, whose groups the controller uses.
+        settings: Additional settings for the ConfigMap.
     """
     text = kubeconfig.read_text()  # noqa: ASYNC240 - short
     own = Path(daemon.socket).with_name("kubeconfig")
@@ -144,7 +144,7 @@ async def serving_services(
 
 
 async def offered(client: Client, kind: Kind = GROUPS) -> None:
-    """Waits until the API server has a kind."""
+    """Waits until the API server serves a resource kind."""
     async with asyncio.timeout(PATIENCE_S):
         while True:
             with suppress(NotFoundError):

@@ -23,7 +23,7 @@ _STARTS = (
 
 
 class BrokenServer:
-    """Sends only the start of each answer."""
+    """A server that sends only the start of each response."""
 
     def __init__(self) -> None:
         self.start: bytes | None = None
@@ -31,7 +31,7 @@ class BrokenServer:
         self._resets = False
 
     def breaks(self) -> Iterator[None]:
-        """Changes to the next way of breaking in each step."""
+        """Switches to the next way of breaking the connection in each iteration."""
         for resets in (False, True):
             for start in (None, *_STARTS):
                 self.start, self._resets = start, resets

@@ -36,12 +36,12 @@ KEYS = {
 
 
 def chromium() -> str | None:
-    """The path of the browser's program, or None if this machine has no Chromium."""
+    """Returns the path of the browser's binary, or None if this machine has no Chromium."""
     return shutil.which("chromium") or shutil.which("chromium-browser")
 
 
 class NavigatedError(Exception):
-    """The page went to another address while a command ran."""
+    """The page navigated to another URL while a command ran."""
 
 
 class Page:
@@ -53,7 +53,7 @@ class Page:
         self.problems: list[str] = []
         """Errors in the browser's console, including violations of the security policy."""
         self.requested: list[str] = []
-        """The addresses of all requests that the page has made."""
+        """The URLs of all requests that the page has made."""
 
     async def call(self, method: str, **parameters: Any) -> dict[str, Any]:
         """Sends a command of the protocol, and returns its result."""
@@ -80,7 +80,7 @@ class Page:
                 self.requested.append(told["request"]["url"])
 
     async def open(self, url: str) -> None:
-        """Goes to an address."""
+        """Navigates to a URL."""
         await self.call("Page.navigate", url=url)
 
     async def evaluate(self, expression: str) -> Any:
@@ -111,7 +111,7 @@ class Page:
         await self.wait(f"{shown}.includes({json.dumps(wanted)})")
 
     async def in_sight(self, selector: str) -> list[str]:
-        """The texts of those elements that are whole in the window, and not scrolled out of a box."""
+        """Returns the texts of the elements that are fully in the window, and not scrolled out of a box."""
         texts: list[str] = await self.evaluate(
             f"[...document.querySelectorAll({json.dumps(selector)})].filter(e => {{"
             " const b = e.getBoundingClientRect(), x = b.x + b.width / 2;"

@@ -25,15 +25,15 @@ class AdvancingClock(Clock):
         return len(self._timers)
 
     def now(self) -> float:
-        """As in `Clock`."""
+        """Returns the monotonic time, including all advances."""
         return super().now() + self._ahead_s if self._stopped_at is None else self._stopped_at
 
     def wall(self) -> datetime:
-        """As in `Clock`."""
+        """Returns the wall-clock time, including all advances."""
         return super().wall() + timedelta(seconds=self._ahead_s)
 
     def call_later(self, delay_s: float, callback: Callable[[], object]) -> Timer:
-        """As in `Clock`."""
+        """Schedules a callback, which `advance` can make due early."""
         timer = _Timer(self.now() + delay_s, callback, self._timers)
         self._start(timer)
         return timer
@@ -50,7 +50,7 @@ class AdvancingClock(Clock):
             self.advance(stopped_at - self.now())
 
     def advance(self, seconds: float) -> None:
-        """Lets time pass at once. The timers that are due then fire in their order."""
+        """Advances the time immediately. The timers that are then due fire in order."""
         self._ahead_s += seconds
         if self._stopped_at is not None:
             self._stopped_at += seconds

@@ -96,18 +96,18 @@ class Host:
 
 
 class Cluster:
-    """Hosts by name, virtual time, and all answers and reports."""
+    """Hosts by name, virtual time, and all responses and reports."""
 
     def __init__(self, seed: int = 1, *, loss: float = 0.0, keyring: KeyRing = UNSEALED) -> None:
         self.now = 100.0
         self.ended: set[str] = set()
-        """The names of daemons that have stopped by themselves."""
+        """The names of daemons that have exited on their own."""
         self.rng = Random(seed)
         self.loss = loss
         self.keyring = keyring
         """The keys with which daemons start."""
         self.preset = "test"
-        """The durations of daemons that are added."""
+        """The timing preset of daemons that are added."""
         self.outdated: set[str] = set()
         """The names of daemons that start with the messages of `OUTDATED`."""
         self.late = 0.0
@@ -219,13 +219,13 @@ class Cluster:
         return node
 
     def ask(self, name: str, request: Request, wait_s: float = 0.0) -> int:
-        """Send a request to a daemon and let time pass. Returns the request's number in `answers`."""
+        """Send a request to a daemon and let time pass. Returns the request's number in `responses`."""
         number = self.submit(name, request)
         self.run(wait_s)
         return number
 
     def submit(self, name: str, request: Request) -> int:
-        """As `ask`, but no timer fires and no packet arrives afterwards."""
+        """Send a request like `ask`, but fire no timer and deliver no packet afterwards."""
         self._count += 1
         number = self._count
         self._perform(name, self.running(name).request(number, request, self.now))
@@ -242,7 +242,7 @@ class Cluster:
         self._perform(name, self.running(name).cancel(number, self.now))
 
     def answer(self, name: str, request: Request, wait_s: float = 10.0) -> Any:
-        """The answer to a request. Virtual time passes until it is there."""
+        """Returns the response to a request. Virtual time passes until it arrives."""
         number = self.ask(name, request)
         until = self.now + wait_s
         while number not in self.responses and self.now < until:
@@ -250,7 +250,7 @@ class Cluster:
         return self.responses[number]
 
     def allocate(self, name: str, key: str, request: Allocate | None = None) -> Allocation:
-        """The allocation of a key. Any other answer fails the test."""
+        """Returns the allocation of a key. Any other response fails the test."""
         answer = self.answer(name, request or Allocate(key))
         assert isinstance(answer, Allocated), answer
         return answer.allocation

@@ -20,7 +20,7 @@ def owner(handle: str, **attributes: str) -> Object:
 
 
 def pod_owner(number: int, node: str, pod: str) -> Object:
-    """The same for a pod, given as `NAMESPACE/NAME`."""
+    """Returns a pod's entry in the `attributes` of a Calico block. The pod is given as `NAMESPACE/NAME`."""
     namespace, _, name = pod.partition("/")
     return owner(f"k8s-pod-network.{container(number)}", namespace=namespace, pod=name, node=node)
 

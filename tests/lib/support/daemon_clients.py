@@ -9,7 +9,7 @@ from weaveipam.client.internal_client import InternalClient
 
 
 class Counting(InternalClient):
-    """Notes each answered request, except those for events."""
+    """A client that records each completed request, except requests for events."""
 
     def __init__(self, socket: str) -> None:
         super().__init__(socket)
@@ -17,7 +17,7 @@ class Counting(InternalClient):
         self.pools_read = 0
 
     async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
-        """As in `InternalClient`."""
+        """Sends a request, records it, and counts the pools in the response."""
         answer = await super().ask(method, target, body, waits_s=waits_s)
         if not target.startswith("/v1/events"):
             self.requests.append(f"{method} {target}")

@@ -1,8 +1,8 @@
 """
 Deliberate defects in the production code, which the simulator must find.
 
-Each defect is one small mistake of the kind that people make, with a seed that finds it. If the program
-changes, other seeds may find it. This command tries seeds on all cores:
+Each defect is one small mistake of the kind that people make, with a seed that finds it. If the code changes,
+other seeds may find it. This command tries seeds on all cores:
 
     PYTHONPATH=tests/lib .venv/bin/python -m support.defects cooldown-ignored 1-100
 """
@@ -77,7 +77,7 @@ class Defect:
     nodes: int = 4
     minutes: float = 0.3
     faults: tuple[str, ...] | None = None
-    """The run has exactly these faults. None: the seed draws them."""
+    """The exact faults of the run, or None if the seed selects them at random."""
     tuned: tuple[tuple[ModuleType, str, object], ...] = ()
     """Constants of the simulator with other values, which make a rare situation frequent."""
 

@@ -1,8 +1,8 @@
 """
 Nodes with Services on one segment, in virtual time.
 
-Gossip, the election, the probes of nodes and the claims are those of the program. This module stands for the
-kernels, and for the loops that connect these parts.
+Gossip, the election, the node probes and the claims are the production code. This module simulates the
+kernels, and the loops that connect these parts.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from weaveipam.system.log import PlainLog
 
 GATEWAY = ip_address("10.0.0.254")
 STEP_S = 0.05
-"""Most seconds until a daemon notices what gossip has brought."""
+"""The maximum number of seconds until a daemon notices what gossip has brought."""
 
 
 @dataclass
@@ -49,7 +49,7 @@ class _Processes:
     seen: object = None
     response: Any = None
     version: str = ""
-    """Of the answer that `weaveipam routes` has followed."""
+    """The version of the last response that `weaveipam routes` has applied."""
     targets: list[Target] = field(default_factory=list)
     responses: dict[Address, str] = field(default_factory=dict)
     elect_at: float = 0.0
@@ -76,20 +76,21 @@ class _Prober:
         return answers
 
     def close(self) -> None:
-        """It has no socket."""
+        """Does nothing, because there is no socket to close."""
 
 
 class Segment:
     """
-    Each node is a letter, which is also its hardware address. It starts with the endpoint of one Service.
+    A network segment whose nodes are letters, which are also their hardware addresses.
 
-    With `fast`, the address of the first one is in a pool with `fast_failover`.
+    Each node starts with the endpoint of one Service. With `fast`, the first Service's address is in a pool
+    with `fast_failover`.
     """
 
     def __init__(self, names: str, seed: int = 1, *, has_gateway: bool = True, fast: bool = False) -> None:
         self.names = names
         self.addresses = {name: ip_address(f"10.0.0.{200 + at}") for at, name in enumerate(names)}
-        """That of the Service that has started on each node."""
+        """The address of the Service that started on each node."""
         self.endpoints = {name: name for name in names}
         """The nodes with an endpoint of each Service."""
         self.cordoned: set[str] = set()
@@ -100,7 +101,7 @@ class Segment:
         self.stalled: set[str] = set()
         """Nodes whose `weaveipam routes` gets no processor time."""
         self.packets = dict.fromkeys([*names, ""], 0)
-        """The probes for nodes that each host has sent or answered."""
+        """The number of node probes that each host has sent or responded to."""
         self.elections = 0
         self.changes: list[tuple[float, str, str, Address]] = []
         """Time, node, `takes` or `drops`, and address."""
@@ -109,7 +110,7 @@ class Segment:
         self._stored: dict[str, Mapping[str, str]] = {}
         self._running: dict[str, _Processes] = {}
         self.cluster = Cluster(seed)
-        """The nodes in its `cut` reach only each other."""
+        """The daemons' cluster. The nodes in its `cut` reach only each other."""
         self.cluster.preset = "lan"
         self.cluster.drop = lambda _, send: send.target.host in self.deaf
         table = {"name": "lb", "ranges": ["10.0.0.200"], "services": "local", "fast_failover": fast}
@@ -143,13 +144,13 @@ class Segment:
         self.cluster.crash(name)
 
     def power_off(self, name: str) -> None:
-        """Ends its kernel too."""
+        """Stops a node's processes and its kernel."""
         self.stop(name)
         self.off.add(name)
         self._held[name] = {}
 
     def start(self, name: str) -> None:
-        """The reverse of both."""
+        """Starts a node after `stop` or `power_off`."""
         self.off.discard(name)
         self.cluster.start(name)
         self._start_processes(name)

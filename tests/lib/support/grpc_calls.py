@@ -49,7 +49,7 @@ async def serving(daemon: Daemon, /, **options: Any) -> AsyncIterator[Caller]:
 
 
 async def refusal(call: Awaitable[object]) -> tuple[str, str, str]:
-    """The status code, the type and the sentence of a call that must fail."""
+    """Returns the status code, the error type and the message of a call that must fail."""
     with pytest.raises(grpc.aio.AioRpcError) as raised:
         await call
     error = raised.value

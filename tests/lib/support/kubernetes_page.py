@@ -153,7 +153,7 @@ def pods_reach_each_other(user: User, beginning: str) -> None:
 
 
 def cluster_is_closed(user: User) -> None:
-    """Pods reach each other and the kubelets, but no gossip port, and packets between daemons are sealed."""
+    """Checks that pods reach each other and the kubelets, but no gossip port, and gossip is encrypted."""
     pods_reach_each_other(user, DEFAULT)
     assert json.loads(user.run(f"{WEAVEIPAM} status -o json"))["sealed"]
     ports = [f"{node.address} {port}" for node in user.nodes for port in (KUBELET_PORT, GOSSIP_PORT)]

@@ -12,6 +12,6 @@ def own_host(network: int) -> str:
 
 
 def own_place() -> Place:
-    """A place that only this process uses, for one daemon at a time."""
+    """Returns a loopback `Place` that only this process uses, for one daemon at a time."""
     endpoint = f"{own_host(85)}:6783"
     return Place(bind=endpoint, advertise=endpoint, namespace=None)

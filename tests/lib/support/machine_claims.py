@@ -1,4 +1,4 @@
-"""Runs the controller of claims, on a real API server and with a real daemon."""
+"""Runs the claim controller on a real API server, with a real daemon."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class ClaimCluster:
         self._own = own
         self._running: asyncio.Future[None] | None = None
         self.separation: Separation = "shared"
-        """For the next `start`."""
+        """The separation mode for the next `start`."""
 
     def register(self, manager: Manager) -> None:
         """Adds the controller that is tested."""
@@ -75,7 +75,7 @@ class ClaimCluster:
         return managing(self._own, self.register, self.daemon.socket, self.reports)
 
     def start(self) -> None:
-        """As `managing`, until `stop`."""
+        """Runs the controller as `managing` does, in the background until `stop`."""
 
         async def lead() -> None:
             async with self.managing() as self.leader:
@@ -96,7 +96,7 @@ class ClaimCluster:
         self.leader = None
 
     def polling(self) -> Polling:
-        """For one wait."""
+        """Returns a new `Polling` for one wait."""
         return Polling(lambda: self.leader)
 
     async def eventually(self, holds: Callable[[], object]) -> None:
@@ -201,11 +201,11 @@ class ClaimCluster:
 
 async def install_claims(kubeconfig: Path, own: Path, manifest: str) -> Path:
     """
-    Creates the definitions and rights for claims, and returns `own`.
+    Creates the CRDs and RBAC permissions for claims, and returns `own`.
 
     Args:
-        kubeconfig: Of an administrator.
-        own: Where the controller's kubeconfig is written.
+        kubeconfig: An administrator's kubeconfig.
+        own: The path to which the controller's kubeconfig is written.
         manifest: A file in `deploy/claims`.
     """
     text = kubeconfig.read_text()  # noqa: ASYNC240 - short

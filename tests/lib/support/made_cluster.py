@@ -1,9 +1,9 @@
 """
-Serves invented data of a large cluster, for tests of the page and for people who want to see it.
+Serves invented data of a large cluster, for tests of the web UI and for people who want to see it.
 
     PYTHONPATH=tests/lib python -m support.made_cluster SOCKET [NODES] [calm|cut|long]
 
-Then `weaveipam --socket SOCKET ui` shows the page. The server has all routes that the page reads.
+Then `weaveipam --socket SOCKET ui` shows the web UI. The server has all routes that the web UI reads.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ POOL_SIZE = 1 << 20
 """The size of the pool `pods`, a /12."""
 FIRST = 10 << 24 | 32 << 16
 CUT_S = 130.0
-"""How many seconds ago the network was cut."""
+"""How many seconds ago the network partition began."""
 
 
 @dataclass
@@ -32,7 +32,7 @@ class MadeCluster:
 
     nodes: int = 300
     kind: str = "calm"
-    """`cut`: a third of the members does not answer. `long`: names have the maximum length."""
+    """The scenario. `cut`: a third of the members do not respond. `long`: names have the maximum length."""
     rng: Random = field(default_factory=lambda: Random(1))
     began: float = field(default_factory=time.time)
 
@@ -50,7 +50,7 @@ class MadeCluster:
         return f"node-{place:03}"
 
     def is_silent(self, place: int) -> bool:
-        """Whether a member is cut off."""
+        """Whether a member is unreachable."""
         return self.kind == "cut" and place % 3 == 2
 
     def peer(self, place: int) -> dict[str, Any]:
@@ -58,7 +58,7 @@ class MadeCluster:
         return {"name": self.names[place], "incarnation": f"{place + 1:016x}"}
 
     def members(self) -> list[dict[str, Any]]:
-        """Answers `/v1/members`."""
+        """Serves `/v1/members`."""
         now = time.time() - self.began
         return [
             {
@@ -74,7 +74,7 @@ class MadeCluster:
         ]
 
     def counts(self) -> dict[str, Any]:
-        """Answers `/v1/cluster/pools`."""
+        """Serves `/v1/cluster/pools`."""
         nodes = []
         for place in range(self.nodes):
             owned = self.starts[place + 1] - self.starts[place]
@@ -95,12 +95,12 @@ class MadeCluster:
         return {"pools": pools, "unanswered": self.unanswered()}
 
     def unanswered(self) -> list[dict[str, Any]]:
-        """The members that are cut off."""
+        """The unreachable members."""
         why = {"state": "dead", "seconds_in_state": CUT_S, "why": "it did not answer"}
         return [{**self.peer(place), **why} for place in range(self.nodes) if self.is_silent(place)]
 
     def events(self) -> dict[str, Any]:
-        """Answers `/v1/events`."""
+        """Serves `/v1/events`."""
         at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(self.began - CUT_S))
         kind = {"at": at, "level": "warning", "event": "member-dead"}
         events = [
@@ -111,13 +111,13 @@ class MadeCluster:
         return {"events": events, "last": self.nodes}
 
     def pools(self) -> list[dict[str, Any]]:
-        """Answers `/v1/pools` with the fields that the page reads."""
+        """Serves `/v1/pools` with the fields that the web UI reads."""
         shown = {"network": "default", "excluded": [], "reserved": [], "gateways": [], "disabled": False}
         ranges = {"pods": "10.32.0.0/12"}
         return [{"name": "pods", "ranges": [ranges["pods"]], **shown}]
 
     def ring(self) -> list[dict[str, Any]]:
-        """Answers `/v1/ring`."""
+        """Serves `/v1/ring`."""
         return [
             {
                 "family": 4,
@@ -130,7 +130,7 @@ class MadeCluster:
         ]
 
     def allocations(self, text: str) -> dict[str, Any]:
-        """Answers `/v1/cluster/allocations` for a range."""
+        """Serves `/v1/cluster/allocations` for a range."""
         _, wanted = parse_range(text)
         found = []
         for address in range(max(wanted.start, FIRST), min(wanted.stop, FIRST + POOL_SIZE)):
@@ -150,12 +150,12 @@ class MadeCluster:
         }
 
     def lookup(self, text: str) -> dict[str, Any]:
-        """Answers `/v1/cluster/lookup/` for an address."""
+        """Serves `/v1/cluster/lookup/` for an address."""
         found = self.allocations(text)["allocations"]
         return {"found": found, "owner": self.names[0], "pool": "pods", "unanswered": self.unanswered()[:4]}
 
     def check(self) -> dict[str, Any]:
-        """Answers `/v1/cluster/check`."""
+        """Serves `/v1/cluster/check`."""
         shown = {"state": "ready", "why_not_ready": "", "keys": ["777eb9"], "options": {}, "problems": []}
         members = [
             {**self.peer(place), "version": "0.1.0", **shown}

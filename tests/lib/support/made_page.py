@@ -1,4 +1,4 @@
-"""Shows the page of an invented cluster in a real browser."""
+"""Shows the web UI of an invented cluster in a real browser."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ TOKEN = "token"  # noqa: S105 - only for tests
 
 @asynccontextmanager
 async def showing(made: MadeCluster, directory: Path) -> AsyncIterator[Page]:
-    """The page of an invented cluster, in a browser."""
+    """Opens the web UI of an invented cluster in a browser."""
     async with AsyncExitStack() as stack:
         runner = web.AppRunner(application(made))
         await runner.setup()

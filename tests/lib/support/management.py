@@ -1,4 +1,4 @@
-"""The pods of `deploy/management` as processes of this machine, with the rights of the manifest."""
+"""The pods of `deploy/management` as local processes, with the manifest's RBAC permissions."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ class Replica:
             process.send_signal(number)
 
     def end(self) -> None:
-        """Ends all processes at once."""
+        """Ends all processes immediately."""
         for process in self.running.values():
             process.kill()
             process.wait()
@@ -105,7 +105,7 @@ def until(holds: Callable[[], Any], more_s: float = 0.0) -> Any:
 
 
 def named(definition: dict[str, Any]) -> dict[str, Any]:
-    """A definition as kubectl wants it."""
+    """Completes a CRD so that kubectl accepts it."""
     about = {
         **definition["metadata"],
         "annotations": {"api-approved.kubernetes.io": "unapproved, for a test"},

@@ -31,7 +31,7 @@ class ManagerRun:
     manager: Manager
     clock: AdvancingClock
     reports: list[Report]
-    """Its log."""
+    """The manager's log."""
     task: asyncio.Task[None]
 
     async def settle(self) -> None:
@@ -45,14 +45,14 @@ class ManagerRun:
                 await asyncio.sleep(0.01)
 
     async def advance(self, seconds: float) -> None:
-        """Settles, lets time pass at once, and settles again."""
+        """Settles, advances the clock, and settles again."""
         await self.settle()
         self.clock.advance(seconds)
         await self.settle()
 
     async def hasten(self, probe: Callable[[], Awaitable[T]], most_s: int = 50) -> T:
         """
-        Returns the first true result of a function. Meanwhile time passes quickly while nothing is to do.
+        Returns the first true result of a function, and advances the clock while the controllers are idle.
 
         The clock is advanced by at most `most_s`, so that a slow resync seldom hides a lost change.
         """
@@ -91,10 +91,10 @@ async def managing(
     Runs a manager that leads while the context is open.
 
     Args:
-        client: Connected to the API server, with the rights of the controller.
-        register: Adds the controllers. It can also replace `still_leads`.
-        socket: Of the daemon.
-        reports: Gets the log.
+        client: A client of the API server, with the controller's RBAC permissions.
+        register: A function that adds the controllers. It can also replace `still_leads`.
+        socket: The daemon's socket.
+        reports: The list that receives the log.
     """
     clock, reports = AdvancingClock(), [] if reports is None else reports
     log = Log(reports.append, clock.now)

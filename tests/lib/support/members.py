@@ -45,7 +45,7 @@ class Members:
         return self.present.get(name)
 
     def state_of(self, _peer: Peer) -> MemberState | None:
-        """Always None: the state is unknown."""
+        """Returns None, because member states are unknown here."""
         return None
 
     def hints_of(self, peer: Peer) -> tuple[FreeHint, ...]:

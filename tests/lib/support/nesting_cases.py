@@ -1,8 +1,8 @@
 """
-Which kinds of prefixes and addresses can be inside which: the rules of k8s-ipam, as cases for tests.
+Test cases for the k8s-ipam rules about which kinds of prefixes and addresses can be nested.
 
-Each case has a network instance of its own, with one aggregate. One document is carried out in it, and then a
-second one, which is accepted or refused.
+Each case has its own network instance, with one aggregate. One document is applied in it, and then a second
+one, which is accepted or rejected.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ PREFIXES = {
     "network-address": ("10.0.2.10/16", "2001:db8:0:2::10/48"),
     "loopback-address": ("10.0.2.10/32", "2001:db8:0:2::10/128"),
 }
-"""In IPv4 and in IPv6. All instances have the same addresses."""
+"""The prefixes in IPv4 and in IPv6. All instances have the same addresses."""
 
 Document = dict[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """Three documents that are carried out one after the other. The first two are always accepted."""
+    """Three documents that are applied one after the other. The first two are always accepted."""
 
     name: str
     instance: Document

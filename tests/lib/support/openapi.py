@@ -8,7 +8,7 @@ DOCUMENT = json.loads(files("weaveipam.daemon.http").joinpath("openapi.json").re
 
 
 def closed(node: Any) -> Any:
-    """The document, but its objects allow no further fields. The published one leaves room for new ones."""
+    """Returns the document with additional properties forbidden. The published one allows new fields."""
     if isinstance(node, list):
         return [*map(closed, node)]
     if not isinstance(node, dict):

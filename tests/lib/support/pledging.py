@@ -1,4 +1,4 @@
-"""The controller of Services with daemons that run with `--kubernetes`, and can fail or be partitioned."""
+"""The Service controller, with daemons that run with `--kubernetes` and can fail or be partitioned."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class PodDaemon(Daemon):
         self._prefix += ["env", "KUBERNETES_SERVICE_HOST=127.0.0.1", f"KUBERNETES_SERVICE_PORT={port}"]
 
     def start(self) -> None:
-        """As in `Daemon`."""
+        """Starts the daemon with `--kubernetes` in its mount namespace."""
         self.plan.directory.mkdir(parents=True, exist_ok=True)
         self._process = self.launch([*self._prefix, *self.plan.command(), "--kubernetes"], self.log)
 

@@ -1,4 +1,4 @@
-"""Shows the page of real daemons."""
+"""Shows the web UI of real daemons."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from simulations.testbeds.hosts.relay import Relay
 
 @contextmanager
 def running(names: Sequence[str], pools: tuple[str, ...], directory: Path) -> Iterator[Cluster]:
-    """Runs a cluster on loopback. It has the timers of production, so a busy machine silences no member."""
+    """Runs a cluster on loopback, with production timings so that CPU load makes no member seem dead."""
     with Relay(list(names)) as relay:
         plans = [replace(plan, preset="lan") for plan in plan_cluster(names, relay, directory, pools)]
         with Cluster(plans, program_path()) as cluster:

@@ -42,13 +42,13 @@ class Port(NamedTuple):
         return str(self.daemon.ask("POST", "/v1/tokens", {"name": name, "pools": pools})["token"])
 
     def endpoint(self, token: str) -> Endpoint:
-        """For a client that trusts the present certificate."""
+        """Returns the endpoint for a client that trusts the current certificate."""
         return Endpoint.at(self.host, token, ca_file=str(self.certificate))
 
 
 @contextmanager
 def tls_daemon(directory: Path, settings: str = "") -> Iterator[Port]:
-    """It has the pools `a` and `b`, and the files `server.crt` and `server.key`."""
+    """Runs a TLS daemon with the pools `a` and `b`, and the files `server.crt` and `server.key`."""
     host, config = f"127.0.0.1:{free_port()}", directory / "config.toml"
     certificate, key = certify(directory / "server")
     config.write_text(f'http = "{host}"\nhttp_cert = "{certificate}"\nhttp_key = "{key}"\n{settings}')

@@ -56,7 +56,7 @@ class Host:
         return f"cni/net/{container}/eth0"
 
     async def import_container(self, container: str) -> str:
-        """The same for a container that another network has attached, and whose address was imported."""
+        """Attaches a container like `add`, but as if another network had, and its address was imported."""
         key = await self.add(container)
         (self.results / f"net-{container}-eth0").unlink()
         self._cache(container, "old")
@@ -74,6 +74,6 @@ class Host:
         (self.results / f"net-{container}-eth0").unlink()
 
     async def check(self, times: int = 1) -> None:
-        """Checks so many times."""
+        """Runs the check this many times."""
         for _ in range(times):
             await self.vanished.check()

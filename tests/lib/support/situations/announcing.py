@@ -1,4 +1,4 @@
-"""Networks on which a node must answer for a Service, or must leave its address alone."""
+"""Networks on which a node must announce a Service's address, or must leave it alone."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def both(*changes: Change) -> Change:
 
 
 def only(node: str, *addresses: str) -> Callable[[AnnouncingCluster], None]:
-    """Expects that all daemons name this node, that it alone has the addresses, and that it answers."""
+    """Expects that all daemons elect this node, that it alone has the addresses, and that it responds."""
 
     def works(cluster: AnnouncingCluster) -> None:
         def trouble(address: str) -> object:
@@ -146,7 +146,7 @@ def _loses_its_carrier(cluster: AnnouncingCluster) -> None:
 
 
 def _moves_between_running_nodes(cluster: AnnouncingCluster) -> None:
-    """The previous node answers the probe of the next one, and is not reported as another host."""
+    """Expects that the previous node replies to the next one's probe without counting as another host."""
     only("node-1", LAN, LAN6)(cluster)
     logged = len(cluster.routes["node-2"].log.read_text())
     cluster.move_endpoints("web", ["node-2"])

@@ -56,7 +56,7 @@ class Site(Generic[C]):
     """The plan of a cluster."""
 
     build: Callable[[Path, Path], AbstractContextManager[C]]
-    """Takes an empty directory and the CNI program, and gives the running cluster."""
+    """Takes an empty directory and the CNI plugin, and yields the running cluster."""
 
 
 @dataclass(frozen=True)
@@ -81,9 +81,9 @@ class Situation(Generic[C]):
     works: Callable[[C], object] | None = None
     """Fails unless packets arrive, as `pods_reach_each_other` and `client_reaches` do."""
     finding: Finding | None = None
-    """None: `check` must find nothing."""
+    """The expected finding, or None if `check` must find nothing."""
     flags: Sequence[str] = ("--all",)
-    """Of `check`, which runs on the first node."""
+    """The flags for `check`, which runs on the first node."""
     nightly: bool = False
 
 
@@ -120,7 +120,7 @@ def announcing_site(
     *,
     prepare: Callable[[AnnouncingCluster], object] = lambda _: None,
 ) -> Site[AnnouncingCluster]:
-    """Nodes with an API server and the rights to announce. `prepare` is called before they start."""
+    """Nodes with an API server and RBAC permissions to announce. `prepare` runs before they start."""
 
     @contextmanager
     def build(directory: Path, _: Path) -> Iterator[AnnouncingCluster]:
@@ -227,7 +227,7 @@ def pods_reach_each_other(cluster: RoutedCluster, size_bytes: int = 1400) -> Non
 
 
 def client_reaches(address: str, *nodes: str) -> Callable[[AnnouncingCluster], None]:
-    """Expects that one of these nodes, or any if none is named, answers the client at an address."""
+    """Expects that one of these nodes, or any if none is named, responds to the client at an address."""
 
     def works(cluster: AnnouncingCluster) -> None:
         def trouble() -> str | None:

@@ -91,7 +91,7 @@ def iptables(host: str, rules: str) -> Change:
 
 
 def nftables(host: str, table: str, rules: str) -> Change:
-    """Adds a table, such as `inet firewalld`. On the router, that of the first host has the file."""
+    """Adds an nftables table, such as `inet firewalld`. The rules file is in the first host's directory."""
 
     @contextmanager
     def change(cluster: RoutedCluster) -> Iterator[None]:
@@ -103,7 +103,7 @@ def nftables(host: str, table: str, rules: str) -> Change:
 
 
 def on_the_way(rule: str) -> Change:
-    """A rule for all packets that leave a host, where `check` on the hosts does not see it."""
+    """Adds a rule for all packets that leave a host, in a place that `check` on the hosts does not see."""
     chain = f"chain way {{ type filter hook prerouting priority 0; {rule}; }}"
     return nftables("router", "bridge way", f"table bridge way {{ {chain}; }}")
 
@@ -138,14 +138,14 @@ def routes_killed(cluster: RoutedCluster) -> Iterator[None]:
 
 @contextmanager
 def another_plugin(cluster: RoutedCluster) -> Iterator[None]:
-    """MicroK8s leaves such a file."""
+    """Puts another CNI plugin's configuration first in the directory, as MicroK8s does."""
     first = _file(cluster, "b", "net.d/10-calico.conflist", '{"plugins": [{"type": "calico"}]}')
     with restarted("b", "--install-cni", "--conf-dir", str(first.parent))(cluster):
         yield
 
 
 def repaired_by_a_check(cluster: RoutedCluster) -> None:
-    """The routes process repairs what it can before it answers."""
+    """Expects that the routes process repairs what it can before it responds to a check."""
     assert [] == check(cluster)
     pods_reach_each_other(cluster)
 
@@ -169,7 +169,7 @@ def all_probes_pass(cluster: RoutedCluster) -> None:
 
 
 def finding_outlasts_the_daemon(cluster: RoutedCluster) -> None:
-    """After a restart it is in the metrics again, without a check."""
+    """Expects that a finding is in the metrics again after the daemon restarts, without a new check."""
     daemon = cluster.daemons["a"]
     daemon.ask("POST", "/v1/cluster/probe")
     daemon.kill()

@@ -82,7 +82,7 @@ def pods_cut_off(cluster: RoutedCluster, far: str = "c") -> Iterator[None]:
 
 @contextmanager
 def seems_dead(cluster: RoutedCluster) -> Iterator[None]:
-    """`a` takes `b` for dead, and advises a harmless test. Afterwards all daemons connect to each other."""
+    """Expects that `a` considers `b` dead and advises a harmless test, and that all daemons connect later."""
 
     def trouble() -> object:
         advice = details(cluster, "a", "owner-away")[0]
@@ -103,7 +103,7 @@ def seems_dead(cluster: RoutedCluster) -> Iterator[None]:
 
 @contextmanager
 def routed_client_fails(cluster: AnnouncingCluster) -> Iterator[None]:
-    """A neighbour is served, and that is no finding. A client that the default route leads to is not."""
+    """Expects that a client behind the default route is not served. A neighbour is, without a finding."""
     only("node-2", DMZ)(cluster)
     eventually(cluster, lambda: check(cluster))
     far = "198.19.0.1"
@@ -145,7 +145,7 @@ def _both_ports_open(cluster: RoutedCluster) -> None:
 
     @contextmanager
     def outage(_: RoutedCluster) -> Iterator[None]:
-        """The host itself stays closed, so only pods are tried."""
+        """Tests only the pods, because the host itself stays firewalled."""
         ping = partial(ping_once, pods[0].attachment.netns, pods[1].addresses[0])
         assert not ping()
         yield

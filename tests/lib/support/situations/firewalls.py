@@ -1,4 +1,4 @@
-"""Rule sets in the manner of common programs, reduced to what a packet of a pod or of the tunnel meets."""
+"""Rule sets modelled on common firewalls, reduced to the rules that pod and tunnel packets meet."""
 
 from __future__ import annotations
 

@@ -63,13 +63,13 @@ def have_mtu(expected_bytes: int) -> Callable[[RoutedCluster], None]:
 
 
 def disable_ipv6(cluster: RoutedCluster) -> None:
-    """On one host for all devices, and on the other for new ones."""
+    """Disables IPv6 for all devices on one host, and for new devices on the other."""
     set_sysctl(cluster.namespace("a"), "net.ipv6.conf.all.disable_ipv6", "1")
     set_sysctl(cluster.namespace("c"), "net.ipv6.conf.default.disable_ipv6", "1")
 
 
 def narrow_ipv6_links(cluster: RoutedCluster) -> None:
-    """The nodes use IPv6 on links with its least MTU, as those of some VPNs have. The tunnel has less."""
+    """Makes the nodes use IPv6 on links with its minimum MTU, as on some VPNs. The tunnel's MTU is lower."""
     for host in cluster.daemons:
         run(cluster, host, "ip link set eth0 mtu 1280")
     use_addresses(cluster, {"a": "fd30::1", "c": "fd30:1::1"})
@@ -87,7 +87,11 @@ def ipv4_works(cluster: RoutedCluster) -> None:
 
 
 def use_loopback(cluster: RoutedCluster) -> None:
-    """As with BGP to each host. One has a small link, and the other a route with a small MTU."""
+    """
+    Makes the nodes use loopback addresses, as with BGP to each host.
+
+    One has a link with a small MTU, and the other a route with a small MTU.
+    """
     for host, address, via in (("a", "192.0.2.1", "172.30.0.1"), ("c", "192.0.2.3", "172.30.1.1")):
         run(cluster, host, f"ip address add {address}/32 dev lo")
         run(cluster, "router", f"ip route add {address} via {via}")
@@ -196,7 +200,7 @@ def default_route_works(cluster: RoutedCluster) -> None:
 
 @contextmanager
 def kubelet_takes_gateway(cluster: AnnouncingCluster) -> Iterator[None]:
-    """Talos gives it the lowest address of the host, which can be the gateway of pods."""
+    """Reports the pods' gateway as a Node's address, as Talos can, because it picks the host's lowest one."""
 
     def report(addresses: object) -> None:
         change = {"status": {"addresses": addresses}}

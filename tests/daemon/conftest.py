@@ -12,7 +12,7 @@ import uvloop
 def pytest_asyncio_loop_factories(
     config: pytest.Config, item: pytest.Item
 ) -> dict[str, Callable[[], asyncio.AbstractEventLoop]]:
-    """Run each asynchronous test of this folder on asyncio's loop and on uvloop. Subfolders get the first."""
+    """Runs this directory's asynchronous tests on asyncio and uvloop, and subdirectories on asyncio only."""
     del config
     if item.path.parent.name != "daemon":
         return {"asyncio": asyncio.new_event_loop}

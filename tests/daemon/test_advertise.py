@@ -33,7 +33,7 @@ NOWHERE = Endpoint("198.51.100.7", 7)
 def test_a_configured_endpoint_stays(
     bound: Endpoint, advertise: Endpoint | None, endpoint: Endpoint, missing: bool
 ) -> None:
-    """Only the address in `bind` must be one of the host."""
+    """A configured endpoint never changes, and only the address in `bind` must belong to the host."""
     place = AdvertisedEndpoint(bound, advertise, [Endpoint("127.0.0.9", 1)])
     place.look()
 
@@ -45,14 +45,18 @@ def test_a_configured_endpoint_stays(
     [("127.0.0.5", "127.0.0.5"), ("198.51.100.7", "127.0.0.1"), ("::1", "127.0.0.1"), ("", "127.0.0.1")],
 )
 def test_in_a_pod_it_is_the_address_of_the_node(of_node: str, host: str) -> None:
-    """The host must have this address, and it must be of the daemon's family."""
+    """In a pod, the daemon advertises the node's address, if the host has it and the family matches."""
     place = AdvertisedEndpoint(ANY, None, [Endpoint("127.0.0.9", 1)], {"NODE_ADDRESS": of_node})
 
     assert Endpoint(host, 7) == place.endpoint
 
 
 def test_with_a_wildcard_it_is_the_address_towards_the_peers() -> None:
-    """It stays while the host has it, even if other peers are joined."""
+    """
+    With a wildcard `bind`, the daemon advertises the source address of the route to its peers.
+
+    The address stays while the host has it, even if the daemon joins other peers.
+    """
     place = AdvertisedEndpoint(ANY, None, [Endpoint("127.0.0.9", 1)])
     place.join = [Endpoint("192.0.2.77", 1)]
     place.look()
@@ -61,7 +65,7 @@ def test_with_a_wildcard_it_is_the_address_towards_the_peers() -> None:
 
 
 def test_it_is_never_the_address_of_a_service() -> None:
-    """A daemon that has lost its address does not take one of a Service instead."""
+    """A daemon that has lost its address does not advertise a Service address instead."""
     place = AdvertisedEndpoint(ANY, None, [Endpoint("127.0.0.9", 1)], {})
     place.is_of_service = lambda host: host == "127.0.0.1"
     place.endpoint = NOWHERE
@@ -73,7 +77,11 @@ def test_it_is_never_the_address_of_a_service() -> None:
 @pytest.mark.root
 @pytest.mark.skipif(why_unavailable() is not None, reason=f"{why_unavailable()}")
 def test_a_look_does_not_read_all_interfaces_for_each_pod() -> None:
-    """While the uplink has no address, the daemon looks every second, and serves no request meanwhile."""
+    """
+    A scan for the host's address does not read all interfaces once per pod.
+
+    While the uplink has no address, the daemon scans every second, and serves no request during a scan.
+    """
     lines = ["address flush dev eth0"]
     for number in range(100):
         name = f"veth{number:08x}"

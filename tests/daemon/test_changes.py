@@ -14,7 +14,7 @@ MOVE_TO_B = Persist((Leased(B),), (Leased(A).record_key,), Durability.PROCESS)
 
 
 def test_changes_come_in_order_and_in_pages() -> None:
-    """A write releases before it gives, as in the store."""
+    """Changes are returned in order and in pages. As in the store, a write's releases come first."""
     recent = RecentChanges()
     start = recent.position()
     recent.note([GIVE_A, MOVE_TO_B])
@@ -26,7 +26,7 @@ def test_changes_come_in_order_and_in_pages() -> None:
 
 
 def test_a_gap_is_never_hidden() -> None:
-    """Positions that are too old, made up, or from before a reset have no answer."""
+    """A position that is too old, invalid, or from before a reset returns None instead of hiding a gap."""
     recent = RecentChanges(kept_max=2)
     start = recent.position()
     recent.note([GIVE_A, MOVE_TO_B])
@@ -43,7 +43,7 @@ def test_a_gap_is_never_hidden() -> None:
     [Ready(), DecisionsApplied(closed_members=("x",)), DecisionsApplied(removed_members=("x",))],
 )
 def test_all_pools_may_change_at_once(notification: Notification) -> None:
-    """Decisions name their pools. After a start or a removal, no position has an answer."""
+    """Decisions list the pools that they change, but a start or a removal invalidates every position."""
     recent = RecentPools()
     start = recent.position()
     recent.note(DecisionsApplied(created_pools=("a",), changed_pools=("b",), deleted_pools=("c",)))

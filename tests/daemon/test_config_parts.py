@@ -66,7 +66,11 @@ def test_a_change_writes_as_much_with_any_number_of_pools() -> None:
 
 @pytest.mark.parametrize("seed", range(6))
 def test_the_last_configuration_is_read(seed: int, tmp_path: Path) -> None:
-    """That is so after a kill at any time, and after an orderly end there is only the released record."""
+    """
+    The latest configuration is read back after a kill at any time.
+
+    After a clean shutdown, the store contains only the record format that earlier releases know.
+    """
     rng, config, path = Random(seed), having(WHOLE_MAX), tmp_path / "0" / "db"
     store = Store.open(path).store
     for step in range(1, 60):
@@ -96,7 +100,7 @@ def test_the_last_configuration_is_read(seed: int, tmp_path: Path) -> None:
     ],
 )
 def test_parts_do_not_stay(last: Command, expected: list[str], tmp_path: Path) -> None:
-    """A pool that came and went leaves none, and there are none while an earlier release is a member."""
+    """A pool that was created and deleted leaves no parts, and none exist while an earlier release runs."""
     with closing(Store.open(tmp_path / "data" / "db").store) as store:
         write(store, config := having(100))
         write(store, config := config.after(replace(NOTHING, put=(pool(200),))))

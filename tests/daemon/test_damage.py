@@ -12,7 +12,7 @@ from weaveipam.daemon.damage import SUBJECTS_MAX, Damage, Findings, damage_probl
 
 
 def test_a_finding_lasts_as_long_as_the_damaged_file(tmp_path: Path) -> None:
-    """It has the cause, the counts and the path. The summary alone is no finding."""
+    """The finding has the cause, counts and path, and lasts as long as the damaged file, not its summary."""
     aside = tmp_path / "db.corrupt-1"
     aside.touch()
     write_summary(aside, Damage("bad page", 1200, 1100, 100))
@@ -28,7 +28,11 @@ def test_a_finding_lasts_as_long_as_the_damaged_file(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("summary", [None, "", "[]", '{"lost": "x"}'])
 def test_a_damaged_store_without_a_usable_summary_is_reported(tmp_path: Path, summary: str | None) -> None:
-    """Earlier releases wrote none, and recovered nothing."""
+    """
+    A damaged store is reported even without a summary.
+
+    Earlier releases wrote none and recovered nothing.
+    """
     (tmp_path / "db.corrupt-1").touch()
     (tmp_path / "db.corrupt-1-wal").touch()
     if summary is not None:
@@ -41,7 +45,7 @@ def test_a_damaged_store_without_a_usable_summary_is_reported(tmp_path: Path, su
 
 @pytest.mark.parametrize("kind", get_args(LossKind))
 def test_a_loss_is_reported_until_its_file_is_deleted(tmp_path: Path, kind: LossKind) -> None:
-    """It survives a restart, and counts once if it is found again."""
+    """A loss is reported until its file is deleted, across restarts, and counts once if it is found again."""
     for _ in range(2):
         Findings(tmp_path / "db").add([Loss(kind, "vm {1}")])
     findings, path = Findings(tmp_path / "db"), tmp_path / f"db.{kind}-1"
@@ -56,7 +60,7 @@ def test_a_loss_is_reported_until_its_file_is_deleted(tmp_path: Path, kind: Loss
 
 
 def test_an_acknowledgement_does_not_cover_a_later_loss(tmp_path: Path) -> None:
-    """The second loss comes after the operator has read the finding."""
+    """Acknowledging a loss does not hide a second loss that occurs after the operator read the finding."""
     findings = Findings(tmp_path / "db")
     findings.add([Loss("name-lost", "first")])
     findings.add([Loss("name-lost", "second")])
@@ -68,7 +72,7 @@ def test_an_acknowledgement_does_not_cover_a_later_loss(tmp_path: Path) -> None:
 
 
 def test_many_losses_take_bounded_space(tmp_path: Path) -> None:
-    """One file lists the latest ones, and the finding counts all."""
+    """One file lists only the latest losses, but the finding counts all of them."""
     findings = Findings(tmp_path / "db")
     for batch in range(3):
         findings.add(Loss("allocation-lost", f"vm-{batch}-{number}") for number in range(SUBJECTS_MAX))
@@ -80,7 +84,7 @@ def test_many_losses_take_bounded_space(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"7", b"\xff"])
 def test_an_unreadable_list_of_losses_is_still_reported(tmp_path: Path, content: bytes) -> None:
-    """The file's name has their kind and number."""
+    """An unreadable list of losses is still reported, because its file name has their kind and number."""
     (tmp_path / "db.name-lost-3").write_bytes(content)
 
     (problem,) = Findings(tmp_path / "db").problems()
@@ -89,7 +93,7 @@ def test_an_unreadable_list_of_losses_is_still_reported(tmp_path: Path, content:
 
 
 def test_a_loss_that_cannot_be_written_is_reported_and_written_later(tmp_path: Path) -> None:
-    """The daemon continues while its disk fails."""
+    """While the disk fails, the daemon keeps running and reports the loss, which it writes later."""
     store = tmp_path / "missing" / "db"
     findings = Findings(store)
     findings.add([Loss("name-lost", "db")])

@@ -171,7 +171,7 @@ async def test_a_commit_is_as_durable_as_its_strongest_part(world: _World) -> No
 
 
 async def test_losses_are_stored_before_their_cause(world: _World) -> None:
-    """Otherwise a crash after the commit would leave a loss without a finding."""
+    """A loss is stored before the commit that causes it, so that a crash cannot leave it unreported."""
     world.driver.on_losses = lambda losses: world.log.extend(f"loss {loss.subject}" for loss in losses)
     world.on_packet = lambda text: (_persist(text, Durability.HOST), Notify(Loss("name-lost", text)))
     world.deliver("db")
@@ -220,7 +220,7 @@ async def test_a_request_does_not_wait_behind_a_flood(world: _World) -> None:
 
 
 async def test_too_many_requests_are_refused(world: _World) -> None:
-    """Above PENDING_REQUESTS_MAX, requests are refused at once as overloaded. Answers make room again."""
+    """Beyond PENDING_REQUESTS_MAX, requests are rejected as overloaded until responses make room again."""
     world.on_request = lambda _number: ()
     world.start()
     waiting = [asyncio.ensure_future(world.driver.ask(REQUEST)) for _ in range(module.PENDING_REQUESTS_MAX)]
@@ -268,7 +268,11 @@ async def test_a_disk_that_refuses_stops_everything(world: _World, durability: D
 
 @pytest.mark.slow
 async def test_a_full_disk_is_waited_for(world: _World) -> None:
-    """Clients are refused with the reason. The driver continues as soon as there is space."""
+    """
+    While the disk is full, requests are rejected with the reason.
+
+    The driver resumes once there is space.
+    """
     full = True
 
     def write() -> None:
@@ -301,9 +305,9 @@ async def test_a_full_disk_is_waited_for(world: _World) -> None:
 @pytest.mark.slow
 async def test_a_daemon_with_a_full_disk_can_be_stopped(world: _World) -> None:
     """
-    It does not wait for space.
+    A daemon with a full disk stops without waiting for space.
 
-    Changes that were not written are lost, and no peer or client has seen them.
+    Unwritten changes are lost, but no peer or client has seen them.
     """
 
     def refuse() -> None:
@@ -323,7 +327,7 @@ async def test_a_daemon_with_a_full_disk_can_be_stopped(world: _World) -> None:
 
 
 async def test_a_bug_in_the_node_stops_everything(world: _World) -> None:
-    """`run` raises the exception. Effects from earlier in the batch do not happen."""
+    """If the node raises an exception, `run` raises it, and the batch's earlier effects are dropped."""
 
     def buggy(text: str) -> tuple[Effect, ...]:
         return (_persist(text), _send(f"{1 // (text != 'bad')}"))
@@ -368,7 +372,7 @@ async def test_the_transport_hangs_up_on_the_very_source(world: _World) -> None:
 
 
 async def test_who_waits_for_a_life_that_ends_takes_no_place_any_more(world: _World) -> None:
-    """Clients get an answer when the identity ends, and no longer count as waiting."""
+    """When the node's identity ends, waiting clients get a response and no longer count as pending."""
     world.driver = Driver(world, world, world, world.report, world.inbox, lambda _: world)
     world.on_request = lambda _number: ()
     world.on_packet = lambda _text: (Restart(UNSEALED),)
@@ -419,11 +423,7 @@ async def test_no_commit_outlives_the_driver(world: _World) -> None:
 
 
 async def test_who_waits_for_a_turn_is_told_of_the_next_inputs(world: _World) -> None:
-    """
-    A waiting caller hears of the next inputs, but not of its own request.
-
-    It also hears when the driver ends.
-    """
+    """`turned` returns after the next inputs or when the driver ends, but not for the caller's request."""
     loop = asyncio.get_running_loop()
     world.start()
     await world.driver.ask(REQUEST)
@@ -437,7 +437,7 @@ async def test_who_waits_for_a_turn_is_told_of_the_next_inputs(world: _World) ->
 
 
 async def test_a_timer_waits_for_earlier_packets(world: _World) -> None:
-    """A time-out does not end while the answer may be in the inbox. Later packets do not delay it."""
+    """A timer does not fire while the awaited reply may be in the inbox. Later packets do not delay it."""
     world.wake_at = asyncio.get_running_loop().time()
     world.arrival = world.wake_at - 0.001
     world.deliver(*["early"] * PACKETS_PER_BATCH_MAX, "answer")
@@ -450,7 +450,7 @@ async def test_a_timer_waits_for_earlier_packets(world: _World) -> None:
 
 
 async def test_a_backlog_is_read_from_the_socket_between_batches(world: _World) -> None:
-    """The event loop reads few packets in one turn. The driver lets it go on, so that the inbox has all."""
+    """The driver yields between batches, because the event loop reads few packets per iteration."""
 
     async def read() -> None:
         for _ in range(20):

@@ -75,7 +75,7 @@ def test_sentences_have_all_their_fields(eventful: Cluster) -> None:
 
 
 def test_texts_of_others_stay_short_text() -> None:
-    """Braces and very long text in a field cannot change the rest of the sentence."""
+    """Braces or very long text in a field cannot change the rest of an event's message."""
     (text,) = sentences(Report.info("pod-vanished", key="{peer}" + "x" * 10_000, addresses="10.0.0.1"))
 
     assert text.startswith("10.0.0.1 of {peer}xxx")
@@ -83,7 +83,7 @@ def test_texts_of_others_stay_short_text() -> None:
 
 
 def test_ids_grow_over_restarts() -> None:
-    """A client that asks for new events after a restart gets them. If the clock went back, it gets all."""
+    """After a restart, a client that polls for new events gets them, or all events if the clock went back."""
     before = RecentEvents(lambda: 1000.0)
     before.add(Report.info("starting"))
     before.add(Report.info("ready"))
@@ -96,7 +96,7 @@ def test_ids_grow_over_restarts() -> None:
 
 
 def test_members_that_were_there_before_have_not_joined() -> None:
-    """A daemon that starts learns of all members. Only later ones are reported as new."""
+    """Members that a starting daemon learns of are not reported as having joined. Only later ones are."""
     recent = RecentEvents()
     for event, name in (("member-joined", "old"), ("ready", ""), ("member-joined", "new")):
         recent.add(Report.info(event, peer=name))
@@ -132,7 +132,7 @@ def test_routine_events_displace_only_each_other(routine: str) -> None:
 
 
 def test_a_transfer_is_kept_after_many_other_events() -> None:
-    """Each group can use half of the places, so a client that follows the events still gets transfers."""
+    """Routine events keep half of the buffer, so a client that follows the events still gets transfers."""
     recent = RecentEvents()
     for event in ("member-dead", "space-granted"):
         for _ in range(EVENTS_MAX):

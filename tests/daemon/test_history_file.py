@@ -1,4 +1,4 @@
-"""The file with the ended allocations."""
+"""The history file, which records allocations that have ended."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def file(tmp_path: Path) -> Iterator[HistoryFile]:
 
 
 def test_an_entry_is_found_in_its_time(file: HistoryFile) -> None:
-    """Both ends count, by address, key and pod, also after a restart."""
+    """An entry is found by address, key or pod from its start to its end inclusive, also after a restart."""
     pod, other = ended_pod(0, BEGAN + 100), ended_pod(1, BEGAN + 100)
     file.add([pod, other], BEGAN + 100)
     file.close()
@@ -45,7 +45,7 @@ def test_an_entry_is_found_in_its_time(file: HistoryFile) -> None:
 
 
 def test_an_address_is_found_in_its_block(file: HistoryFile) -> None:
-    """The neighbours of the block are not."""
+    """An address inside an allocated block finds the block's entry, but an adjacent address does not."""
     pod, block = ended_pod(0, BEGAN), Assigned("pods", *parse_range("fd00::100/120"), 64, None)
     file.add([pod._replace(allocation=pod.allocation._replace(addresses=(block,)))], BEGAN)
 
@@ -54,7 +54,7 @@ def test_an_address_is_found_in_its_block(file: HistoryFile) -> None:
 
 
 def test_a_long_answer_has_the_newest(file: HistoryFile) -> None:
-    """It says that there are more."""
+    """A truncated result contains the newest entries, and indicates that there are more."""
     pods = [ended_pod(0, BEGAN + second) for second in range(ENDED_MAX + 1)]
     file.add(pods, BEGAN + 200)
 
@@ -62,7 +62,7 @@ def test_a_long_answer_has_the_newest(file: HistoryFile) -> None:
 
 
 def test_old_entries_are_deleted(file: HistoryFile) -> None:
-    """They are gone even for a clock that is set back."""
+    """Expired entries are deleted, so they do not reappear if the clock is set back."""
     file.add([ended_pod(0, BEGAN + 1), new := ended_pod(0, BEGAN + 9)], BEGAN + 9)
     file.add([], BEGAN + AGE_S + 5)
 
@@ -72,7 +72,7 @@ def test_old_entries_are_deleted(file: HistoryFile) -> None:
 
 @pytest.mark.slow
 def test_all_files_stay_within_the_limit(file: HistoryFile, tmp_path: Path) -> None:
-    """The answer says exactly from when on nothing is missing."""
+    """The files stay within the size limit, and the result states exactly since when it is complete."""
     for first in range(0, 3000, 20):
         file.add([ended_pod(number, BEGAN + number) for number in range(first, first + 20)], BEGAN + 3000)
         assert sum(path.stat().st_size for path in tmp_path.iterdir()) <= BYTES
@@ -84,7 +84,7 @@ def test_all_files_stay_within_the_limit(file: HistoryFile, tmp_path: Path) -> N
 
 
 def test_a_damaged_file_is_replaced(file: HistoryFile, tmp_path: Path) -> None:
-    """The history begins anew, and says so."""
+    """A damaged history file is replaced by an empty one, and the history reports its new start."""
     file.close()
     (tmp_path / "history.db").write_bytes(b"x" * 8192)
     with pytest.raises(StorageError, match="not a database"):

@@ -23,7 +23,7 @@ def test_a_token_is_made_once(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("left", [b"", b"\n", b"\0" * 44])
 def test_what_a_power_cut_left_empty_is_made_anew(tmp_path: Path, left: bytes) -> None:
-    """A power failure can leave an empty file. It then gets a new random token."""
+    """A token file that a power failure has left empty gets a new random token."""
     path = tmp_path / "http.token"
     path.write_bytes(left)
 
@@ -34,6 +34,6 @@ def test_what_a_power_cut_left_empty_is_made_anew(tmp_path: Path, left: bytes) -
 
 
 def test_a_token_that_cannot_be_read_is_named(tmp_path: Path) -> None:
-    """The error has the path of the file."""
+    """The error for an unreadable token file includes its path."""
     with pytest.raises(ConfigError, match=f"token in {tmp_path}"):
         read_or_make(tmp_path)

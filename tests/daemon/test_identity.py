@@ -42,7 +42,7 @@ def on_host(host_name: str, **flags: object) -> Config:
     ],
 )
 def test_a_renamed_host_keeps_its_daemon(host_name: str, machine: str | None) -> None:
-    """This holds for another domain or letter case, and for any name on the same machine."""
+    """A daemon keeps its name if the host's domain or letter case changes, or if the machine is the same."""
     records = [Identity(Peer("node-1", 7), HERE)]
 
     assert "node-1" == name_in_force(on_host(host_name), records, machine)
@@ -56,13 +56,13 @@ def test_a_configured_name_stays_without_the_flag() -> None:
 
 @pytest.mark.parametrize(("held", "machine"), [(HERE, ELSEWHERE), (HERE, None), (None, HERE), (None, None)])
 def test_a_possible_copy_is_refused(held: str | None, machine: str | None) -> None:
-    """With another host name and machine id, the error says what to do."""
+    """If both the host name and the machine ID differ, the store is rejected with advice on what to do."""
     with pytest.raises(ConfigError, match="host was renamed, use --name node-1"):
         name_in_force(on_host("node-2"), [Identity(Peer("node-1", 7), held)], machine)
 
 
 def test_another_configured_name_is_refused() -> None:
-    """This also holds on the same machine."""
+    """A configured name that differs from the stored one is rejected, even on the same machine."""
     with pytest.raises(ConfigError, match=r"belongs to daemon node-1, not to node-1\.example\.com"):
         name_in_force(on_host("x", name="node-1.example.com"), [Identity(Peer("node-1", 7), HERE)], HERE)
 
@@ -78,7 +78,7 @@ def test_a_lone_seed_may_lack_the_domain() -> None:
 
 @pytest.fixture
 def start(tmp_path: Path) -> Any:
-    """Starts a daemon on a host with this name, and waits until it answers."""
+    """Starts a daemon on a host with this name, and waits until it responds."""
     processes: list[subprocess.Popen[bytes]] = []
 
     def run(host_name: str) -> Transport:
@@ -117,7 +117,7 @@ def _answers(ask: Callable[[], object]) -> bool:
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can rename a host")
 def test_a_host_gets_its_full_name(start: Callable[[str], Transport], tmp_path: Path) -> None:
-    """The daemon keeps its allocations, and its name in labels, seeds and log, and warns."""
+    """If the host name gains a domain, the daemon warns, but keeps its allocations and its name."""
     given = start("node-1").ask("POST", "/v1/allocations", {"key": "k", "durable": True})
 
     renamed = start("node-1.example.com")
@@ -135,7 +135,7 @@ def test_a_host_gets_its_full_name(start: Callable[[str], Transport], tmp_path: 
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can rename a host")
 def test_a_host_is_renamed_while_the_daemon_runs(start: Callable[[str], Transport], tmp_path: Path) -> None:
-    """A reload finds no other name, and so no option that needs a restart."""
+    """If the host is renamed while the daemon runs, a reload reports no option that needs a restart."""
     api = start("node-1")
     pid = (tmp_path / "data" / "lock").read_text().strip()
     subprocess.run(["nsenter", "--uts", "--target", pid, "hostname", "web-7"], check=True)

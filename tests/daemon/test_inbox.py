@@ -23,7 +23,7 @@ def test_the_inbox_is_bounded_by_bytes() -> None:
 
 
 def test_old_packets_are_dropped_except_for_one_batch() -> None:
-    """A daemon that cannot keep up answers what is current. A wait for the disk alone loses nothing."""
+    """An overloaded daemon drops old packets to handle current ones, but a slow disk alone loses none."""
     now = 0.0
     inbox = Inbox(clock=lambda: now)
     packets = [b"%d" % number for number in range(3 * PACKETS_PER_BATCH_MAX)]

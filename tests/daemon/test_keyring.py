@@ -42,7 +42,7 @@ def path(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def unwritable(path: Path) -> Path:
-    """The same, with a name so long that no temporary file can be created beside it."""
+    """A key ring file whose name is so long that no temporary file can be created beside it."""
     return path.rename(path.with_name("k" * 250))
 
 
@@ -97,7 +97,7 @@ def test_a_group_may_read(path: Path) -> None:
     ],
 )
 def test_what_is_no_ring_is_refused(path: Path, content: bytes, why: str) -> None:
-    """The error has the name of the file and the reason."""
+    """An invalid key ring file is rejected with an error that has the file name and the reason."""
     path.write_bytes(content)
 
     with pytest.raises(ConfigError, match=f"key ring {path}.*{why}"):
@@ -151,7 +151,7 @@ async def test_a_rotation(path: Path) -> None:
 
 
 async def test_a_refused_change_changes_nothing(path: Path) -> None:
-    """The refusal has the reason. The file and the node keep their keys."""
+    """A rejected change reports the reason, and changes the keys of neither the file nor the node."""
     node, file = Node(), KeyringFile(path)
     editor = KeyringEditor(file, node.ask)
 

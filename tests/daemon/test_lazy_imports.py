@@ -35,7 +35,7 @@ print(os.environ.get('SSL_CERT_FILE'))
 
 @pytest.mark.slow
 def test_a_daemon_on_kubernetes_imports_only_what_it_uses() -> None:
-    """It imports no modules of other commands, its memory is limited, and the environment stays."""
+    """A daemon imports no modules of other commands, uses limited memory, and keeps its environment."""
     environ = {**os.environ, "SSL_CERT_FILE": "/some/file"}
     ran = subprocess.run(
         [sys.executable, "-c", PROGRAM], capture_output=True, text=True, check=True, env=environ

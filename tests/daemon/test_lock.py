@@ -67,7 +67,7 @@ def test_a_lock_makes_its_directories(tmp_path: Path) -> None:
     ],
 )
 def test_nobody_runs_beside_a_holder(tmp_path: Path, data: str, run: str, name: str, what: str) -> None:
-    """The same data directory is refused by any path and with any run directory. So is the same name."""
+    """A locked data directory is rejected by any path and with any run directory, and so is a locked name."""
     (tmp_path / "link").symlink_to(tmp_path / "data")
     with (
         _lock(tmp_path / "data", tmp_path / "run", "n1"),
@@ -117,7 +117,7 @@ def test_releasing_twice_does_no_harm(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_a_killed_daemon_leaves_no_lock(tmp_path: Path) -> None:
-    """The error names the other process. After `kill -9` the lock is free at once."""
+    """The error names the process that holds the lock, and `kill -9` frees the lock immediately."""
     other = _holder(tmp_path / "data", tmp_path / "run", "n1")
     with other:
         with pytest.raises(ConfigError, match=f"process {other.pid},"):

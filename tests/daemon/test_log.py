@@ -115,7 +115,7 @@ def test_a_flood_has_one_line_a_minute() -> None:
 
 
 def test_long_fields_are_cut() -> None:
-    """A long text is shortened, and the line has its length. So peers cannot fill the disk."""
+    """A long field is truncated and its length is logged, so that peers cannot fill the disk."""
     log = _Log()
 
     log.reporter(Report(Level.INFO, "odd", (("why", "x" * 1_000_000),)))
@@ -161,7 +161,7 @@ def test_a_peer_cannot_steer_the_terminal(style: Literal["json", "console"]) -> 
 
 
 def test_the_console_shows_the_same_facts() -> None:
-    """The format for people also has the level, event and fields."""
+    """The console format shows the level, event and fields, as the JSON format does."""
     log = _Log(style="console")
     log.reporter.bind(peer="a#1")
 

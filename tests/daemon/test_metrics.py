@@ -58,7 +58,7 @@ PROGRESS = DecisionProgress(0, False, (), (), False, "", (), quorum=QUORUM)
 
 
 class _Daemon:
-    """A node with fixed answers, and the counters of a daemon."""
+    """A node with fixed responses, and the counters of a daemon."""
 
     def __init__(self, answer: Response = STATUS) -> None:
         self.response = answer
@@ -172,7 +172,7 @@ async def test_allocating_is_timed_and_counted() -> None:
 
 
 async def test_asking_through_the_metrics_changes_nothing() -> None:
-    """The metrics pass requests on, and return the node's answer unchanged."""
+    """The metrics wrapper forwards requests, and returns the node's response unchanged."""
     daemon = _Daemon()
 
     assert await daemon.metrics.ask(GetStatus()) == STATUS
@@ -211,7 +211,7 @@ async def test_names_follow_the_conventions() -> None:
 
 @pytest.mark.skipif(shutil.which("promtool") is None, reason="promtool is not installed")
 async def test_promtool_has_nothing_to_say() -> None:
-    """Prometheus's own linter has no complaints."""
+    """`promtool`, the Prometheus linter, finds no problems in the metrics."""
     text = await _Daemon().metrics.exposition()
 
     linted = subprocess.run(  # noqa: ASYNC221 - the loop has no other tasks

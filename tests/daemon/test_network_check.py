@@ -41,7 +41,7 @@ async def inspected(api: Path) -> NodeNetwork:
 
 
 async def test_the_findings_of_the_process_reach_the_node(tmp_path: Path) -> None:
-    """The process is told how much to do."""
+    """The routes process is told the depth of the inspection, and its findings reach the node."""
 
     def answer(request: Any) -> dict[str, object]:
         return {"findings": [["a-kind", request["depth"]]], "settings": [], "addresses": [], "probes": []}
@@ -52,7 +52,7 @@ async def test_the_findings_of_the_process_reach_the_node(tmp_path: Path) -> Non
 
 
 async def test_a_process_that_has_ended_is_a_finding_until_it_is_removed(tmp_path: Path) -> None:
-    """A host that needs no routes has none."""
+    """An exited routes process is reported until its socket is removed, as on a host that needs no routes."""
     with socket.socket(socket.AF_UNIX) as ended:
         ended.bind(str(tmp_path / ROUTES_SOCKET_NAME))
 

@@ -1,4 +1,4 @@
-"""Long answers of real daemons are put together from pages."""
+"""Long responses of real daemons are assembled from pages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_each_pool_is_in_each_answer_once(tmp_path: Path) -> None:
-    """A member that is off is named once."""
+    """Each response lists each pool once, and names a member that is down once."""
     names = [f"p{number:03}" for number in range(2 * POOLS)]
     pools = tuple(f"{name}=10.{number // 256}.{number % 256}.0/24" for number, name in enumerate(names))
     with ExitStack() as stack:
@@ -39,7 +39,7 @@ def test_each_pool_is_in_each_answer_once(tmp_path: Path) -> None:
 
 
 def test_a_long_list_has_all_allocations_with_their_ends(tmp_path: Path) -> None:
-    """They are sorted by key."""
+    """A long list contains all allocations with their expiry times, sorted by key."""
     with daemons.alone(tmp_path) as daemon:
         daemons.start(daemon)
         daemon.terminate()

@@ -89,7 +89,7 @@ class Script:
         return self.on_packet(packet.decode())
 
     def request(self, request_id: int, request: object, now: float) -> tuple[Effect, ...]:
-        """Records a request, and returns the effects that the test has set. By default, this is an answer."""
+        """Records a request, and returns the effects that the test has set, by default a reply."""
         assert request == REQUEST
         self._note(f"request {request_id}", now)
         return self.on_request(request_id)
@@ -376,7 +376,7 @@ async def test_a_request_is_answered_once(performer: Performer) -> None:
 
 
 async def test_each_asker_gets_its_own_answer(performer: Performer) -> None:
-    """Each client gets the answer to its own request, in whatever order the node replies."""
+    """Each client gets the response to its own request, in whatever order the node replies."""
     waiting: list[int] = []
 
     def answer_in_reverse(number: int) -> tuple[Effect, ...]:
@@ -395,7 +395,7 @@ async def test_each_asker_gets_its_own_answer(performer: Performer) -> None:
 
 @pytest.mark.parametrize("durability", list(Durability))
 async def test_nothing_is_said_before_it_is_remembered(performer: Performer, durability: Durability) -> None:
-    """Records are written before later packets and answers of the same input are sent."""
+    """Records are written before later packets and responses of the same input are sent."""
     performer.script.on_packet = lambda _text: (persist("a", durability), send("s"), REPORT)
     performer.deliver("p")
     performer.start()
@@ -557,7 +557,7 @@ async def test_a_node_is_made_anew(performer: Performer) -> None:
 
 
 async def test_who_waits_for_a_life_that_ends_is_told(performer: Performer) -> None:
-    """Clients get the answer None if the new identity does not know their requests."""
+    """Waiting clients get None if the node's new identity does not know their requests."""
     end = (persist("end", Durability.HOST), Restart(UNSEALED))
     performer.script.on_packet = lambda text: end if text == "end" else (send(text),)
     performer.script.on_request = lambda number: () if number == 1 else (Reply(number, ANSWER),)
@@ -575,7 +575,7 @@ async def test_who_waits_for_a_life_that_ends_is_told(performer: Performer) -> N
 
 @pytest.mark.parametrize("durability", list(Durability))
 async def test_a_disk_that_refuses_ends_everything(batcher: Performer, durability: Durability) -> None:
-    """After a failed write, no effect of the batch happens, and no client gets an answer."""
+    """After a failed write, no effect of the batch is performed, and no client gets a response."""
     batcher.refuse()
     batcher.script.on_packet = lambda _text: (send("early"), persist("a", durability), send("late"), REPORT)
     number = await batcher.ask()
@@ -600,7 +600,7 @@ async def test_a_node_can_end_its_daemon(performer: Performer) -> None:
 
 
 async def test_who_waits_when_it_ends_is_told(performer: Performer) -> None:
-    """Waiting clients get the answer None when the daemon stops."""
+    """Waiting clients get None when the daemon stops."""
     performer.script.on_request = lambda _number: ()
     number = await performer.ask()
     performer.start()

@@ -26,7 +26,7 @@ def chosen_by(me: str, names: list[str], dead: str = "") -> set[str]:
 
 @pytest.mark.parametrize("count", [1, 2, 7, 8, 9, 10, 50])
 def test_each_node_tries_a_few_others_and_is_tried_by_them(count: int) -> None:
-    """In a small cluster these are all."""
+    """Each node probes a few others and is probed by them. In a small cluster, it probes all of them."""
     names = [f"n{number:03}" for number in range(count)]
     targets = {name: chosen_by(name, names) for name in names}
 
@@ -35,12 +35,12 @@ def test_each_node_tries_a_few_others_and_is_tried_by_them(count: int) -> None:
 
 
 def test_a_node_that_is_off_is_not_tried() -> None:
-    """So it delays nothing."""
+    """A node that is down is not probed, so it delays nothing."""
     assert {"c"} == chosen_by("a", ["a", "b", "c"], dead="b")
 
 
 def test_members_without_addresses_are_skipped_with_the_reason() -> None:
-    """Their silence would otherwise look like a broken network."""
+    """Members without addresses are skipped with a reason, or they would look like a broken network."""
     ready = NodeNetwork(routes=True, addresses=("10.32.0.1",))
     networks = {"me": ready, "new": ready, "old": None, "plain": NodeNetwork()}
     answers = tuple(

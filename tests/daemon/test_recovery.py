@@ -54,7 +54,11 @@ def recovered(records: Sequence[Record]) -> tuple[Record, ...]:
 
 
 def test_the_identity_is_replaced() -> None:
-    """The new one is later even than one from the future, keeps name and machine, and is not admitted."""
+    """
+    The new identity is newer than the stored one, even if that is from the future.
+
+    It keeps the name and the machine, and is not admitted.
+    """
     future = Peer("node-1", 1 << 62)
 
     (identity,) = recovered([Identity(future, "machine"), Admitted(1), RosterEntry(OTHER)])
@@ -65,7 +69,11 @@ def test_the_identity_is_replaced() -> None:
 
 
 def test_allocations_return_from_unacknowledged_grants() -> None:
-    """A stored allocation takes precedence, so no address ends up with two keys."""
+    """
+    Allocations are recovered from unacknowledged grants.
+
+    A stored allocation takes precedence, so no address ends up with two keys.
+    """
     run, stored = Run(0, 9, Token(0, 1), OTHER, ME), Leased(allocation("stored", 1), "boot")
     sent = (allocation("sent", 2), allocation("same address", 1))
     grant = PendingGrant(1, OTHER, RingId("default", Family.V4), (run,), allocations=sent)
@@ -75,7 +83,7 @@ def test_allocations_return_from_unacknowledged_grants() -> None:
 
 
 def test_a_record_of_a_later_release_stops_the_recovery() -> None:
-    """Only that release can tell whether the record must be kept."""
+    """A record from a later release stops the recovery, because only that release knows if it is needed."""
     body = b"\x92\x63\x01"
     with pytest.raises(OtherReleaseError):
         recover(Salvage(((b"New", b"", b"\x01" + codec._record_digest(body) + body),), 0))
@@ -83,7 +91,7 @@ def test_a_record_of_a_later_release_stops_the_recovery() -> None:
 
 @pytest.mark.slow
 def test_a_crash_at_any_step_loses_nothing(tmp_path: Path) -> None:
-    """The next start has the allocation from the WAL, a new identity, and exactly one finding."""
+    """After a crash at any step, the next start has the WAL's allocation, a new identity, and one finding."""
     record, source = Leased(allocation("web", 1)), tmp_path / "db"
     store = Store.open(source).store
     store.write([Persist((Identity(ME), record), (), Durability.HOST)])

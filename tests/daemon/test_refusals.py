@@ -35,7 +35,7 @@ class Scene:
 
 
 def test_a_typo_is_no_problem() -> None:
-    """Neither is a burst of retries that ends within seconds."""
+    """Neither a single rejected request nor a burst of retries that ends within seconds is reported."""
     scene = Scene()
     scene.refuse(0, 1, 2, 3)
 
@@ -44,7 +44,11 @@ def test_a_typo_is_no_problem() -> None:
 
 
 def test_repeated_refusals_are_reported_until_the_client_is_served() -> None:
-    """The success of other clients does not hide them, and the client may succeed in another place."""
+    """
+    Repeated rejections are reported until that client is served, from any pool.
+
+    The success of other clients does not hide them.
+    """
     scene = Scene()
     scene.refuse(0, 15, 30)
     scene.now = 31
@@ -59,7 +63,7 @@ def test_repeated_refusals_are_reported_until_the_client_is_served() -> None:
 
 
 def test_retries_under_new_names_are_reported_until_they_stop() -> None:
-    """Outside Kubernetes, each attempt has another container ID."""
+    """Retries under new names are reported, because outside Kubernetes each has a new container ID."""
     scene = Scene()
     for number in range(1000):
         scene.refuse(number / 20, client=f"container {number}")
@@ -69,7 +73,7 @@ def test_retries_under_new_names_are_reported_until_they_stop() -> None:
 
 
 def test_more_clients_than_the_limit_are_reported_until_they_are_served() -> None:
-    """They retry in turn, so each is evicted before its next attempt."""
+    """Clients beyond the tracking limit are reported, although each is evicted before its next attempt."""
     scene = Scene()
     clients = [f"pod a/{number}" for number in range(CLIENTS_MAX + 10)]
     for now in range(0, 35, 5):
@@ -83,7 +87,7 @@ def test_more_clients_than_the_limit_are_reported_until_they_are_served() -> Non
 
 
 def test_one_refusal_suffices_for_a_full_range() -> None:
-    """The finding ends as soon as the range serves any client."""
+    """One rejection from a full range causes a finding, which ends as soon as the range serves any client."""
     scene = Scene()
     scene.refuse(0, reason="exhausted")
 
@@ -94,7 +98,11 @@ def test_one_refusal_suffices_for_a_full_range() -> None:
 
 
 def test_an_oversized_block_is_reported_only_if_the_client_retries() -> None:
-    """Its reason is `exhausted` too, but the pool may be empty."""
+    """
+    A request for an oversized block is reported only if the client retries.
+
+    Its reason is also `exhausted`, but the pool may be empty.
+    """
     scene = Scene()
     refusal = Refusal(Reason.EXHAUSTED, f"pool p has no block of 512 addresses. {OVERSIZED}")
     found = []
@@ -107,7 +115,11 @@ def test_an_oversized_block_is_reported_only_if_the_client_retries() -> None:
 
 
 def test_the_controller_and_dry_runs_are_ignored() -> None:
-    """The controller tries addresses in turn, and reports its objects itself."""
+    """
+    Rejections of dry runs and of the controller's requests are ignored.
+
+    The controller tries addresses in turn, and reports its unserved objects itself.
+    """
     tracker = RefusalTracker()
     for request in (Allocate("service/a/b"), Allocate("claim/a/b"), Allocate("vm", dry_run=True)):
         tracker.note_answer(request, Refusal(Reason.EXHAUSTED, "full"))
@@ -116,7 +128,7 @@ def test_the_controller_and_dry_runs_are_ignored() -> None:
 
 
 def test_findings_are_bounded() -> None:
-    """Clients choose the names, and the findings must fit into packets."""
+    """Findings have a bounded size, because clients choose the names and the findings must fit in packets."""
     scene = Scene()
     for number in range(2 * GROUPS_MAX):
         request = Allocate("k" * 512, wants=(Want(pools=(f"p{number}",)),))
@@ -129,7 +141,7 @@ def test_findings_are_bounded() -> None:
 
 
 def test_one_refusal_of_a_full_pool_is_left_to_its_own_finding() -> None:
-    """A script that fills a pool on purpose still passes a local `check`."""
+    """One rejection from a full pool is not reported here, so filling a pool passes a local `check`."""
     now = [0.0]
     tracker = RefusalTracker(lambda: now[0])
     tracker.note_answer(Allocate("k"), Refusal(Reason.EXHAUSTED, "pool tiny is full (1 of 1 in use)."))

@@ -59,7 +59,7 @@ class Node:
     """Whether all changes of pools are refused."""
 
     async def ask(self, request: Request) -> Response:
-        """Returns an answer after a moment."""
+        """Returns a response after a short delay."""
         await asyncio.sleep(0)
         match request:
             case GetStatus() | SetJoin() | SetInit():
@@ -173,7 +173,7 @@ async def test_warnings_are_logged(place: Place) -> None:
 
 
 async def test_the_same_again_changes_nothing(place: Place) -> None:
-    """This also holds for two reloads at once."""
+    """Reloading an unchanged configuration changes nothing, even with two concurrent reloads."""
     place.said |= {"pool": [P, {"name": "q", "ranges": ["10.1.0.0/24"]}], "log_level": "error"}
 
     first, second = await asyncio.gather(place.reloader.reload(), place.reloader.reload())
@@ -199,7 +199,7 @@ async def test_a_new_pool_brings_its_network_along(place: Place) -> None:
 
 @pytest.mark.parametrize(("last", "decisions"), [("r", [3, 1]), ("no", [1, 1, 1])])
 async def test_new_pools_are_made_together(place: Place, last: str, decisions: list[int]) -> None:
-    """One decision creates all of them. If one is impossible, the others are created one by one."""
+    """One decision creates all new pools. If one of them is impossible, the others are created one by one."""
     place.said["pool"] = [{**P, "manual": True}] + [
         {"name": name, "ranges": [f"10.{at}.0.0/24"]} for at, name in enumerate(("a", "b", last), 1)
     ]
@@ -278,7 +278,11 @@ async def test_a_change_by_a_command_outlives_a_reload(place: Place) -> None:
 
 
 async def test_only_an_edited_pool_needs_a_quorum_to_be_unchanged(tmp_path: Path) -> None:
-    """The daemon's pool may be stale, so an edit that matches it is no proof, however often it is applied."""
+    """
+    Only an edited pool needs a quorum to confirm that it is unchanged.
+
+    The daemon's copy may be stale, so an edit that matches it proves nothing, however often it is applied.
+    """
     place = Place(tmp_path, pool=[P])
     place.node.pools["p"], place.node.refuses = parse_pool(P), True
 
@@ -295,7 +299,7 @@ async def test_only_an_edited_pool_needs_a_quorum_to_be_unchanged(tmp_path: Path
 
 
 async def test_a_pool_that_cannot_be_merged_is_refused(place: Place) -> None:
-    """The result has the reason, and the other pools are changed."""
+    """A pool that cannot be merged is rejected with a reason, and the other pools are still changed."""
     place.node.pools["p"] = patched(place.node.pools["p"], {"gateway": "10.0.0.1"})
     place.said["pool"] = [
         {"name": "p", "ranges": ["10.0.0.128/25"]},
@@ -310,7 +314,7 @@ async def test_a_pool_that_cannot_be_merged_is_refused(place: Place) -> None:
 
 
 async def test_pools_of_flags_are_changed_by_no_reload(place: Place) -> None:
-    """Only the current pools count. The result names a pool that no longer exists."""
+    """A reload does not change pools that come from flags. The result names any that no longer exist."""
     place.flags = ("p=10.0.0.0/25", "gone=10.9.0.0/24")
     before = dict(place.node.pools)
 
@@ -324,7 +328,7 @@ async def test_pools_of_flags_are_changed_by_no_reload(place: Place) -> None:
 
 
 async def test_a_preview_changes_nothing(place: Place) -> None:
-    """The result has each key that a reload would change."""
+    """A preview changes nothing, and lists each setting that a reload would change."""
     place.node.pools["r"] = parse_pool({"name": "r", "ranges": ["10.3.0.0/24"]})
     place.said |= {"log_level": "debug", "preset": "wan"}
     place.said["pool"] = [
@@ -373,7 +377,7 @@ def _no_keys(place: Place) -> None:
 async def test_if_anything_is_wrong_nothing_is_changed(
     place: Place, spoil: Callable[[Place], None], count: int
 ) -> None:
-    """The client and the log get all errors at once."""
+    """An invalid configuration changes nothing, and the client and the log get all its errors together."""
     before = place.reloader.running
     place.said["pool"] = [{**P, "manual": True}]
     spoil(place)

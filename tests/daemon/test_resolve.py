@@ -1,4 +1,4 @@
-"""Resolving names: at once if possible, otherwise in the background, with limits."""
+"""Resolving names: immediately if possible, otherwise in the background, with limits."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ async def _until(condition: Callable[[], bool]) -> None:
 async def test_numeric_hosts_take_no_detour(
     family: socket.AddressFamily, host: str, expected: str | None
 ) -> None:
-    """A numeric host is answered at once without a look-up. In the other family, the answer is None."""
+    """A numeric host is resolved immediately without a lookup, or to None if it is of the other family."""
     names = _Names()
 
     assert [expected] == _at_once(Resolver(family, names), host)

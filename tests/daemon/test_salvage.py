@@ -91,7 +91,7 @@ def test_an_incomplete_commit_is_ignored(tmp_path: Path) -> None:
 def test_damage_outside_of_rows_loses_nothing(
     tmp_path: Path, whole: bytes, offset: int, content: bytes
 ) -> None:
-    """SQLite cannot read these files, although all their rows are intact."""
+    """No rows are lost if SQLite cannot read a file because of damage outside its rows."""
     damaged = whole[:offset] + content + whole[offset + len(content) :]
 
     assert 0 == missing_after_opening(tmp_path / "db", damaged)
@@ -112,7 +112,11 @@ def with_last_link(content: bytes, page: int) -> bytes:
 
 
 def test_a_wrong_link_loses_no_rows(tmp_path: Path) -> None:
-    """It may lead to a free page or to the other table. Deleted rows never return without a report."""
+    """
+    A wrong page link, to a free page or the other table, loses no rows.
+
+    Deleted rows never return without a report.
+    """
     store = fill(path := tmp_path / "db")
     name = NameRecord(RingId("default", Family.V4), Range(1, 2), Token(0, 0))
     store.write([Persist((StoredName(name),), (), Durability.HOST)])
@@ -127,7 +131,7 @@ def test_a_wrong_link_loses_no_rows(tmp_path: Path) -> None:
 
 
 def test_a_link_that_skips_a_level_loses_no_rows(tmp_path: Path) -> None:
-    """The keys that the root still leads to are in order."""
+    """A link that skips a tree level loses no rows, although the keys that remain reachable are in order."""
     store = Store.open(path := tmp_path / "db").store
     store.write([Persist((ME, *map(leased, range(3000))), (), Durability.HOST)])
     store.close()
@@ -141,7 +145,7 @@ def test_a_link_that_skips_a_level_loses_no_rows(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("noise", [False, True], ids=["zeros", "noise"])
 def test_a_destroyed_page_loses_only_its_own_rows(tmp_path: Path, whole: bytes, *, noise: bool) -> None:
-    """This also holds for the root, which links to all other pages."""
+    """A destroyed page loses only its own rows, even if it is the root, which links to all other pages."""
     page = random.Random(1).randbytes(PAGE_BYTES) if noise else bytes(PAGE_BYTES)
     for start in range(0, len(whole), PAGE_BYTES):
         damaged = whole[:start] + page + whole[start + PAGE_BYTES :]
@@ -150,14 +154,14 @@ def test_a_destroyed_page_loses_only_its_own_rows(tmp_path: Path, whole: bytes, 
 
 
 def test_a_truncated_store_keeps_its_first_pages(tmp_path: Path, whole: bytes) -> None:
-    """The missing pages count as lost."""
+    """A truncated store keeps the rows of its first pages, and the missing pages count as lost."""
     assert 0 < missing_after_opening(tmp_path / "db", whole[: 6 * PAGE_BYTES + 100]) < len(KEPT)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_a_flipped_bit_loses_little(tmp_path: Path, whole: bytes, seed: int) -> None:
-    """It costs at most one allocation, unless it changes the number of rows of a page."""
+    """A flipped bit loses at most one allocation, unless it changes the row count of a page."""
     rng = random.Random(seed)
     for attempt in range(60):
         place = rng.randrange(rng.choice((24, PAGE_BYTES)))  # the headers of pages matter most

@@ -40,7 +40,7 @@ def test_an_interrupted_move_is_completed(tmp_path: Path) -> None:
 
 
 def test_a_failed_move_is_an_error(tmp_path: Path) -> None:
-    """The daemon must not start with the state."""
+    """A failed move is an error, because the daemon must not start with the old state."""
     (tmp_path / "set-aside").touch()
 
     with pytest.raises(StorageError, match="cannot move the daemon's state"):

@@ -14,7 +14,7 @@ from weaveipam.errors import ConfigError
 
 
 def test_a_unix_socket_is_made_with_its_directory(tmp_path: Path) -> None:
-    """Its directory is created, and only the owner can use the socket."""
+    """A Unix socket is created together with its directory, and only the owner can use it."""
     path = tmp_path / "a" / "b" / "api.sock"
     made = listen_unix(path)
     made.socket.close()
@@ -88,7 +88,11 @@ def test_a_bound_address_is_where_peers_reach_it(bound: Endpoint) -> None:
 
 
 def test_behind_a_wildcard_it_is_the_address_towards_the_peers() -> None:
-    """The address is the one towards the first numeric peer of the same family. Names are not resolved."""
+    """
+    With a wildcard `bind`, the route to the first numeric peer of the same family selects the address.
+
+    Names are not resolved.
+    """
     join = [Endpoint("no-such-name.invalid", 1), Endpoint("::1", 1), Endpoint("127.0.0.9", 1)]
 
     assert Endpoint("127.0.0.1", 7) == reachable(Endpoint("0.0.0.0", 7), join)  # noqa: S104 - not bound here

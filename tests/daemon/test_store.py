@@ -253,7 +253,7 @@ def reopened(path: Path) -> tuple[Record, ...]:
 
 
 class TestSqliteStore:
-    """The behaviour of the real store alone."""
+    """Behaviour that is specific to the real store."""
 
     def test_makes_directories(self, tmp_path: Path) -> None:
         """Missing directories are created, and other users cannot enter them."""
@@ -537,7 +537,7 @@ class TestOptionalRecords:
         return set(opened.records)
 
     def test_are_skipped_and_kept_by_other_releases(self, path: Path) -> None:
-        """They are back after a downgrade and an upgrade, and can be deleted."""
+        """Other releases skip and keep optional records, which return after an upgrade and can be deleted."""
         self.run(path, self.KNOWN, put(*RECORDS))
         body = b"\x92\x63\x01"
         value = f"x'01{(codec._record_digest(body) + body).hex()}'"
@@ -549,7 +549,11 @@ class TestOptionalRecords:
         assert self.run(path, self.KNOWN) == set(RECORDS[:-1])
 
     def test_pass_to_a_new_identity_only_in_a_release_that_knows_them(self, path: Path) -> None:
-        """Another release could not delete those that belong to the old identity."""
+        """
+        Optional records carry over to a new identity only in a release that knows their kind.
+
+        Another release could not delete those that belong to the old identity.
+        """
         second, third, fourth = (put(Identity(Peer(ME.name, number))) for number in (8, 9, 10))
         self.run(path, self.KNOWN, put(*RECORDS), second)
 
@@ -559,7 +563,7 @@ class TestOptionalRecords:
         assert self.COOLING not in self.run(path, self.KNOWN)
 
     def test_are_checked_for_damage(self, path: Path) -> None:
-        """The store is set aside, as with other records."""
+        """A damaged optional record causes the store to be set aside, as any other damaged record does."""
         self.run(path, self.KNOWN, put(*RECORDS))
         execute("UPDATE optional_records SET kind = 'x'")(path)
         opened = Store.open(path, self.KNOWN)
@@ -838,7 +842,7 @@ def with_damaged_log(tmp_path: Path, damage: Callable[[bytearray], None]) -> Ope
     "offset", [*range(8, 32, 4), *(32 + 8 * FRAME_BYTES + at for at in range(0, 32, 4))], ids=str
 )
 def test_a_flipped_bit_before_the_last_commit_is_a_loss(tmp_path: Path, offset: int) -> None:
-    """The bit can be in any field of the WAL's header or of a frame's header, or in a page."""
+    """A flipped bit before the last commit is reported as a loss, in any header field or page of the WAL."""
 
     def flip(log: bytearray) -> None:
         log[offset] ^= 1
@@ -848,7 +852,7 @@ def test_a_flipped_bit_before_the_last_commit_is_a_loss(tmp_path: Path, offset: 
 
 @pytest.mark.parametrize(("start", "size"), [(-512, 512), (-2048, 512), (4 * 4096, 4096)])
 def test_what_a_power_cut_leaves_is_no_loss(tmp_path: Path, start: int, size: int) -> None:
-    """A sector of the last commit was not written, or a block among commits that were not synced."""
+    """An unwritten sector of the last commit, or block among unsynced commits, is not reported as a loss."""
 
     def leave_unwritten(log: bytearray) -> None:
         at = start % len(log)

@@ -164,7 +164,7 @@ async def test_packets_share_a_connection_and_keep_their_order(cluster: _Cluster
 
 
 async def test_each_side_sends_on_its_own_connection(cluster: _Cluster) -> None:
-    """An answer uses a connection that the answering side has opened."""
+    """A reply uses a connection that the replying side has opened."""
     mine, theirs = await cluster.node(), await cluster.node()
 
     mine.streams.send(b"question", theirs.address)
@@ -216,7 +216,7 @@ async def test_nobody_listening_costs_the_packets_and_nothing_else(cluster: _Clu
 
 
 async def test_connecting_takes_a_limited_time(cluster: _Cluster, cleanup: ExitStack) -> None:
-    """A connection attempt without an answer ends after `connect_s`."""
+    """A connection attempt that gets no response ends after `connect_s`."""
     mute = cleanup.enter_context(socket.socket(socket.AF_INET, socket.SOCK_STREAM))
     mute.bind(("127.0.0.1", 0))
     mute.listen(0)
@@ -493,7 +493,7 @@ async def test_the_outgoing_connection_longest_unused_makes_room(
 async def test_a_packet_to_many_peers_reaches_more_than_are_kept(
     cluster: _Cluster, cleanup: ExitStack
 ) -> None:
-    """Only above `busy_max` does the oldest connection lose its packet."""
+    """A packet can reach more peers than `outgoing_max`. Only above `busy_max` is the oldest one dropped."""
     mine = await cluster.node(StreamLimits(outgoing_max=2, busy_max=5))
     listeners = [cleanup.enter_context(_listener()) for _ in range(6)]
     for listener in listeners:

@@ -10,7 +10,7 @@ from weaveipam.daemon.tasks import run_beside
 
 
 async def test_a_failure_is_logged_at_once() -> None:
-    """The log gets the name of the task while the daemon still runs."""
+    """A task's failure is logged immediately with the task's name, while the daemon is still running."""
     loop = asyncio.get_running_loop()
     logged: asyncio.Future[str] = loop.create_future()
     loop.set_exception_handler(lambda _, context: logged.set_result(context["message"]))
@@ -24,7 +24,7 @@ async def test_a_failure_is_logged_at_once() -> None:
 
 
 async def test_a_task_ends_with_its_stack() -> None:
-    """It has ended before earlier parts of the stack close, such as the client that it uses."""
+    """A task ends before earlier entries of its exit stack close, such as the client that it uses."""
     started, ended = asyncio.Event(), list[str]()
 
     async def work() -> None:

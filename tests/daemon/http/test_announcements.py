@@ -1,4 +1,4 @@
-"""The route for the addresses of Services, on a daemon without Kubernetes."""
+"""The route for Service addresses, on a daemon without Kubernetes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def asker() -> AsyncIterator[Any]:
 
 @pytest.mark.parametrize("links", ["none", "10.0.0.0/24,fd00::/64;10.1.0.0/24"])
 async def test_there_are_no_services(asker: Any, links: str) -> None:
-    """The answer says why, and stays the same."""
+    """Without Kubernetes, the response lists no addresses, explains why, and never changes."""
     first = await (await asker.get(PATH, params={"links": links})).json()
     second = await (await asker.get(PATH, params={"after": first["version"], "wait": "0.01"})).json()
 
@@ -35,7 +35,7 @@ async def test_there_are_no_services(asker: Any, links: str) -> None:
 
 
 async def test_wrong_links(asker: Any) -> None:
-    """The refusal names the value."""
+    """An invalid `links` parameter is rejected with an error that quotes its value."""
     response = await asker.get(PATH, params={"links": "eth0"})
 
     assert (400, True) == (response.status, "eth0" in (await response.json())["detail"])
@@ -43,5 +43,5 @@ async def test_wrong_links(asker: Any) -> None:
 
 @pytest.mark.parametrize(("body", "status"), [("{}", 200), ("[", 400), ('{"gateways": ["x"]}', 400)])
 async def test_reports(asker: Any, body: str, status: int) -> None:
-    """One that cannot be read is refused."""
+    """A posted report is accepted only if it can be parsed."""
     assert status == (await asker.post(PATH, data=body)).status

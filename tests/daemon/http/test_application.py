@@ -80,11 +80,7 @@ BLUE = Pool("q", "blue", (PoolRange(Family.V4, Range(0, 256), 24),))
 
 
 class Daemon:
-    """
-    Answers each class of request with a fixed answer, and records the requests.
-
-    The key `wait` gets none.
-    """
+    """Records requests and returns a fixed response per request class. The key `wait` gets no response."""
 
     def __init__(self) -> None:
         self.asked: list[Request] = []
@@ -95,7 +91,7 @@ class Daemon:
         self.pools = tuple(PoolUse(pool, 256, 256, 0, 0, 0) for pool in (DUAL, BLUE))
 
     async def ask(self, request: Request) -> Response:  # noqa: C901, PLR0912 - a table
-        """Returns the answer for this class of request."""
+        """Returns the response for this class of request."""
         self.asked.append(request)
         if self.stopping:
             return Refusal(Reason.NOT_READY, "the daemon is stopping")
@@ -219,7 +215,7 @@ async def test_each_get_is_one_request(api: Api, path: str, request_: Request) -
 
 
 async def test_a_check_first_inspects_the_network(api: Api) -> None:
-    """So it shows the present."""
+    """A check inspects the network first, so that its findings are current."""
     await api.get("/v1/check")
 
     first, last = api.daemon.asked
@@ -241,7 +237,7 @@ class Watched(tuple[PoolUse, ...]):
 
 @pytest.mark.parametrize("path", ["/v1/status", "/v1/pools"])
 async def test_pools_are_converted_in_a_thread(api: Api, path: str) -> None:
-    """Thousands of ranges take seconds, and other clients wait for the event loop."""
+    """Pools are converted off the event loop, because thousands of ranges would block it for seconds."""
     Watched.readers.clear()
     api.daemon.pools = Watched(api.daemon.pools)
     await api.get(path)
@@ -268,7 +264,7 @@ async def test_the_ring_of_a_network_or_family(api: Api, query: str, rings: list
 
 
 async def test_an_unknown_ring_is_not_found(api: Api) -> None:
-    """A network without pools is a problem, and not an empty list."""
+    """Requesting the ring of a network without pools returns an error, not an empty list."""
     assert (404, "not-found", "there is no such ring") == await api.problem("GET", "/v1/ring?network=nowhere")
 
 
@@ -276,7 +272,7 @@ async def test_an_unknown_ring_is_not_found(api: Api) -> None:
     "key", ["k", "cni/net/id/eth0", "a b", "100%", "a%2Fb", "..", "ä/ö", "?x#y", "a//b", "/"]
 )
 async def test_any_key_can_be_released_and_looked_up(api: Api, key: str) -> None:
-    """A path can contain any key."""
+    """Any key can be used in a path, to look up or release its allocation."""
     async with api.client.delete(_url(f"/v1/allocations/{quote(key, safe='')}")) as response:
         assert response.status == 200
     await api.get(f"/v1/lookup/{quote(key, safe='')}")
@@ -296,7 +292,7 @@ async def test_any_key_can_be_released_and_looked_up(api: Api, key: str) -> None
 async def test_a_removal_reaches_the_daemon(
     api: Api, path: str, body: bytes, request_: RemovePeers | ReplaceElectors
 ) -> None:
-    """The name in the path and those in the body are removed together. The answer is the progress."""
+    """The members in the path and in the body are removed together, and the response shows the progress."""
     async with api.client.post(_url(path), data=body) as response:
         assert response.status == 200
         assert (await response.json())["decisions"] == 1
@@ -305,7 +301,7 @@ async def test_a_removal_reaches_the_daemon(
 
 
 async def test_networks_are_created_and_deleted(api: Api) -> None:
-    """Both requests wait as long as their parameter says."""
+    """Requests that create or delete a network reach the node with the wait time that they specify."""
     async with api.client.post(_url("/v1/networks"), json={"name": "red"}) as response:
         assert {"name": "red", "exists": True} == await response.json()
     async with api.client.delete(_url("/v1/networks/red?wait=3")) as response:
@@ -320,7 +316,7 @@ async def test_networks_are_created_and_deleted(api: Api) -> None:
     [(b"[]", "expected an object"), (b"{}", "name:"), (b'{"name": "a/b"}', "a/b"), (b'{"nam": "x"}', "nam")],
 )
 async def test_a_network_needs_a_name(api: Api, body: bytes, said: str) -> None:
-    """Other bodies are refused without a request to the node."""
+    """A request to create a network without a name is rejected before it reaches the node."""
     status, kind, detail = await api.problem("POST", "/v1/networks", body)
 
     assert (400, "invalid", True, []) == (status, kind, said in detail, api.daemon.asked)
@@ -368,7 +364,7 @@ async def test_an_allocation_is_answered(api: Api) -> None:
 async def test_refusals_are_problem_documents(
     api: Api, method: str, path: str, body: bytes | None, status: int, kind: str, said: str
 ) -> None:
-    """Each has a stable type, and a sentence that names the problem."""
+    """Each error response is a problem document with a stable type and a sentence that describes it."""
     found = await api.problem(method, path, body)
 
     assert (status, kind) == found[:2]
@@ -396,7 +392,7 @@ async def test_invalid_http_is_not_logged(api: Api, caplog: pytest.LogCaptureFix
 
 
 async def test_a_bug_is_a_sentence_for_the_client_and_a_trace_for_the_log(api: Api) -> None:
-    """The client sees no details, and the loop's handler gets the exception."""
+    """On an unexpected exception, the client sees no details, and the loop's handler gets the exception."""
     seen: list[dict[str, Any]] = []
     asyncio.get_running_loop().set_exception_handler(lambda _, context: seen.append(context))
 
@@ -417,7 +413,7 @@ async def test_hanging_up_cancels_the_request(api: Api) -> None:
 
 
 async def test_a_conflict_is_resolved(api: Api) -> None:
-    """The body becomes one request, and the answer has its sentence."""
+    """Resolving a conflict sends one request to the node, and the response contains the node's message."""
     body = {"range": "10.0.0.8/29", "owner": "n2", "network": "blue"}
     async with api.client.post(_url("/v1/conflicts/resolve"), json=body) as response:
         document = await response.json()
@@ -428,7 +424,7 @@ async def test_a_conflict_is_resolved(api: Api) -> None:
 
 
 async def test_a_leave_is_begun_and_cancelled(api: Api) -> None:
-    """POST begins it, DELETE cancels it, and both return the progress."""
+    """POST starts a leave, DELETE cancels it, and both return the progress."""
     for method, request_ in (("POST", Leave()), ("DELETE", Stay())):
         async with api.client.request(method, _url("/v1/leave")) as response:
             assert response.status == 200
@@ -458,7 +454,7 @@ async def test_keys_are_changed(api: Api) -> None:
 
 
 async def test_a_key_is_not_repeated(api: Api) -> None:
-    """The message about a wrong key does not contain the key."""
+    """The error message for an invalid encryption key does not contain the key."""
     for body in (b'{"key": 123456}', b'{"key": ""}', b'{"kez": "c2VjcmV0"}', b"[]"):
         status, _, detail = await api.problem("POST", "/v1/keyring/keys", body)
         assert 400 == status
@@ -467,7 +463,7 @@ async def test_a_key_is_not_repeated(api: Api) -> None:
 
 
 async def test_keys_are_not_changed_over_tcp() -> None:
-    """A key would be sent over a network unencrypted."""
+    """Encryption keys cannot be changed over TCP, because they would cross the network unencrypted."""
     daemon = Daemon()
     listening = socket.create_server(("127.0.0.1", 0))
     port = listening.getsockname()[1]
@@ -500,7 +496,7 @@ async def test_a_daemon_that_stops_is_not_ready(api: Api, method: str, path: str
 
 
 async def test_metrics_are_prometheus_text(api: Api) -> None:
-    """The answer has the text format of Prometheus."""
+    """Metrics are served in the Prometheus text format."""
     async with api.client.get(_url("/metrics")) as response:
         assert response.headers["Content-Type"].startswith("text/plain; version=")
         assert "weaveipam_up 1\n" == await response.text()

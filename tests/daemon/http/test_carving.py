@@ -30,7 +30,7 @@ class Daemon:
     made: list[str] = field(default_factory=list)
 
     async def ask(self, request: Request) -> Response:
-        """Answers as the node would."""
+        """Responds as the node would."""
         match request:
             case GetPools():
                 return PoolList((PoolUse(HELD, 64, 64, 0, 0, 0),))
@@ -61,7 +61,7 @@ async def daemon() -> Daemon:
 async def test_another_block_is_found_if_the_first_is_taken(
     daemon: Daemon, client: aiohttp.ClientSession, given_away: int, status: int, blocks: int
 ) -> None:
-    """Each block is found with a dry run. After some attempts the request is refused."""
+    """If the block that a dry run found has been taken, another is tried, up to a limit of attempts."""
     daemon.given_away = given_away
     body = {"name": "q", "ranges": "/26", "selector": "a=b", "vlan": 7}
     async with client.post("/v1/pools?wait=3", json=body) as response:
@@ -77,7 +77,7 @@ async def test_another_block_is_found_if_the_first_is_taken(
 async def test_an_existing_pool_keeps_its_block(
     daemon: Daemon, client: aiohttp.ClientSession, length: int, block: str
 ) -> None:
-    """A repeated request searches no block. Another length gives another pool, which the node refuses."""
+    """Repeating a request does not search for a new block. The node rejects a different prefix length."""
     body = {"name": "held", "ranges": [f"/{length}"], "parent": "top"}
     async with client.post("/v1/pools", json=body) as response:
         assert 200 == response.status, await response.text()

@@ -1,4 +1,4 @@
-"""The changes of pools, at a real daemon."""
+"""The feed of pool changes, with a real daemon."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from support.lone_daemon import lone_daemon
 
 @pytest.mark.slow
 def test_a_client_gets_the_pools_that_have_changed(tmp_path: Path) -> None:
-    """It gets all pools at first, after a restart, and for a position that is made up."""
+    """A client gets the changed pools, or all pools at first, after a restart, or for an invalid position."""
     with lone_daemon(tmp_path, "a=10.1.0.0/24", "b=10.2.0.0/24", "c=10.3.0.0/24") as daemon:
 
         def read(query: str) -> tuple[tuple[list[str], list[str], bool], Any]:

@@ -35,7 +35,7 @@ class Daemon:
         """A member whose answer is a bug."""
 
     async def ask(self, request: Request) -> Response:
-        """Returns the answer for this class of request."""
+        """Returns the response for this class of request."""
         match request:
             case GetAllocations():
                 return Allocations(())
@@ -80,13 +80,13 @@ def daemon() -> Daemon:
 
 
 async def ask(client: aiohttp.ClientSession, path: str) -> Any:
-    """The document that answers a request."""
+    """Returns the response document for a request."""
     async with client.get(f"/v1/cluster/{path}") as answer:
         return await answer.json(content_type=None)
 
 
 async def test_all_members_are_listed(client: aiohttp.ClientSession, daemon: Daemon) -> None:
-    """A member that cannot be asked any more, after the answer has begun, is named in it."""
+    """The response lists all members, and reports any that become unreachable after it has started."""
     daemon.gone = "n18"
 
     document = await ask(client, "allocations")
@@ -101,14 +101,14 @@ async def test_all_members_are_listed(client: aiohttp.ClientSession, daemon: Dae
 
 
 async def test_an_unknown_member_is_refused(client: aiohttp.ClientSession, daemon: Daemon) -> None:
-    """The answer has not begun, so it can still be a refusal."""
+    """An unknown member is rejected with an error status, because the response has not started yet."""
     daemon.gone = "nope"
 
     assert (await ask(client, "allocations?node=nope"))["type"] == "not-found"
 
 
 async def test_an_answer_with_an_error_ends(client: aiohttp.ClientSession, daemon: Daemon) -> None:
-    """If the daemon fails after the answer has begun, the client notices that it is incomplete."""
+    """If the daemon fails after the response has started, the client can detect that it is incomplete."""
     daemon.fails = "n18"
 
     with pytest.raises(aiohttp.ClientPayloadError):
@@ -116,7 +116,7 @@ async def test_an_answer_with_an_error_ends(client: aiohttp.ClientSession, daemo
 
 
 async def test_addresses_in_transfer_are_not_missing(client: aiohttp.ClientSession) -> None:
-    """If two members count the same addresses, no other address is unreachable."""
+    """Addresses that two members both count during a transfer do not distort the unreachable count."""
     (pool,) = (await ask(client, "pools"))["pools"]
 
     assert sum(node["owned"] for node in pool["nodes"]) == pool["size"] + 2
@@ -125,7 +125,7 @@ async def test_addresses_in_transfer_are_not_missing(client: aiohttp.ClientSessi
 
 @pytest.mark.parametrize("name", ["pool", "network", "namespace", "range"])
 async def test_long_parameters_are_refused(client: aiohttp.ClientSession, name: str) -> None:
-    """Members could not read them."""
+    """Overlong parameters are rejected, because other members could not decode them."""
     document = await ask(client, f"allocations?{name}={'x' * 5000}")
 
     assert (document["type"], document["detail"].partition(":")[0]) == ("invalid", name)

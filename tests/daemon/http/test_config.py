@@ -38,7 +38,7 @@ class Daemon:
     waits: list[float] = field(default_factory=list)
 
     async def ask(self, request: Request) -> Response:
-        """Makes every change at once."""
+        """Applies every change immediately."""
         match request:
             case GetPools():
                 return PoolList((PoolUse(parse_pool(P), 254, 254, 0, 0, 0),))
@@ -82,7 +82,7 @@ async def _metrics() -> bytes:
 
 
 async def test_the_running_configuration_is_shown(daemon: Daemon, client: aiohttp.ClientSession) -> None:
-    """It has the value and source of each option, and the present pools of the cluster."""
+    """The running configuration shows each option's value and source, and the cluster's current pools."""
     async with client.get("/v1/config") as response:
         shown = await response.json()
     assert {"formed": True, "pools": [P], "restart": []} == {
@@ -100,7 +100,7 @@ async def test_the_running_configuration_is_shown(daemon: Daemon, client: aiohtt
 
 
 async def test_a_reload_returns_its_changes(daemon: Daemon, client: aiohttp.ClientSession) -> None:
-    """It waits for the members as long as the request says."""
+    """A reload returns its changes, and waits for the members as long as the request specifies."""
     q = {"name": "q", "ranges": ["10.1.0.0/24"]}
     daemon.said = {"pool": [P, q], "log_level": "debug", "preset": "wan"}
     async with client.post("/v1/reload?wait=3000") as response:
@@ -117,7 +117,7 @@ async def test_a_reload_returns_its_changes(daemon: Daemon, client: aiohttp.Clie
 
 
 async def test_a_dry_run_changes_nothing(daemon: Daemon, client: aiohttp.ClientSession) -> None:
-    """Its answer has the same form, with each key that would change."""
+    """A dry run changes nothing, and responds like a reload with each setting that would change."""
     daemon.said = {"pool": [{**P, "limit": 7}], "log_level": "debug"}
     async with client.post("/v1/reload?dry_run=true") as response:
         done = await response.json()
@@ -138,7 +138,7 @@ async def test_a_dry_run_changes_nothing(daemon: Daemon, client: aiohttp.ClientS
 
 
 async def test_a_wrong_configuration_lists_all_errors(daemon: Daemon, client: aiohttp.ClientSession) -> None:
-    """The answer is one problem document with a sentence for each error."""
+    """An invalid configuration produces one problem document with a sentence for each error."""
     daemon.said = {"pool": [{**P, "limit": 0, "order": "x"}], "log_level": "loud"}
     async with client.post("/v1/reload") as response:
         problem = await response.json()
@@ -150,7 +150,7 @@ async def test_a_wrong_configuration_lists_all_errors(daemon: Daemon, client: ai
 
 @pytest.mark.parametrize("wait", ["x", "-1", "nan", "1e9"])
 async def test_wait_is_checked(wait: str, client: aiohttp.ClientSession) -> None:
-    """It is a number of seconds up to a day."""
+    """The `wait` parameter must be a number of seconds, up to one day."""
     async with client.post(f"/v1/reload?wait={wait}") as response:
         assert 400 == response.status
         assert "wait: expected" in (await response.json())["detail"]

@@ -1,4 +1,4 @@
-"""Limits of HTTP connections, with idle clients and clients that wait for an answer."""
+"""Limits on HTTP connections, with idle clients and clients that wait for a response."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ASK = b"GET /v1/members HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer t\r\n\r\n"
 
 @dataclass
 class Server:
-    """An API on a port. Its answers wait for a gate."""
+    """An API on a TCP port, whose responses wait until a gate opens."""
 
     reports: list[Report] = field(default_factory=list)
     gate: asyncio.Event = field(default_factory=asyncio.Event)
@@ -75,7 +75,7 @@ async def _rest(connection: Connection) -> bytes:
 
 
 async def _answer(connection: Connection) -> bytes:
-    """The first line of an answer."""
+    """The first line of a response."""
     async with asyncio.timeout(30):
         return await connection[0].readline()
 
@@ -95,7 +95,7 @@ async def server() -> AsyncIterator[Server]:
 
 
 async def test_a_new_connection_replaces_the_longest_idle(server: Server) -> None:
-    """Connections with a running request stay, however many new ones arrive."""
+    """A new connection replaces the one that has been idle longest, never one with a request in progress."""
     await server.open(Limits(connections_max=3))
     waiting = await server.wait()
     silent = [await server.connect() for _ in range(4)]
@@ -109,7 +109,7 @@ async def test_a_new_connection_replaces_the_longest_idle(server: Server) -> Non
 
 
 async def test_a_connection_with_a_request_is_never_replaced(server: Server) -> None:
-    """If all connections have a request, the new one is closed. After an answer there is room again."""
+    """While every connection has a request in progress, new connections are closed."""
     await server.open(Limits(connections_max=2))
     waiting = [await server.wait() for _ in range(2)]
     refused = await _rest(await server.connect())
@@ -123,7 +123,7 @@ async def test_a_connection_with_a_request_is_never_replaced(server: Server) -> 
 
 @pytest.mark.parametrize("said", [b"", ASK[:-2]])
 async def test_a_connection_without_a_request_is_closed(server: Server, said: bytes) -> None:
-    """Half a request does not count. The answer to a whole one may take any time."""
+    """A connection without a complete request times out, but the response to a request may take any time."""
     await server.open(Limits(first_request_s=0.5))
     waiting = await server.wait()
     silent = await server.connect()

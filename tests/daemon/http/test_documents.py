@@ -1,4 +1,4 @@
-"""The JSON documents of answers."""
+"""The JSON documents of responses."""
 
 from __future__ import annotations
 
@@ -344,13 +344,13 @@ ANSWERS: list[tuple[Response, object]] = [
 
 @pytest.mark.parametrize(("answer", "document"), ANSWERS, ids=lambda value: type(value).__name__)
 def test_every_answer_has_its_document(answer: Response, document: object) -> None:
-    """Each class of answer becomes exactly the documented JSON."""
+    """Each response class is converted to exactly the documented JSON."""
     assert document == response_document(answer)
     assert document == json.loads(json.dumps(response_document(answer)))
 
 
 def test_every_document_is_described() -> None:
-    """Each document has exactly the fields and types of an answer in `openapi.json`."""
+    """Each document has exactly the fields and types of a response in `openapi.json`."""
     validators = pytest.importorskip("jsonschema_rs")
     answers = [
         content["schema"]

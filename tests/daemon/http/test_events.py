@@ -52,7 +52,7 @@ async def _metrics() -> bytes:
 
 
 async def ask(client: aiohttp.ClientSession, query: str = "", status: int = 200) -> Any:
-    """The answer, which must come soon."""
+    """Returns the response, which must arrive soon."""
     async with asyncio.timeout(PROMPT_S), client.get(f"/v1/events{query}") as response:
         assert response.status == status
         return await response.json()
@@ -68,7 +68,7 @@ async def test_all_events_are_there_at_once(client: aiohttp.ClientSession) -> No
 
 
 async def test_a_client_waits_for_news(client: aiohttp.ClientSession, recent: RecentEvents) -> None:
-    """The answer comes with the next event. If there is none in time, the list is empty."""
+    """A long poll returns with the next event, or with an empty list if it times out."""
     assert await ask(client, "?after=5000&wait=0.01") == {"events": [], "last": 5000}
 
     waiting = asyncio.ensure_future(ask(client, "?after=5000&wait=60"))
@@ -81,11 +81,7 @@ async def test_a_client_waits_for_news(client: aiohttp.ClientSession, recent: Re
 async def test_nobody_waits_for_a_daemon_that_ends(
     client: aiohttp.ClientSession, recent: RecentEvents
 ) -> None:
-    """
-    Waiting clients get the last event.
-
-    Later requests are refused at once, so the daemon can stop quickly.
-    """
+    """On shutdown, waiting clients get the last event and new requests are rejected, so the exit is quick."""
     recent.add(Report.info("stopping"))
     recent.ended = True
 
@@ -96,5 +92,5 @@ async def test_nobody_waits_for_a_daemon_that_ends(
 
 @pytest.mark.parametrize("after", ["x", "-1", "1.5", "9" * 30, "%C2%B2"])
 async def test_a_wrong_id_is_refused(client: aiohttp.ClientSession, after: str) -> None:
-    """The message names the parameter and the expected value."""
+    """The error for an invalid event ID names the parameter and the expected value."""
     assert "after: expected the number in `last`" in (await ask(client, f"?after={after}", 400))["detail"]

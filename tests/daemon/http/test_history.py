@@ -1,4 +1,4 @@
-"""Addresses as logs write them, and gaps. `tests/e2e/test_history.py` asks real daemons."""
+"""Addresses as logs write them, and history gaps. `tests/e2e/test_history.py` uses real daemons."""
 
 from __future__ import annotations
 
@@ -25,13 +25,17 @@ from weaveipam.daemon.http.history import gaps, logged_address
     ],
 )
 def test_an_address_is_found_in_the_forms_of_logs(address: str | None, texts: str) -> None:
-    """Names and MAC addresses are not addresses."""
+    """Addresses are recognized in the forms that logs use, but names and MAC addresses are not."""
     for text in texts.split():
         assert (address and parse_address(address)) == logged_address(text), text
 
 
 def test_each_gap_has_its_own_reason() -> None:
-    """A removed node counts even after gossip has forgotten it, unless it has joined again."""
+    """
+    Each gap in the history is reported with its own reason.
+
+    A removed node counts even after gossip has forgotten it, unless it has rejoined.
+    """
     answers = (
         MemberResponse(Peer("old", 2), History((), 100)),
         MemberResponse(Peer("new", 1), History((), 300)),

@@ -16,7 +16,7 @@ from weaveipam.errors import RequestError
 
 @pytest.mark.parametrize("name", ["members", "news"])
 def test_a_parameter_is_checked_as_described(name: str) -> None:
-    """The default and the limit in its schema are those of the check."""
+    """A parameter is validated with the default and the limit that its schema documents."""
     form = {"members": WAIT_FOR_MEMBERS, "news": WAIT_FOR_NEWS}
     default, most = form[name].schema["default"], form[name].schema["maximum"]
 

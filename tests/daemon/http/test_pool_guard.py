@@ -22,7 +22,7 @@ POOLS = ("other=10.1.0.0/24,fd00::/64", "own=10.2.0.0/24", "small=10.3.0.0/29")
 
 
 class Scene(NamedTuple):
-    """Two clients with the token at n1, and one with all rights at each of n1 and n2."""
+    """Two clients of n1 that use the token, and one unrestricted client each for n1 and n2."""
 
     cluster: Cluster
     ipam: Client
@@ -48,7 +48,7 @@ def scene(tmp_path: Path) -> Iterator[Scene]:
 
 
 def releases(held: Allocation, node: str | None) -> list[str]:
-    """All targets at n1 that release an allocation."""
+    """Returns every request target on n1 that releases an allocation."""
     key, address = held.key, held.addresses[0].address
     anywhere = [
         target_of("cluster", "keys", key, address=address, wait_s=30),
@@ -64,7 +64,7 @@ def releases(held: Allocation, node: str | None) -> list[str]:
 
 
 def test_new_addresses_come_only_from_its_pools(scene: Scene) -> None:
-    """No field of a request leads to another pool."""
+    """No request field lets the token allocate from a pool outside its scope."""
     root = scene.roots[0]
     root.update_pool("other", labels={"zone": "x", "gpu": "y"}, preallocate={"db": "10.1.0.9"}, wait=30)
     root.update_pool("small", labels={"zone": "x"}, wait=30)
@@ -100,7 +100,11 @@ def test_new_addresses_come_only_from_its_pools(scene: Scene) -> None:
 
 
 def test_allocations_of_other_pools_stay_as_they_are(scene: Scene) -> None:
-    """The token cannot renew, move or release them, at this daemon or another. Nor the daemon's own keys."""
+    """
+    The token cannot renew, move or release allocations of other pools, on any daemon.
+
+    The same restriction protects the daemon's own keys.
+    """
     for index, root in enumerate(scene.roots):
         root.claim(f"mixed{index}", [f"10.2.0.5{index}", f"10.1.0.5{index}"], wait=30)
         root.allocate(f"plain{index}", pool="other")
@@ -125,7 +129,11 @@ def test_allocations_of_other_pools_stay_as_they_are(scene: Scene) -> None:
 
 
 def test_each_release_works_in_its_pools(scene: Scene) -> None:
-    """It can be repeated, and a node that is off stops only the release of its own allocations."""
+    """
+    Every way to release an allocation works in the token's pools, and is idempotent.
+
+    A node that is down blocks only the release of its own allocations.
+    """
     for node, root, ways in zip(("n1", "n2"), scene.roots, (6, 3), strict=True):
         for way in range(ways):
             target = releases(root.allocate("vm", pool="own"), node)[way]
@@ -145,7 +153,7 @@ def test_each_release_works_in_its_pools(scene: Scene) -> None:
 
 
 def test_a_pool_inside_its_pool_is_another_one(scene: Scene) -> None:
-    """The token gets neither an address of it, nor a block around it."""
+    """The token can allocate neither an address of a nested pool, nor a block that contains that pool."""
     root = scene.roots[0]
     root.delete_pool("small", wait=30)
     root.create_pool("small", "10.4.0.0/16", kind="aggregate", wait=30)

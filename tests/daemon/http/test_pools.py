@@ -75,7 +75,7 @@ async def test_a_request_is_a_change(
     base: Any,
     wanted: dict[str, Any] | None,
 ) -> None:
-    """It names the present pool, so that changes by others in between are not undone."""
+    """A change request includes the current pool, so that it cannot undo concurrent changes."""
     async with client.request(method, f"/v1/pools{path}", json=body) as response:
         assert 200 == response.status, await response.text()
 
@@ -90,7 +90,7 @@ async def test_a_request_is_a_change(
 async def test_creating_the_same_pool_again_is_no_error(
     daemon: Daemon, client: aiohttp.ClientSession, more: dict[str, Any], status: int
 ) -> None:
-    """This also holds for a pool without a gateway, as created by a release without default gateways."""
+    """Creating a pool is idempotent, even if a release without default gateways created it without one."""
     daemon.held = parse_pool({**TABLE, "gateway": "none"})
     async with client.post("/v1/pools", json={**TABLE, **more}) as response:
         assert status == response.status
@@ -119,7 +119,7 @@ async def test_invalid_settings_are_refused(
     status: int,
     said: str,
 ) -> None:
-    """The message names the setting, and nothing is changed."""
+    """An invalid setting is rejected with a message that names it, and nothing is changed."""
     async with client.request(method, f"/v1/pools{path}", json=body) as response:
         assert status == response.status
         assert said in (await response.json())["detail"]
@@ -133,7 +133,11 @@ async def test_invalid_settings_are_refused(
 async def test_a_daemon_without_a_cluster_is_not_ready(
     daemon: Daemon, client: aiohttp.ClientSession, method: str, path: str, body: Any
 ) -> None:
-    """It will have its configured pools in a few seconds, so it does not say that there is no such pool."""
+    """
+    A daemon without a cluster reports that it is not ready, rather than that the pool does not exist.
+
+    It will have its configured pools in a few seconds.
+    """
     daemon.cluster = ""
     async with client.request(method, f"/v1/pools{path}", json=body) as response:
         assert 503 == response.status

@@ -23,7 +23,7 @@ LONG = b"0123456789" * 300_000
 
 
 async def _echo(request: web.Request) -> web.Response:
-    """Returns the request as it arrived, or a long answer."""
+    """Echoes the request, or returns a long response."""
     if request.path == "/v1/long":
         return web.Response(body=LONG)
     headers = [name for name in ("Cookie", "Authorization") if name in request.headers]
@@ -56,7 +56,7 @@ async def browser(daemon: web.AppRunner, tmp_path: Path) -> AsyncIterator[aiohtt
 
 
 async def test_requests_arrive_as_they_were(browser: aiohttp.ClientSession) -> None:
-    """The encoded path, the query and the status do not change. The cookie is not passed on."""
+    """The proxy preserves the encoded path, the query and the status, but does not forward the cookie."""
     answer = await browser.get("/v1/cluster/lookup/a%2Fb?network=x%26y")
 
     assert answer.status == 409
@@ -64,7 +64,7 @@ async def test_requests_arrive_as_they_were(browser: aiohttp.ClientSession) -> N
 
 
 async def test_nothing_else_passes(browser: aiohttp.ClientSession) -> None:
-    """Other methods, paths and hosts are refused."""
+    """The proxy rejects methods, paths and hosts that it does not explicitly allow."""
     assert (await browser.post("/v1/leave")).status == 401
     assert (await browser.get("/metrics")).status == 404
     for host in ("example.org", "127.0.0.1.example.org", "localhost.example.org:80", ""):
@@ -74,7 +74,7 @@ async def test_nothing_else_passes(browser: aiohttp.ClientSession) -> None:
 
 
 async def test_a_stopped_daemon_is_named(browser: aiohttp.ClientSession, daemon: web.AppRunner) -> None:
-    """The error has the socket and the reason."""
+    """If the daemon is not running, the error includes the socket path and the reason."""
     await daemon.cleanup()
 
     answer = await browser.get("/v1/members")
@@ -97,7 +97,7 @@ async def test_a_broken_connection_is_named(
 
 
 async def test_a_long_answer_passes(browser: aiohttp.ClientSession) -> None:
-    """An answer arrives whole, also if it is too long to be held back."""
+    """A response arrives complete, even if it is too long to buffer."""
     answer = await browser.get("/v1/long")
 
     assert await answer.read() == LONG
@@ -106,7 +106,7 @@ async def test_a_long_answer_passes(browser: aiohttp.ClientSession) -> None:
 async def test_a_broken_long_answer_is_no_whole_one(
     browser: aiohttp.ClientSession, daemon: web.AppRunner, tmp_path: Path
 ) -> None:
-    """If the answer has begun, the connection to the browser breaks too."""
+    """If the connection to the daemon breaks mid-response, the connection to the browser breaks too."""
     async with in_place_of(daemon, tmp_path) as server:
         server.start = b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (len(LONG) + 1, LONG)
         answer = await browser.get("/v1/long")

@@ -32,7 +32,7 @@ ANSWER = RoutingView(
 
 @dataclass
 class Daemon:
-    """Returns the answer that a test has set."""
+    """A fake daemon that returns the response that a test has set."""
 
     response: Response = ANSWER
     asked: asyncio.Queue[Request] = field(default_factory=asyncio.Queue)
@@ -40,7 +40,7 @@ class Daemon:
     """Whether its node always has inputs, or none."""
 
     async def ask(self, request: Request) -> Response:
-        """Returns the present answer."""
+        """Returns the current response."""
         self.asked.put_nowait(request)
         return self.response
 
@@ -58,14 +58,14 @@ async def daemon() -> Daemon:
 
 
 async def ask(client: aiohttp.ClientSession, *parameters: str) -> Any:
-    """The answer, within a moment."""
+    """Returns the response, which must arrive promptly."""
     async with asyncio.timeout(PROMPT_S), client.get("/v1/routes?" + "&".join(parameters)) as response:
         assert (200, "application/json") == (response.status, response.content_type)
         return await response.json()
 
 
 async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aiohttp.ClientSession) -> None:
-    """The same holds for a request with another version."""
+    """A request without a version, or with an outdated one, gets an immediate response."""
     answer = await ask(client, LONG)
     version = answer.pop("version")
     gateway = {"family": 4, "range": "0.0.0.0/24", "prefix_length": 24, "gateway": "0.0.0.1"}
@@ -100,7 +100,7 @@ async def test_a_first_request_is_answered_at_once(daemon: Daemon, client: aioht
 async def test_a_request_with_the_present_version_waits(
     daemon: Daemon, client: aiohttp.ClientSession
 ) -> None:
-    """An equal answer is no change, even after a restart of the daemon."""
+    """A request with the current version waits while the response stays the same, even across a restart."""
     version = (await ask(client))["version"]
     waiting = asyncio.ensure_future(ask(client, LONG, f"after={version}"))
     for answer in (ANSWER, replace(ANSWER)):
@@ -115,7 +115,7 @@ async def test_a_request_with_the_present_version_waits(
 
 
 async def test_an_idle_node_gets_no_requests(daemon: Daemon, client: aiohttp.ClientSession) -> None:
-    """The answer is requested again only after the node had an input."""
+    """The long poll queries the node again only after the node has had an input."""
     version = (await ask(client))["version"]
     daemon.busy.clear()
     assert version == (await ask(client, f"after={version}", "wait=0.15"))["version"]
@@ -129,7 +129,7 @@ async def test_an_idle_node_gets_no_requests(daemon: Daemon, client: aiohttp.Cli
 
 
 async def test_a_wait_ends_with_the_same_answer(daemon: Daemon, client: aiohttp.ClientSession) -> None:
-    """This happens when the time is over. A wait of 0 seconds returns at once."""
+    """A long poll that times out returns the unchanged response, immediately for a wait of 0 seconds."""
     before = await ask(client)
     assert before == await ask(client, "wait=0.15", f"after={before['version']}")
     count = daemon.asked.qsize()
@@ -138,7 +138,7 @@ async def test_a_wait_ends_with_the_same_answer(daemon: Daemon, client: aiohttp.
 
 
 async def test_waiting_requests_end_with_the_daemon(daemon: Daemon, client: aiohttp.ClientSession) -> None:
-    """They are answered at once, because the daemon waits for running requests when it stops."""
+    """Long polls return immediately on shutdown, because the daemon waits for requests in progress."""
     version = (await ask(client))["version"]
     waiting = asyncio.ensure_future(client.get(f"/v1/routes?{LONG}&after={version}"))
     for _ in range(2):
@@ -163,7 +163,7 @@ async def test_waiting_requests_end_with_the_daemon(daemon: Daemon, client: aioh
     ],
 )
 async def test_invalid_parameters_are_refused(client: aiohttp.ClientSession, query: str, named: str) -> None:
-    """The message names the parameter."""
+    """An invalid parameter is rejected with a message that names it."""
     async with client.get(f"/v1/routes?{query}") as response:
         assert 400 == response.status
         assert (await response.json())["detail"].startswith(named)

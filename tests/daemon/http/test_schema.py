@@ -167,14 +167,14 @@ def test_a_wrong_allocation_is_refused_by_field(document: dict[str, object], nam
     ids=lambda body: repr(body[:20]),
 )
 def test_a_body_is_a_json_object(body: bytes) -> None:
-    """Other values, other bytes, and JSON that parsers read differently are refused."""
+    """A body is rejected unless it is a JSON object that all parsers read in the same way."""
     with pytest.raises(RequestError):
         parse_body(body)
 
 
 @given(st.binary(max_size=200))
 def test_any_bytes_are_read_or_refused(body: bytes) -> None:
-    """Any body gives a request or an RequestError."""
+    """Any body produces either a request or a `RequestError`."""
     with contextlib.suppress(RequestError):
         assert isinstance(schema.allocate_request(parse_body(body)), Allocate)
 
@@ -203,14 +203,14 @@ FIELDS = (
 @pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(FIELDS), JSON, max_size=5), st.text(max_size=5))
 def test_any_document_is_read_or_refused(document: dict[str, object], key: str) -> None:
-    """Any values in known fields give a request or an RequestError."""
+    """Any values in known fields produce either a request or a `RequestError`."""
     with contextlib.suppress(RequestError):
         assert isinstance(schema.allocate_request({"key": key, **document}), Allocate)
 
 
 @pytest.mark.parametrize("name", ["pool", "network", "namespace", "range"])
 def test_parameters_of_lists_are_limited(name: str) -> None:
-    """Other members get them in a packet, which cannot have longer ones."""
+    """List parameters have a length limit, because they are sent to other members in a packet."""
     with pytest.raises(RequestError, match=f"^{name}: expected 1 to"):
         schema.list_request({name: "x" * 5000})
 
@@ -239,7 +239,7 @@ def test_a_removal_is_read_as_documented(document: dict[str, object], request_: 
 
 
 def test_a_daemon_of_a_long_name_can_be_removed() -> None:
-    """Its name can be a whole DNS name."""
+    """A daemon can be removed even if its name is as long as a full DNS name."""
     name = "n." + "a" * 60 + ".example.org"
     assert RemovePeers((name,), survivors=(name,)) == schema.remove_request(name, {"survivors": [name]})
 
@@ -257,7 +257,7 @@ def test_a_daemon_of_a_long_name_can_be_removed() -> None:
     ids=repr,
 )
 def test_a_wrong_removal_is_refused_by_field(document: dict[str, object], named: str) -> None:
-    """The message names the field."""
+    """An invalid removal request is rejected with a message that names the field."""
     with pytest.raises(RequestError) as refused:
         schema.remove_request("n7", document)
 
@@ -265,7 +265,7 @@ def test_a_wrong_removal_is_refused_by_field(document: dict[str, object], named:
 
 
 def test_a_release_names_a_key_or_an_address() -> None:
-    """Both together are refused, and so is neither."""
+    """A release must specify either a key or an address, but not both."""
     assert Release(key="k") == schema.release_request("k", None, None)
     assert Release(address=parse_address("::1"), network="b") == schema.release_request(None, "::1", "b")
     for key, address in (("k", "::1"), (None, None)):
@@ -285,6 +285,6 @@ def test_a_release_names_a_key_or_an_address() -> None:
     ],
 )
 def test_a_wrong_resolution_is_refused_by_field(document: dict[str, object], named: str) -> None:
-    """The message names the field."""
+    """An invalid conflict resolution is rejected with a message that names the field."""
     with pytest.raises(RequestError, match=named):
         schema.resolve_request(document)

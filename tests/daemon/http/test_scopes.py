@@ -15,7 +15,7 @@ from weaveipam.daemon.http.operations import OPERATIONS
 
 
 def outcome(client: Transport, method: str, target: str) -> str:
-    """`open`, or the reason of the refusal. An unknown parameter keeps the request from having an effect."""
+    """Returns `open`, or the reason for the rejection. An unknown parameter prevents any side effect."""
     try:
         client.fetch(f"{target}other=1") if method == "get" else client.ask(
             method.upper(), f"{target}other=1"
@@ -27,7 +27,7 @@ def outcome(client: Transport, method: str, target: str) -> str:
 
 @pytest.mark.slow
 def test_each_operation_is_closed_unless_it_is_opened(tmp_path: Path) -> None:
-    """Reading opens only GET, and pools add only the routes of allocations. `http.token` opens all."""
+    """A read scope allows only GET, and a pool scope adds the allocation routes. `http.token` allows all."""
     with tls_daemon(tmp_path) as port:
         everything = (tmp_path / "data/http.token").read_text().strip()
         tokens = {"read": port.token("r"), "allocate": port.token("w", "a"), "all": everything, "none": "x"}

@@ -1,4 +1,4 @@
-"""The port with TLS of a real daemon, with both event loops."""
+"""The TLS port of a real daemon, with both event loops."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(params=["uvloop = true", "uvloop = false"])
 def port(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Port]:
-    """The daemon."""
+    """A running daemon with a TLS port."""
     with tls_daemon(tmp_path, request.param) as running:
         yield running
 
 
 def test_a_half_renewed_certificate_keeps_the_old_one(port: Port, tmp_path: Path) -> None:
-    """The new one applies as soon as its key is there too."""
+    """The old certificate stays in use until both the renewed certificate and its key are present."""
     token = port.token("reader")
     old, (certificate, key) = Transport(port.endpoint(token)), certify(tmp_path / "new")
     port.certificate.unlink()
@@ -46,7 +46,7 @@ def test_a_half_renewed_certificate_keeps_the_old_one(port: Port, tmp_path: Path
 
 
 def test_unfinished_handshakes_are_limited(port: Port) -> None:
-    """They take a bounded number of open files, and keep no client out."""
+    """Unfinished TLS handshakes use a bounded number of file descriptors, and do not lock clients out."""
     client, files = Transport(port.endpoint(port.token("reader"))), Path(f"/proc/{port.daemon.pid}/fd")
     before, (host, number) = len([*files.iterdir()]), port.host.split(":")
     with ExitStack() as stack:
@@ -59,7 +59,7 @@ def test_unfinished_handshakes_are_limited(port: Port) -> None:
 
 
 def test_an_authority_needs_no_optional_extensions(tmp_path: Path) -> None:
-    """Every release of Python accepts one with the defaults of OpenSSL, and only for what it has signed."""
+    """Every Python version accepts a CA created with OpenSSL's defaults, but only for what it has signed."""
     with tls_daemon(tmp_path) as port:
         token, (authority, _) = port.token("reader"), certify(tmp_path / "ca")
         client = Transport(Endpoint.at(port.host, token, ca_file=str(authority)))

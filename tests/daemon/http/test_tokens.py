@@ -1,4 +1,4 @@
-"""Named tokens at a real daemon: the page, and their end."""
+"""Named tokens on a real daemon: access to the web UI, and revocation."""
 
 from __future__ import annotations
 
@@ -19,7 +19,11 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.parametrize("pools", [(), ("a",)])
 async def test_a_cookie_reads_until_its_token_is_revoked(tmp_path: Path, pools: tuple[str, ...]) -> None:
-    """A request that waits ends too, and a new token of the same name does not bring the cookie back."""
+    """
+    Revoking a token invalidates its cookie and ends its waiting requests.
+
+    A new token with the same name does not make the cookie valid again.
+    """
     with tls_daemon(tmp_path) as port:
         endpoint = port.endpoint(port.token("page", *pools))
         connector, jar = aiohttp.TCPConnector(ssl=endpoint.tls or True), aiohttp.CookieJar(unsafe=True)
@@ -47,7 +51,11 @@ async def test_a_cookie_reads_until_its_token_is_revoked(tmp_path: Path, pools: 
 
 
 async def test_the_log_shows_what_each_token_did_without_its_secret(tmp_path: Path) -> None:
-    """Reads are not logged, and the rejection of an unknown token says that tokens are per daemon."""
+    """
+    The log records what each token did, except for reads, and never contains the secret.
+
+    The rejection of an unknown token explains that tokens are per daemon.
+    """
     with tls_daemon(tmp_path) as port:
         endpoint = port.endpoint(port.token("ci", "a"))
         connector = aiohttp.TCPConnector(ssl=endpoint.tls or True)
@@ -80,7 +88,7 @@ async def test_the_log_shows_what_each_token_did_without_its_secret(tmp_path: Pa
 
 
 async def test_ui_shows_a_daemon_on_another_host(tmp_path: Path) -> None:
-    """It needs only a token that reads."""
+    """`weaveipam ui` can show a daemon on another host with only a read-only token."""
     with tls_daemon(tmp_path) as port:
         log, file = tmp_path / "ui.log", tmp_path / "ui.token"
         file.write_text(port.token("ui"))

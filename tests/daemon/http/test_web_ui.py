@@ -1,4 +1,4 @@
-"""Access to the page on the daemon's HTTP port, and the rights of a browser with its cookie."""
+"""Access to the web UI on the daemon's HTTP port, and what a browser's cookie permits."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def test_the_page_needs_the_token(browser: aiohttp.ClientSession) -> None:
 
 
 async def test_a_wrong_token_is_refused(browser: aiohttp.ClientSession) -> None:
-    """The form says so, and sets no cookie. The same holds for a form without a token."""
+    """A wrong or missing token is rejected with a message in the form, and no cookie is set."""
     for fields in ({"token": "wrong"}, {"token": "wröng"}, {"token": "x" * 5000}, {"other": "x"}):
         answer = await browser.post("/sign-in", data=fields)
         assert answer.status == 401
@@ -79,7 +79,7 @@ async def test_the_cookie_reads_and_changes_nothing(browser: aiohttp.ClientSessi
 
 
 async def test_the_page_is_small_and_complete(browser: aiohttp.ClientSession) -> None:
-    """All files that the page uses exist on this server, and its security policy is strict."""
+    """All files that the web UI uses exist on this server, and its security policy is strict."""
     await browser.post("/sign-in", data={"token": TOKEN})
     names = {"ui/" + file.name for file in files("weaveipam.daemon").joinpath("ui").iterdir()}
     total = 0

@@ -15,7 +15,11 @@ PEERS = (Endpoint("192.0.2.1", 6783), Endpoint("2001:db8::1", 6783))
 
 
 def test_the_last_list_of_peers_is_stored(tmp_path: Path) -> None:
-    """A daemon that starts without the API server reads it. A missing or damaged file gives an empty list."""
+    """
+    The peer list is stored for a start without the API server.
+
+    A missing or damaged file reads as empty.
+    """
     file = tmp_path / "peers"
     assert () == read_peers(file)
     write_peers(file, PEERS)
@@ -27,7 +31,7 @@ def test_the_last_list_of_peers_is_stored(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_kubernetes_needs_a_pod(tmp_path: Path) -> None:
-    """Otherwise the daemon does not start, and the error names the missing variable."""
+    """Outside a pod, a daemon in Kubernetes mode does not start, and the error names the missing variable."""
     command = [
         "weaveipam",
         "agent",

@@ -35,7 +35,7 @@ CLUSTER = "0123456789abcdef"
 
 
 class Place:
-    """A daemon with invented answers of an API server."""
+    """A daemon with simulated API server responses."""
 
     def __init__(self, entry: Entry | None, agents: tuple[Agent, ...] = BOTH, wanted: int | None = 2) -> None:
         self.formation = FormationPlanner(Random(1))
@@ -59,7 +59,7 @@ class Place:
                     return step
 
     def answer(self, at: float) -> None:
-        """The other daemon answers that it is in no cluster."""
+        """Makes the other daemon reply that it is in no cluster."""
         self.node = replace(self.node, answered=(UnformedPeer(OTHER, THERE, at),))
 
     def write(self, after_s: float = 0.0) -> Entry:
@@ -87,7 +87,11 @@ def test_the_first_forms_once_all_have_answered() -> None:
 
 
 def test_an_answer_from_before_the_object_was_read_does_not_count() -> None:
-    """The other daemon may have formed a cluster since then, or the object may have been restored."""
+    """
+    A reply received before the ConfigMap was read is ignored.
+
+    The other daemon may have formed a cluster since then, or the ConfigMap may have been restored.
+    """
     place = Place(Entry("1"))
     place.answer(place.node.now - 0.1)
 
@@ -118,7 +122,7 @@ def test_the_second_waits_for_the_first() -> None:
 
 
 def test_a_founder_goes_on_after_a_restart() -> None:
-    """The object has the founder's identity, and no cluster yet."""
+    """A restarted founder continues if the ConfigMap has its identity and no cluster yet."""
     assert FormCluster() == Place(Entry("1", str(ME))).next()
 
 
@@ -132,7 +136,11 @@ def test_a_founder_can_be_named_by_hand() -> None:
 
 @pytest.mark.parametrize("wanted", [3, None])
 def test_daemons_without_an_address_are_awaited_for_a_while(wanted: int | None) -> None:
-    """They may have data of a cluster. But a host that is off must not prevent the cluster for ever."""
+    """
+    Daemons without an address are awaited for a limited time, because they may have a cluster's data.
+
+    A host that is down must not prevent the cluster from forming forever.
+    """
     place = Place(Entry("1"), wanted=wanted)
     place.answer(place.node.now + 1000)
 
@@ -143,9 +151,9 @@ def test_daemons_without_an_address_are_awaited_for_a_while(wanted: int | None) 
 
 def test_a_member_that_comes_back_late_does_not_displace_a_founder() -> None:
     """
-    If the next cluster has a founder, the member changes nothing.
+    A returning member changes nothing once the next cluster has a founder.
 
-    Before that, it stores its cluster again.
+    Until then, it records its own cluster again.
     """
     place = Place(Entry("1", str(OTHER), ended=CLUSTER))
     place.node = replace(place.node, cluster_id=CLUSTER)
@@ -158,7 +166,7 @@ def test_a_member_that_comes_back_late_does_not_displace_a_founder() -> None:
 
 
 def test_after_an_earlier_cluster_nobody_is_passed_over() -> None:
-    """A daemon without an address may have the data of that cluster."""
+    """If there was an earlier cluster, a daemon without an address is awaited, as it may have the data."""
     place = Place(Entry("1", ended=CLUSTER), wanted=3)
     place.next()
     place.answer(100.1)
@@ -183,7 +191,11 @@ def test_a_member_fills_in_a_lost_object_and_looks_for_others_when_alone() -> No
 
 
 def test_an_api_server_that_is_away_is_asked_less_and_less() -> None:
-    """The pauses of a member grow to a minute. A daemon without a cluster asks more often."""
+    """
+    While the API server is down, a member backs off to one minute.
+
+    A daemon without a cluster polls more.
+    """
     pauses = []
     for cluster in ("", CLUSTER):
         place = Place(Entry("1"))
@@ -211,7 +223,7 @@ def test_a_failure_is_followed_by_a_pause() -> None:
 
 
 def test_a_single_node_asks_rarely() -> None:
-    """It never sees another member, and its requests in an hour are few."""
+    """A single-node cluster makes few requests per hour, although it never sees another member."""
     place = Place(Entry("1", "", CLUSTER))
     place.node = replace(place.node, cluster_id=CLUSTER)
     formation, asked_at = place.formation, []

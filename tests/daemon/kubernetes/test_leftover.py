@@ -105,7 +105,11 @@ async def test_a_reinstallation_in_a_new_namespace_keeps_the_state(host: Host) -
 
 
 async def test_state_of_unknown_origin_continues_its_cluster(host: Host) -> None:
-    """It writes the ConfigMap before it serves. Its next restart does not need the API server."""
+    """
+    A daemon with state of unknown origin records its cluster in the ConfigMap before it serves.
+
+    Its next restart does not need the API server.
+    """
     await host.set_entry()
 
     assert "" == await host.start().before_serving()
@@ -132,7 +136,11 @@ async def test_an_etcd_restore_discards_nothing(host: Host) -> None:
 
 
 async def test_state_of_release_0_3_is_recognized_by_its_node(host: Host) -> None:
-    """That release recorded only the UID of the Node. Without any hint, the wait for the API server ends."""
+    """
+    State from release 0.3, which recorded only the Node's UID, is recognized by that UID.
+
+    Without any hint, the daemon eventually stops waiting for the API server.
+    """
     await host.set_entry(cluster="other")
     node = await host.admin.create(NODES, {"metadata": {"name": "n1"}})
     (host.data_dir / UID_NAME).write_text("another node")
@@ -144,7 +152,11 @@ async def test_state_of_release_0_3_is_recognized_by_its_node(host: Host) -> Non
 
 
 async def test_a_daemon_that_learns_late_stops(host: Host) -> None:
-    """Tokens without a Node do not show that all Nodes were replaced. The next start sets the state aside."""
+    """
+    A daemon that learns while serving that its cluster has ended stops, and sets its state aside on restart.
+
+    Tokens that specify no Node do not reveal earlier that all Nodes were replaced.
+    """
     write_origin(host.data_dir, origin_of_pod(host.access))
     await host.set_entry(cluster="next", ended=OURS)
     check, stopped = host.start(), asyncio.Event()
@@ -156,5 +168,5 @@ async def test_a_daemon_that_learns_late_stops(host: Host) -> None:
 
 
 async def test_a_clone_does_not_need_the_api_server(host: Host) -> None:
-    """The name in the store is enough."""
+    """A cloned disk is detected from the node name in the store, without the API server."""
     assert "belongs to node n1" in await host.start(name="n2", is_cut_off=True).before_serving()

@@ -39,18 +39,22 @@ def test_only_proof_sets_state_aside(entry: Entry | None, expected: list[Action]
 
 
 def test_an_emptied_configmap_is_left_to_running_daemons() -> None:
-    """`helm upgrade --force` empties it. A reused host must not write its old cluster there."""
+    """A reused host must not write its old cluster to a ConfigMap that `helm upgrade --force` has emptied."""
     assert WAIT is judge(replace(UNKNOWN, entry=Entry("1"), ready_daemons=2)).action
     assert WAIT is judge(replace(MOVED, entry=Entry("1"), ready_daemons=2)).action
 
 
 def test_a_cluster_of_hosts_outside_kubernetes_survives_a_rebuild() -> None:
-    """A daemon that is configured to join those hosts is still a member of their cluster."""
+    """A daemon that is configured to join hosts outside Kubernetes stays in their cluster after a rebuild."""
     assert ADOPT is judge(replace(MOVED, entry=Entry("1"), joins_outside=True)).action
 
 
 def test_a_former_member_forgets_its_peers_in_another_kubernetes_cluster() -> None:
-    """Otherwise it would join its previous cluster again, with the stored key and endpoints."""
+    """
+    In another Kubernetes cluster, a former member discards its stored key and peer endpoints.
+
+    Otherwise it would rejoin its previous cluster.
+    """
     hosts = (replace(host, cluster="", entry=Entry("1", cluster="other")) for host in (NEW_NODE, MOVED))
 
     assert [KEEP, SET_ASIDE] == [judge(host).action for host in hosts]

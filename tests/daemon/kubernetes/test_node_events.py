@@ -22,7 +22,7 @@ WAITING = Status(Peer("node-20", 1), False, "syncing", "waiting for n1", "", 1, 
 
 @pytest.mark.slow
 async def test_a_node_says_what_it_waits_for(api_server: ApiServer) -> None:
-    """The rights of the manifest suffice. Each reason has one event, and so has the end of the wait."""
+    """With the manifest's permissions, a Node gets one event per reason for waiting, and one at the end."""
     admin = from_kubeconfig([api_server.kubeconfig])
     async with asyncio.timeout(60), Client(admin) as client:
         access = replace(admin, certificate=None, key=None, token=await install(client, {}), _tls=None)

@@ -37,7 +37,7 @@ class Daemon:
         self._unread = asyncio.Queue[Request]()
 
     async def ask(self, request: Request) -> Response:
-        """Records the request, and answers it."""
+        """Records the request, and responds to it."""
         self.asked.append(request)
         self._unread.put_nowait(request)
         return Refusal(Reason.NOT_READY, "the disk is full") if self._refuses(request) else Allocations(())
@@ -71,7 +71,7 @@ async def client(any_kubeconfig: Path) -> AsyncIterator[Client]:
 
 @pytest.mark.slow
 async def test_a_daemon_knows_the_labels_of_its_node(client: Client, tmp_path: Path) -> None:
-    """It is told at once, and after each change. The next start finds them in the file."""
+    """The daemon gets its Node's labels immediately, after each change, and from a file on restart."""
     daemon = Daemon()
     for name in ("watched", "watched-not"):
         await client.create(NODES, {"metadata": {"name": name, "labels": {"zone": name}}})
@@ -86,7 +86,7 @@ async def test_a_daemon_knows_the_labels_of_its_node(client: Client, tmp_path: P
 
 @pytest.mark.slow
 async def test_a_daemon_knows_whether_its_node_is_cordoned(client: Client, tmp_path: Path) -> None:
-    """A node that an autoscaler only considers for deletion is not."""
+    """The daemon knows whether its Node is cordoned. An autoscaler's deletion candidate does not count."""
 
     def tainted(key: str, effect: str = "NoSchedule") -> dict[str, object]:
         return {"unschedulable": None, "taints": [{"key": key, "effect": effect}]}
@@ -113,7 +113,7 @@ async def test_a_daemon_knows_whether_its_node_is_cordoned(client: Client, tmp_p
 
 @pytest.mark.slow
 async def test_only_internal_addresses_are_its_own(client: Client, tmp_path: Path) -> None:
-    """A node goes on announcing the address of a Service that is also its `ExternalIP`."""
+    """Only internal addresses are a node's own, so it keeps announcing a Service on its `ExternalIP`."""
     daemon = Daemon()
     addresses = [
         {"type": "InternalIP", "address": "192.0.2.1"},
@@ -171,7 +171,7 @@ async def test_a_refusal_is_asked_again_after_the_next_start(client: Client, tmp
 
 @pytest.mark.slow
 async def test_pod_cidrs_are_known_after_a_restart(client: Client, tmp_path: Path) -> None:
-    """The daemon is told once, when Kubernetes has assigned them. The next start finds them in the file."""
+    """The daemon gets its `podCIDRs` once, when Kubernetes assigns them, and from a file after a restart."""
     daemon, cidrs = Daemon(), ["10.244.9.0/24"]
     assert SETTINGS == with_stored_node(SETTINGS, tmp_path)
     await client.create(NODES, {"metadata": {"name": "watched"}})
@@ -188,7 +188,7 @@ async def test_pod_cidrs_are_known_after_a_restart(client: Client, tmp_path: Pat
 
 @pytest.mark.slow
 async def test_a_daemon_with_a_full_disk_is_told_later(client: Client, tmp_path: Path) -> None:
-    """The setting cannot be stored then, and the daemon refuses all requests."""
+    """If a full disk makes the daemon reject all requests, the Node's labels are sent to it again later."""
     refusals = iter((True,))
     daemon = Daemon(lambda _: next(refusals, False))
     await client.create(NODES, {"metadata": {"name": "watched"}})
@@ -200,7 +200,7 @@ async def test_a_daemon_with_a_full_disk_is_told_later(client: Client, tmp_path:
 
 @pytest.mark.slow
 async def test_a_missing_node_is_reported(client: Client, tmp_path: Path) -> None:
-    """The daemon reads it as soon as it exists."""
+    """A missing Node is reported, and the daemon reads it as soon as it exists."""
     daemon = Daemon()
     async with daemon.watching(client, "watched", tmp_path):
         assert "node-unread" == (await daemon.reports.get()).event
@@ -210,7 +210,7 @@ async def test_a_missing_node_is_reported(client: Client, tmp_path: Path) -> Non
 
 @pytest.mark.slow
 async def test_a_missing_right_is_reported(client: Client, tmp_path: Path) -> None:
-    """The warning names the right."""
+    """A missing RBAC permission causes a warning that names it."""
     await client.create(Kind("serviceaccounts"), {"metadata": {"name": "without-nodes"}}, "default")
     made = await client.create(Kind("serviceaccounts/without-nodes/token"), {"spec": {}}, "default")
     access = replace(client.access, certificate=None, key=None, token=made["status"]["token"], _tls=None)
@@ -224,7 +224,7 @@ async def test_a_missing_right_is_reported(client: Client, tmp_path: Path) -> No
 
 @pytest.mark.slow
 def test_a_damaged_file_is_ignored(tmp_path: Path) -> None:
-    """The labels and `podCIDRs` are then read from the API server again."""
+    """A damaged file is ignored, and the labels and `podCIDRs` are read from the API server again."""
     for text in ("", "[]", "{"):
         for name in ("node-labels", "pod-cidrs"):
             (tmp_path / name).write_text(text)

@@ -23,7 +23,11 @@ from weaveipam.kube.access import Access
     ],
 )
 def test_tokens_of_all_kubernetes_versions_are_read(claims: object, expected: Origin, tmp_path: Path) -> None:
-    """Older tokens lack the Node, and unknown formats are no error."""
+    """
+    Tokens of all Kubernetes versions are read.
+
+    Older ones lack the Node, and unknown formats are ignored.
+    """
     payload = base64.urlsafe_b64encode(json.dumps(claims).encode()).decode().rstrip("=")
     (tmp_path / "token").write_text(f"header.{payload}.signature\n")
 
@@ -31,7 +35,7 @@ def test_tokens_of_all_kubernetes_versions_are_read(claims: object, expected: Or
 
 
 def test_a_damaged_record_counts_as_missing(tmp_path: Path) -> None:
-    """An intact one is read as it was written."""
+    """An intact origin record is read back as written, and a damaged one counts as missing."""
     write_origin(tmp_path, Origin("a", "n", "k"))
     assert Origin("a", "n", "k") == read_origin(tmp_path)
 

@@ -1,4 +1,4 @@
-"""The directory of pods, on a real API server that also stops and refuses."""
+"""The pod cache, against a real API server that also stops and rejects requests."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def pod(name: str, node: str = "node-1", **about: Any) -> Object:
 
 @asynccontextmanager
 async def following(access: Access, reports: list[Report]) -> AsyncIterator[PodCache]:
-    """The directory of node-1, which follows the API server."""
+    """The pod cache of node-1, which follows the API server."""
     async with Client(access) as client:
         directory = PodCache(client, "node-1", reports.append, PATIENCE_S)
         task = asyncio.ensure_future(directory.follow())
@@ -59,7 +59,7 @@ async def until(holds: Callable[[], bool]) -> None:
 
 
 async def test_pods_are_found(any_kubeconfig: Path) -> None:
-    """The directory has the pods of its own node. Another UID is another pod."""
+    """The cache has the pods of its own node, and treats a different UID as a different pod."""
     access, reports = from_kubeconfig([any_kubeconfig]), list[Report]()
     annotations = {"weaveipam.io/pools": "fast", LAST_APPLIED: "{}"}
     async with Client(access) as client, following(access, reports) as directory:
@@ -93,7 +93,7 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
 
 
 async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> None:
-    """The others are found in memory. An unknown one waits for a limited time, and the log names it."""
+    """During an outage, known pods are found in memory. An unknown pod waits a limited time and is logged."""
     access, reports = from_kubeconfig([own_api_server.kubeconfig]), list[Report]()
     async with Client(access) as client, following(access, reports) as directory:
         await client.create(PODS, pod("known"), "default")
@@ -115,7 +115,7 @@ async def test_an_outage_delays_only_unknown_pods(own_api_server: ApiServer) -> 
 
 
 async def test_a_server_that_does_not_answer() -> None:
-    """It only accepts connections. A pod waits once, for what is said about it and its namespace."""
+    """If the API server accepts connections but hangs, one timeout covers a pod and its namespace."""
     reports = list[Report]()
     with socket.create_server(("127.0.0.1", 0)) as silent:
         access = Access(f"http://127.0.0.1:{silent.getsockname()[1]}")
@@ -127,7 +127,7 @@ async def test_a_server_that_does_not_answer() -> None:
 
 
 async def test_a_server_that_fails_gets_few_requests() -> None:
-    """Otherwise the nodes of a large cluster would keep it overloaded."""
+    """Requests to a failing API server back off, or the nodes of a large cluster would keep it overloaded."""
     asked_at: list[float] = []
 
     async def fail(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -147,7 +147,7 @@ async def test_a_server_that_fails_gets_few_requests() -> None:
 
 
 async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
-    """The log has one warning, with the right that is missing."""
+    """A missing RBAC permission delays no pod, and causes one warning that names the permission."""
     access, reports = from_kubeconfig([any_kubeconfig]), list[Report]()
     async with Client(access) as client:
         await client.create(ACCOUNTS, {"metadata": {"name": "old"}}, "default")
@@ -162,7 +162,7 @@ async def test_missing_rights_delay_nothing(any_kubeconfig: Path) -> None:
 
 
 async def test_a_new_pod_gets_its_namespace_as_it_is_now(any_kubeconfig: Path) -> None:
-    """An earlier pod has left another state in memory."""
+    """A new pod gets the current state of its namespace, not the one cached for an earlier pod."""
     access = from_kubeconfig([any_kubeconfig])
     async with Client(access) as client, following(access, []) as directory:
         await client.create(NAMESPACES, {"metadata": {"name": "changing"}})
@@ -179,7 +179,7 @@ async def test_a_new_pod_gets_its_namespace_as_it_is_now(any_kubeconfig: Path) -
 
 
 async def test_the_pod_after_a_refusal_is_right() -> None:
-    """A server that starts can refuse. The watch has no list yet when the pod asks."""
+    """A pod is found even if the watch has no list yet, because a starting API server has rejected it."""
     about = {"namespace": "shop", "name": "web", "uid": "1", "annotations": {"weaveipam.io/pools": "fast"}}
     reports = list[Report]()
 
@@ -198,7 +198,7 @@ async def test_the_pod_after_a_refusal_is_right() -> None:
 
 
 async def test_a_deletion_keeps_the_namespace_of_a_waiting_pod() -> None:
-    """The watch is late. It tells that the last pod is gone while the next one of that name is read."""
+    """A late deletion event for a pod does not evict the namespace while its successor is being read."""
     about = {"namespace": "shop", "name": "web", "annotations": {"weaveipam.io/pools": "fast"}}
     old = {"metadata": {**about, "uid": "1", "resourceVersion": "1"}}
 
@@ -220,7 +220,7 @@ async def test_a_deletion_keeps_the_namespace_of_a_waiting_pod() -> None:
 
 
 async def test_the_daemon_knows_whether_its_pod_is_ready(any_kubeconfig: Path) -> None:
-    """A pod that is being deleted is not."""
+    """The daemon knows whether its own pod is ready. A terminating pod does not count as ready."""
     access = from_kubeconfig([any_kubeconfig])
     async with Client(access) as client, following(access, []) as directory:
         new = pod("daemon", labels=dict([DAEMON_LABEL]), finalizers=["example.org/keep"])

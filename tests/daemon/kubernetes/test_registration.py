@@ -27,7 +27,11 @@ from weaveipam.kube.discovery import NODE_BINDINGS
 async def test_a_new_node_or_identity_is_recorded(
     any_kubeconfig: Path, incarnations: list[int], *, is_node_new: bool
 ) -> None:
-    """The RBAC rules of the manifests allow it, and an ordinary restart writes nothing."""
+    """
+    The manifests' RBAC rules let a daemon record a new Node or identity.
+
+    A plain restart writes nothing.
+    """
     name, done = f"n1-{len(incarnations)}-{is_node_new}".lower(), asyncio.Event()
     peers = [Peer(name, incarnation) for incarnation in incarnations]
     expected = str(peers[-1]) if is_node_new or peers[1:] else None

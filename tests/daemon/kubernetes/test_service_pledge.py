@@ -74,14 +74,18 @@ async def pledged() -> AsyncIterator[Daemon]:
 
 
 async def test_the_pledge_is_withdrawn_with_the_last_pool() -> None:
-    """Other clients can use the addresses from then on without a mark."""
+    """The pledge is withdrawn with the last Service pool, so other clients can use the addresses unmarked."""
     async with pledged() as daemon:
         daemon.pools.clear()
         await daemon.review_until(lambda: not daemon.ledger.pledged_by(KEY))
 
 
 async def test_a_restarted_daemon_serves_a_used_pool_without_the_ledger() -> None:
-    """It has not pledged yet, so its pledge will mark the pool."""
+    """
+    A restarted daemon serves a pool that other clients already use, without writing to the ledger.
+
+    It has not pledged yet, so its pledge will mark the pool.
+    """
     daemon = Daemon()
     daemon.allocations.append(SimpleNamespace(labels=()))
 

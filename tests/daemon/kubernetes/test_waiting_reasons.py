@@ -22,7 +22,7 @@ CLUSTER = "0123456789abcdef"
 
 
 def told(entry: Entry | None, node: Forming = ME, waited_s: float = 0.0, wanted: int = 2) -> str:
-    """The sentence of a daemon that has this information from the API server."""
+    """Returns the reason that a daemon reports, given this information from the API server."""
     formation = FormationPlanner(Random(1))
     for now in (node.now, node.now + waited_s):
         while True:
@@ -49,7 +49,7 @@ def told(entry: Entry | None, node: Forming = ME, waited_s: float = 0.0, wanted:
     ],
 )
 def test_names_are_in_the_sentence(entry: Entry | None, expected: str) -> None:
-    """The sentence names the missing daemon or object."""
+    """The reason names the missing daemon or object."""
     assert expected in told(entry)
 
 
@@ -61,7 +61,7 @@ def test_the_second_names_the_first() -> None:
 
 
 def test_who_answered_a_moment_ago_is_not_named() -> None:
-    """Daemons are asked repeatedly. The sentence names only those that do not answer."""
+    """Daemons are polled repeatedly, and the reason names only those that do not respond."""
     third = Agent("node-3", Endpoint("192.0.2.3", 1))
     formation = FormationPlanner(Random(1))
     heard = replace(ME, answered=(replace(OTHER, at=ME.now - 1),))
@@ -76,7 +76,7 @@ def test_who_answered_a_moment_ago_is_not_named() -> None:
 
 
 def test_missing_addresses_are_counted() -> None:
-    """Pods on hosts that are off have no address."""
+    """The reason counts the pods without an address, such as those on hosts that are down."""
     heard = replace(ME, answered=(OTHER,))
 
     assert "for 3 pods of DaemonSet kube-system/weaveipam to have an address; 2 have one" in told(
@@ -92,7 +92,7 @@ def test_missing_addresses_are_counted() -> None:
     ],
 )
 def test_after_a_while_it_says_what_to_do(entry: Entry, waited_s: float, command: str) -> None:
-    """After some seconds, the sentence has the command that helps. Before that, waiting is normal."""
+    """After a few seconds, the reason includes the command that helps. Before that, waiting is normal."""
     assert "kubectl" not in told(entry)
     assert f"kubectl -n kube-system patch configmap weaveipam-cluster {command}" in told(
         entry, waited_s=waited_s
@@ -100,7 +100,7 @@ def test_after_a_while_it_says_what_to_do(entry: Entry, waited_s: float, command
 
 
 def test_a_host_without_an_address_is_named_as_the_reason_after_an_earlier_cluster() -> None:
-    """After an earlier cluster, the daemon waits for that host without a time limit."""
+    """After an earlier cluster, the reason names a host without an address, which is awaited forever."""
     said = told(Entry("1", ended=CLUSTER), replace(ME, answered=(OTHER,)), waited_s=10 * PATIENCE_S, wanted=3)
 
     assert "waiting for 3 pods of DaemonSet kube-system/weaveipam to have an address; 2 have one" in said
@@ -118,7 +118,7 @@ def test_a_host_without_an_address_is_named_as_the_reason_after_an_earlier_clust
     ],
 )
 def test_a_member_of_another_cluster_is_told_what_to_do(entry: Entry | None, expected: str) -> None:
-    """A host that returns after its cluster was replaced has no data that must be kept."""
+    """A host that returns after its cluster was replaced gets advice, as it has no data that must be kept."""
     said = why_differing(entry, replace(ME, cluster_id=CLUSTER), "kube-system", Path("/data"))
 
     assert expected in said

@@ -24,13 +24,13 @@ DOWN = (SilentMember(Peer("down", 1), MemberState.DEAD, 0),)
 
 
 async def ask(_request: Request) -> Response:
-    """Answers the only request of an audit."""
+    """Responds to the only request that an audit makes."""
     return PoolList((PoolUse(POOL, 256, 256, 0, 0, 0),))
 
 
 @pytest.mark.slow
 async def test_only_lasting_problems_are_reported(any_kubeconfig: Path) -> None:
-    """Pods that end, late allocations, and addresses of a daemon that is down are no findings."""
+    """The audit does not report terminating pods, late allocations, or addresses of a daemon that is down."""
     pods = {"ends": 1, "late": 2, "owner-down": 3, "lost": 4, "replaced": 2}
 
     async def read(query: GetAllocations) -> AsyncIterator[MemberResponses]:

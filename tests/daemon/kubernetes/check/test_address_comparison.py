@@ -40,7 +40,7 @@ def suspects(uses: Sequence[Use], allocations: Sequence[Allocation]) -> list[tup
 
 
 def test_duplicates_and_unallocated_addresses_are_found() -> None:
-    """An allocated block covers all its addresses."""
+    """Duplicate and unallocated addresses are found. An allocated block covers all its addresses."""
     uses = [use("a", "10.32.0.2"), use("b", "10.32.0.2"), use("c", "10.32.0.3"), use("d", "10.32.0.19")]
 
     found = suspects(uses, [allocation("a", "10.32.0.2"), allocation("x", "10.32.0.16/30")])
@@ -49,19 +49,23 @@ def test_duplicates_and_unallocated_addresses_are_found() -> None:
 
 
 def test_addresses_that_no_pool_assigns_are_ignored() -> None:
-    """These are gateways, excluded addresses, and those of other IPAMs."""
+    """Gateways, excluded addresses and addresses of other IPAMs are ignored, as no pool assigns them."""
     assert [] == suspects([use("a", "10.32.0.1"), use("b", "10.32.0.200"), use("c", "10.33.0.2")], [])
 
 
 def test_reserved_addresses_need_no_allocation() -> None:
-    """During a migration, the previous IPAM still assigns them. They must still be unique."""
+    """
+    Reserved addresses must be unique, but need no allocation.
+
+    During a migration, the previous IPAM still assigns them.
+    """
     uses = [use("a", "10.32.0.130"), use("b", "10.32.0.131"), use("c", "10.32.0.131")]
 
     assert [("default", "bc", True)] == suspects(uses, [])
 
 
 def test_a_service_conflicts_with_a_pod_of_the_same_name() -> None:
-    """They are different users."""
+    """A Service and a pod with the same name are different users, so sharing an address is a conflict."""
     pod = use("a", "10.32.0.2")
 
     assert [("default", "aa", False)] == suspects([pod, pod._replace(is_service=True)], [])

@@ -31,7 +31,7 @@ def service(name: str, annotations: Object) -> Object:
 
 
 def test_each_address_of_a_pod_counts_once() -> None:
-    """Multus lists the primary address too."""
+    """Each pod address counts once, although Multus also lists the primary address."""
     interfaces = [{"name": "pods", "ips": ["10.32.0.1"]}, {"name": "shop/vlan", "ips": ["fd00::1"]}]
 
     uses = uses_of_pod(pod(about={"annotations": {NETWORK_STATUS: json.dumps(interfaces)}}))
@@ -51,12 +51,12 @@ def test_each_address_of_a_pod_counts_once() -> None:
     ],
 )
 def test_pods_that_start_or_end_are_ignored(item: Object) -> None:
-    """Their status can show an address that another pod has by now."""
+    """Starting and terminating pods are ignored, because their status can show a reassigned address."""
     assert [] == uses_of_pod(item)
 
 
 def test_the_pods_of_a_migrating_vm_are_one_user() -> None:
-    """Other pods are not."""
+    """The source and target pods of a migrating VM count as one user, and other pods as separate users."""
     about = {"annotations": {"kubevirt.io/domain": "db"}}
     items = (pod("source", about), pod("target", about), pod("web"))
 
@@ -66,7 +66,7 @@ def test_the_pods_of_a_migrating_vm_are_one_user() -> None:
 
 
 def test_services_with_one_sharing_key_are_one_user() -> None:
-    """The annotations of other load balancers count too."""
+    """Services with the same sharing key count as one user, also with other load balancers' annotations."""
     keys = {"a": {"weaveipam.io/allow-shared-ip": "k"}, "b": {"metallb.io/allow-shared-ip": "k"}, "c": {}}
 
     a, b, c = (use.user for name, key in keys.items() for use in uses_of_service(service(name, key)))

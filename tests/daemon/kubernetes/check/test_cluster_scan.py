@@ -1,4 +1,4 @@
-"""The findings at a real API server, with the roles of the manifests."""
+"""The findings of a cluster scan, against a real API server with the RBAC roles of the manifests."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ class Site:
 
 @pytest.fixture
 async def site(any_kubeconfig: Path) -> AsyncIterator[Site]:
-    """Installs the objects anew, and deletes those of earlier tests."""
+    """Reinstalls the objects, and deletes those of earlier tests."""
     access = from_kubeconfig([any_kubeconfig])
     async with Client(access) as admin:
         for kind, namespace in ((PODS, NAMESPACE), (NODES, None), (SERVICES, "default")):
@@ -118,7 +118,7 @@ async def site(any_kubeconfig: Path) -> AsyncIterator[Site]:
 
 
 async def test_a_new_leader_and_an_installation_are_no_problem(site: Site) -> None:
-    """The Lease is released, or does not exist yet."""
+    """A Lease that has been released, or does not exist yet, causes no finding."""
     await site.lease(holder="")
     assert [] == await site.look()
     await site.admin.delete(LEASES, NAME, NAMESPACE)
@@ -140,7 +140,7 @@ async def test_a_wrong_clock_is_no_problem(site: Site) -> None:
 
 
 async def test_a_cluster_may_have_no_controller(site: Site) -> None:
-    """It is missed only if it has left a Lease, or a Service waits for it."""
+    """A missing controller is reported only if it has left a Lease behind, or a Service is waiting for it."""
     await site.admin.delete(DEPLOYMENTS, NAME, NAMESPACE)
     await site.lease(LONG_AGO)
     assert f"delete lease {NAME}" in (await site.only("controller-down", "there is no Deployment")).cure
@@ -165,7 +165,7 @@ async def test_a_cluster_may_have_no_controller(site: Site) -> None:
 async def test_the_pods_say_why_no_controller_leads(
     site: Site, state: Object | None, lease: Object | None, expected: str
 ) -> None:
-    """That counts once the Deployment is no longer new."""
+    """If no controller leads, its pods' status provides the reason, once the Deployment is no longer new."""
     await set_pod(site.admin, NAME, "a", state)
     old = {"metadata": {"creationTimestamp": LONG_AGO}}
 
@@ -177,7 +177,12 @@ async def test_the_pods_say_why_no_controller_leads(
 
 
 async def test_only_our_services_count(site: Site) -> None:
-    """The settings say whether those without a class are ours. PureLB's count while Services are on."""
+    """
+    Only Services that weaveipam serves are reported as pending.
+
+    The settings determine whether that includes Services without a class. PureLB's class is included while
+    Service support is enabled.
+    """
     for name, of_class in {
         "own": CLASSES[0],
         "pure": CLASSES[1],
@@ -203,7 +208,11 @@ async def test_only_our_services_count(site: Site) -> None:
 
 
 async def test_services_are_unannounced_without_the_permission_to_watch_them(site: Site) -> None:
-    """This happens when the component for Services is removed while Services still have their addresses."""
+    """
+    Services are reported as unannounced if the daemon has no permission to watch them.
+
+    This happens when the Services component is removed while Services still have their addresses.
+    """
     for name, entry in {
         "web": Announced("192.0.2.9", "local"),
         "bgp": Announced("192.0.2.8", "none"),
@@ -237,7 +246,7 @@ async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
 
 
 def test_services_with_one_reason_are_one_finding() -> None:
-    """The number of findings is limited, and no Service is left out."""
+    """Services with the same cause share one finding, so findings are few and omit no Service."""
     full = [services.Pending(f"n/full-{n}", 1, True, "Exhausted", "pool p is full") for n in range(9)]
     odd = [services.Pending(f"n/odd-{n}", 1, True, "InvalidAddress", f"`x{n}` is wrong") for n in range(9)]
     pending = [*full, *odd, services.Pending("n/unseen", 600), services.Pending("n/new", 1)]
@@ -255,7 +264,7 @@ def keys_of(ring: KeyRing, folder: Path, reports: list[Report]) -> SharedKeys:
 
 
 async def test_the_key_comes_back(site: Site, tmp_path: Path) -> None:
-    """A member fills an empty Secret. One that is missing, damaged or immutable needs an operator."""
+    """A member restores the key to an empty Secret. A missing, damaged or immutable one needs an operator."""
     ring, reports = KeyRing((new_key(),)), list[Report]()
     keys = keys_of(ring, tmp_path, reports)
     damaged = {"data": {"keyring": base64.b64encode(b"no key").decode()}}
@@ -274,19 +283,19 @@ async def test_the_key_comes_back(site: Site, tmp_path: Path) -> None:
 
 
 async def test_a_cluster_may_have_no_key(site: Site, tmp_path: Path) -> None:
-    """Its Secret stays empty."""
+    """An empty Secret causes no finding in a cluster that has no encryption key."""
     assert [] == await site.look(keys=keys_of(UNSEALED, tmp_path, []))
     assert (await KeySecret(site.daemon).read()).ring is None
 
 
 async def test_new_nodes_need_the_config_map(site: Site) -> None:
-    """Its loss is a finding."""
+    """A missing ConfigMap is reported, because new nodes need it."""
     await site.admin.delete(CONFIG_MAPS, OBJECT, NAMESPACE)
     await site.only("cluster-object-missing", f"create configmap {OBJECT}")
 
 
 async def test_a_host_that_runs_is_never_to_be_started_or_removed(site: Site) -> None:
-    """The state of the daemon's pod gives the cure."""
+    """The advice for a running host depends on the daemon's pod, and is never to start or remove it."""
     members = Members(frozenset("ab"), ("b",))
     await set_node(site.admin, "b")
     for state, words in (
@@ -302,7 +311,7 @@ async def test_a_host_that_runs_is_never_to_be_started_or_removed(site: Site) ->
 
 
 async def test_the_advice_follows_the_node(site: Site) -> None:
-    """It names only steps that are still to do, and that work without a controller if there is none."""
+    """The advice lists only the remaining steps, and only those that work if no controller is running."""
     members = Members(frozenset("ab"), ("b",))
     await set_node(site.admin, "b", "Unknown")
     await site.only("no-answer", "`kubectl delete node b` or `kubectl taint node b ", members)
@@ -321,7 +330,11 @@ async def test_the_advice_follows_the_node(site: Site) -> None:
 
 
 async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
-    """Only some are read. Earlier identities need another cure, and waiting removals none."""
+    """
+    Nodes with the same cause share one finding, and only some of them are read.
+
+    Earlier identities need a different remedy, and pending removals need none.
+    """
     names = tuple(f"n{number:02}" for number in range(LOOKED_MAX + 5))
     gone, earlier = await site.look(Members(frozenset(("a", *names)), names, ("a#01",), ("z",)))
 
@@ -332,7 +345,7 @@ async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
 
 
 async def test_a_node_that_never_had_a_daemon(site: Site) -> None:
-    """It counts if its host runs, and its pod is not just starting."""
+    """A node that never had a daemon is reported if its host is running and its pod is not just starting."""
     part = slice_of({"a": "192.0.2.1", "new": "192.0.2.2"})
     await site.admin.patch(SLICES[0], part["metadata"]["name"], part, NAMESPACE)
     await set_node(site.admin, "new", "False")
@@ -348,7 +361,7 @@ async def test_a_node_that_never_had_a_daemon(site: Site) -> None:
 
 
 async def test_a_missing_right_is_a_finding(site: Site) -> None:
-    """The roles of an earlier release lack some. The other parts are still checked."""
+    """A missing RBAC permission, as in an earlier release's roles, is reported, and the other checks run."""
     rules = [{"apiGroups": [""], "resources": ["configmaps"], "resourceNames": [OBJECT], "verbs": ["get"]}]
     await site.admin.delete(CONFIG_MAPS, OBJECT, NAMESPACE)
     await site.admin.patch(
@@ -363,7 +376,7 @@ async def test_a_missing_right_is_a_finding(site: Site) -> None:
 
 
 async def test_a_server_that_hangs_is_a_finding(any_kubeconfig: Path) -> None:
-    """The look ends in time, and the advice about silent members assumes nothing."""
+    """If the API server hangs, the scan ends in time and assumes nothing about unresponsive members."""
     with socket.create_server(("127.0.0.1", 0)) as mute:
         access = replace(
             from_kubeconfig([any_kubeconfig]), server=f"https://127.0.0.1:{mute.getsockname()[1]}"
@@ -376,7 +389,7 @@ async def test_a_server_that_hangs_is_a_finding(any_kubeconfig: Path) -> None:
 
 
 async def test_a_migration_counts_the_remaining_nodes_and_pods(site: Site) -> None:
-    """Ended pods and nodes that get no daemon do not count."""
+    """During a migration, finished pods and nodes that get no daemon do not count as remaining."""
     members = ONE._replace(pools=(parse_pool({"name": "pods", "ranges": ["10.48.0.0/16"]}),))
     for name, system in (("linux-1", "linux"), ("linux-2", "linux"), ("windows", "windows")):
         await site.admin.create(NODES, {"metadata": {"name": name, "labels": {"kubernetes.io/os": system}}})

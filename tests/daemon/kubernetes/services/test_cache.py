@@ -98,7 +98,7 @@ def endpoint(node: str, *, ready: bool) -> Object:
 
 @pytest.mark.slow
 async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
-    """Other endpoints are left out, and so are damaged entries of the record."""
+    """Endpoints that are not ready are omitted, and so are damaged entries of the Service's record."""
     about = {"name": NAME, "labels": {"kubernetes.io/service-name": NAME}}
     endpoints = [endpoint("a", ready=True), endpoint("b", ready=False)]
     part = {"metadata": about, "addressType": "IPv4", "endpoints": endpoints}
@@ -115,7 +115,7 @@ async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["service-proxy-name", "headless"])
 async def test_a_service_that_kube_proxy_ignores(any_kubeconfig: Path, name: str) -> None:
-    """It has no ports while it has the label, even with an empty value."""
+    """A Service has no ports while a label, even an empty one, makes kube-proxy ignore it."""
 
     def is_closed(services: ServiceCache) -> bool:
         snapshot = services.snapshot()
@@ -183,7 +183,7 @@ async def test_replaced_watches_leave_no_gap(own_api_server: ApiServer) -> None:
 
 @pytest.mark.nightly
 async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> None:
-    """Without the rights there are no Services, and the reason says what to apply."""
+    """Without RBAC permissions the cache has no Services, and the reason says which manifest to apply."""
     async with Client(from_kubeconfig([own_api_server.kubeconfig])) as admin, a_service(admin):
         table = yaml.safe_load(own_api_server.kubeconfig.read_text())
         table["users"][0]["user"] = {"token": await install(admin, {"a": "192.0.2.1"})}
@@ -203,7 +203,7 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
 
 @pytest.mark.slow
 def test_facts_on_the_disk(tmp_path: Path) -> None:
-    """They are read as they were written. Without Services there is no file, and a damaged one is ignored."""
+    """A snapshot is read back as written. An empty snapshot has no file, and a damaged file is ignored."""
     file = tmp_path / "facts"
     service = AnnouncedService("a/b", [GOOD], is_local=True, endpoints=["a"])
     snapshot = Snapshot([service], ["192.0.2.9"])

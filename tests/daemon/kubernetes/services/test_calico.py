@@ -43,7 +43,11 @@ def test_the_method_comes_from_the_pod(variables: dict[str, Any], methods: dict[
 
 
 def test_without_a_pod_the_annotations_count() -> None:
-    """The method is then unknown. A pod outside the host's network is not Calico's."""
+    """
+    Without a calico-node pod, the Node's annotations apply and the detection method is unknown.
+
+    A pod outside the host network is not considered Calico's.
+    """
     assert environment_of(pod({"IP": "none"}, host_network=False)) is None
     assert [{"version": 4, "method": "", "address": "192.0.2.1"}] == detections(addresses_of(NODE), [])
     assert [] == detections(addresses_of({"metadata": {}}), [])

@@ -72,7 +72,7 @@ def choice(
 
 
 def test_all_nodes_agree() -> None:
-    """They choose the same node, also from another segment, and only that node takes the address."""
+    """All nodes, even in another segment, elect the same node, and only that node takes the address."""
     choices = {me: choice(service("abcz"), me=me) for me in NODES}
 
     (node,) = {found.node for found in choices.values()}
@@ -80,7 +80,7 @@ def test_all_nodes_agree() -> None:
 
 
 def test_the_ports_of_all_sharers_answer() -> None:
-    """If those of one are not known, none is closed."""
+    """A shared address opens the ports of all its Services, or every port if one Service's are unknown."""
     web, dns = service("a")._replace(ports=["80/TCP"]), service("b")._replace(ports=["53/UDP"])
 
     assert ["53/UDP", "80/TCP"] == choice(web, dns).ports
@@ -143,14 +143,14 @@ def test_policies(services: list[AnnouncedService], live: str, node: str | None,
     [("abc", False, ""), ("ac", False, "AddressInUse"), ("abc", True, "AddressInUse")],
 )
 def test_the_own_address_of_a_node(live: str, is_local: bool, reason: str) -> None:
-    """No node adds it, and it is an outage only while its node cannot serve it."""
+    """No node adds an address that belongs to a node. It is an outage only while its node cannot serve it."""
     found = choice(service("a", Announced("10.0.0.2", "local"), is_local=is_local), live=live)
 
     assert (reason, False, None) == (found.reason, found.here, found.chosen)
 
 
 def test_a_pod_that_is_not_ready_comes_last() -> None:
-    """Its routes process may not run, so another node is chosen if one can serve."""
+    """A node whose pod is not ready is chosen last, because its routes process may not be running."""
     hosts = {**HOSTS, "b": HOSTS["b"]._replace(is_ready=False)}
 
     assert "a" == choice(service("b"), hosts=hosts, live="ab").node
@@ -158,7 +158,7 @@ def test_a_pod_that_is_not_ready_comes_last() -> None:
 
 
 def test_an_excluded_node_announces_nothing() -> None:
-    """This holds for local and remote addresses, unless it ignores the label."""
+    """An excluded node announces no local or remote address, unless it ignores the exclusion label."""
     labels = {"a": {EXCLUDED: ""}}
     remote = choice(service("a", REMOTE), labels=labels)
     ignoring = {**HOSTS, "a": HOSTS["a"]._replace(ignores_label=True)}
@@ -174,7 +174,7 @@ def test_an_excluded_node_announces_nothing() -> None:
     [("", False, True), ("a", True, True), ("b", True, False), ("", True, False)],
 )
 def test_remote_addresses(endpoints: str, *, is_local: bool, here: bool) -> None:
-    """Each node has them, but with the policy Local only if it has an endpoint."""
+    """Every node has the remote addresses, but with the `Local` policy only nodes with an endpoint do."""
     assert here == choice(service(endpoints, REMOTE, is_local=is_local)).here
 
 
@@ -183,12 +183,12 @@ def test_remote_addresses(endpoints: str, *, is_local: bool, here: bool) -> None
     [("fd00::9", "", "local"), ("192.0.2.1", "", "remote"), ("10.9.0.9", "10.9.0.0/24", "local")],
 )
 def test_auto(address: str, subnet: str, mode: str) -> None:
-    """An address is local if it is in the network of a node."""
+    """In `auto` mode, an address is local if it is in the subnet of a node."""
     assert mode == choice(service("a", Announced(address, "auto", subnet))).mode
 
 
 def test_a_remote_address_can_need_endpoints() -> None:
-    """Nodes with the setting withdraw it."""
+    """Nodes that are configured to require endpoints withdraw a remote address that has none."""
     hosts = {name: node._replace(needs_endpoints=True) for name, node in HOSTS.items()}
 
     assert "NoEndpoints" == choice(service("", REMOTE), hosts=hosts).reason
@@ -215,7 +215,11 @@ def test_a_remote_address_can_need_endpoints() -> None:
     ],
 )
 def test_a_second_interface(me: str, changed: dict[str, NodeProfile], node: str | None, why: str) -> None:
-    """All daemons choose a node that can use that network now, or say why there is none."""
+    """
+    For an address on a secondary interface, all daemons choose a node that can use that network now.
+
+    If there is no such node, they report why.
+    """
     found = choice(service("ab", DMZ), me=me, hosts={**WITH_DMZ, **changed})
 
     assert (node, node is not None, node == me) == (found.node, found.announced, found.here)
@@ -235,7 +239,7 @@ def test_a_second_interface(me: str, changed: dict[str, NodeProfile], node: str 
     ],
 )
 def test_the_pool_chooses(pool: dict[str, Any], node: str | None, device: str | None) -> None:
-    """Its selector and interfaces come before the networks of nodes."""
+    """A pool's announcer selector and interfaces take precedence over the subnets of the nodes."""
     labels = {"c": {"dmz": "yes"}, "z": {"edge": ""}}
     found = choice(service("b", DMZ), hosts=WITH_DMZ, labels=labels, **pool)
 
@@ -243,7 +247,7 @@ def test_the_pool_chooses(pool: dict[str, Any], node: str | None, device: str | 
 
 
 def test_the_first_entry_of_a_group_counts() -> None:
-    """A later one does not add interfaces to a node. A pool with announcers replaces all entries."""
+    """Only the first matching entry of a group applies to a node. A pool's announcers replace all entries."""
     web = service("b", DMZ)._replace(announcers=(Announcers("edge", ("bond0",)), Announcers()))
     labels = {"b": {"edge": ""}}
 
@@ -252,7 +256,11 @@ def test_the_first_entry_of_a_group_counts() -> None:
 
 
 def test_a_spare_interface_is_not_published() -> None:
-    """A pod can take it without a change of the profile. If a pool names it, its state is the reason."""
+    """
+    A spare interface is not published, so a pod can take it without changing the node profile.
+
+    If a pool specifies the interface, its state is reported as the reason.
+    """
     spare = HOSTS["a"]._replace(links=(*HOSTS["a"].links, Link("eth7", (), "mac", "down")))
     found = choice(service("a", DMZ), hosts={**HOSTS, "a": spare}, announcer_interfaces=["eth7"])
 
@@ -261,7 +269,7 @@ def test_a_spare_interface_is_not_published() -> None:
 
 
 def test_an_address_outside_all_networks() -> None:
-    """It goes to the interface with the default route."""
+    """An address outside all subnets is added to the interface with the default route."""
     found = choice(service("b", Announced("198.51.100.9", "local")), hosts=WITH_DMZ)
 
     assert ("b", "eth0") == (found.node, found.device)
@@ -278,7 +286,7 @@ def test_an_address_outside_all_networks() -> None:
     ],
 )
 def test_addresses_that_no_node_takes(address: str, why: str, mode: Any) -> None:
-    """It is enough that one node has the address or needs it, even one that is off."""
+    """No node takes an address that any node has or depends on, even if that node is down."""
     hosts = {**WITH_DMZ, "z": HOSTS["z"]._replace(gateways=(ip_address("10.0.0.254"),))}
     found = choice(service("a", Announced(address, mode)), hosts=hosts, live="ab")
 
@@ -287,7 +295,11 @@ def test_addresses_that_no_node_takes(address: str, why: str, mode: Any) -> None
 
 
 def test_addresses_that_the_controller_leaves_out() -> None:
-    """An API server on a node is not among them: a Service can use a node's address through kube-proxy."""
+    """
+    The controller is told to skip the addresses of gateways and external API servers.
+
+    An API server on a node is not included, because a Service can use a node's address through kube-proxy.
+    """
     hosts = {**HOSTS, "z": HOSTS["z"]._replace(gateways=(ip_address("10.9.0.254"), ip_address("fe80::1")))}
     servers = [ip_address("10.0.0.2"), ip_address("198.18.0.1")]
     cluster = ClusterView(NODES, "a", hosts, servers=servers, gateways=[ip_address("10.0.0.254")])
@@ -298,7 +310,7 @@ def test_addresses_that_the_controller_leaves_out() -> None:
 
 
 def test_the_previous_node_is_no_other_host() -> None:
-    """It is known by its hardware address, and shown as a second holder."""
+    """The previous announcer is recognized by its MAC address, and shown as a second holder."""
     conflicts = {ip_address(LOCAL.address): HOSTS["b"].links[0].hardware}
 
     found = choice(service("a"), hosts={**HOSTS, "a": HOSTS["a"]._replace(conflicts=conflicts)})
@@ -308,7 +320,7 @@ def test_the_previous_node_is_no_other_host() -> None:
 
 
 def test_another_host_ends_no_announcement() -> None:
-    """Its answer only keeps a node from taking an address."""
+    """An ARP reply from a foreign host keeps a node from taking an address, but ends no announcement."""
     held, shared, new = (ip_address(f"10.0.0.{number}") for number in (200, 201, 202))
     conflicts = {held: "printer", shared: HOSTS["b"].links[0].hardware, new: "printer"}
     node = HOSTS["a"]._replace(conflicts=conflicts, held=frozenset({held, shared}))

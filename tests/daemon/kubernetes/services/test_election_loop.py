@@ -36,7 +36,7 @@ class BrokenClient:
 
 
 async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
-    """The mistake is logged, and an address of the stored Services still leaves a node that is lost."""
+    """An error while reading Services is logged, and the stored Services still fail over from a lost node."""
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
     write_snapshot(tmp_path / FILE_NAME, Snapshot([service], hosts={"a": "192.0.2.1", "b": "192.0.2.2"}))
     states = {"a": MemberState.ALIVE, "b": MemberState.ALIVE}
@@ -78,7 +78,7 @@ class Gossip:
         self.profiles = {name: content_of(node, 999) if node else b"" for name, node in profiles.items()}
 
     async def ask(self, request: Request) -> Response:
-        """Answers as the node does."""
+        """Responds as the node does."""
         places = {"a": Endpoint("192.0.2.1", 6783), "b": Endpoint("192.0.2.2", 6783)}
         if isinstance(request, GetForming):
             return Forming(0, Peer("a", 1), places["a"], "cluster", 1, ())
@@ -99,7 +99,11 @@ class Gossip:
 async def test_a_daemon_that_starts_takes_no_address_of_another(
     tmp_path: Path, other: dict[str, NodeProfile | None], chosen: str
 ) -> None:
-    """It needs no list of the daemons' pods for this. Only `b` has an endpoint."""
+    """
+    A starting daemon takes no address from another node, even without the list of daemon pods.
+
+    In this test, only `b` has an endpoint.
+    """
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
     write_snapshot(tmp_path / FILE_NAME, Snapshot([service], hosts={"b": "192.0.2.2"}))
 
@@ -112,7 +116,7 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
 
 
 async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
-    """A new pod corrects the profile of the last one, before `weaveipam routes` has reported."""
+    """A new pod corrects the node profile of the previous pod, before `weaveipam routes` has reported."""
     service = AnnouncedService("a/b", [Announced("192.0.2.5", "local")], is_local=False, endpoints=["b"])
     write_snapshot(tmp_path / FILE_NAME, Snapshot([service]))
     gossip, is_ready = Gossip(a=profile(1)), asyncio.Event()

@@ -1,4 +1,4 @@
-"""Where the addresses of Services are through gaps, partitions and restarts; in virtual time."""
+"""Which nodes hold Service addresses during outages, partitions and restarts, in virtual time."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def test_a_suspect_has_time_to_refute(state: MemberState, seconds: float, *, is_
     ("alive", "seconds", "names"), [(2, ABANDON_S, {"a"}), (2, ABANDON_S / 2, set()), (1, ABANDON_S, set())]
 )
 def test_only_a_majority_abandons_a_member(alive: int, seconds: float, names: set[str]) -> None:
-    """A node that is cut off sees all others as dead, and must not take their addresses."""
+    """An isolated node sees all other members as dead, but must not take their addresses."""
     dead = MemberView(Peer("a", 1), Endpoint("10.0.0.1", 6783), MemberState.DEAD, seconds, 0, is_self=False)
     others = [replace(dead, peer=Peer(f"n{number}", 1), state=MemberState.ALIVE) for number in range(alive)]
 
@@ -62,7 +62,7 @@ def seconds_until(segment: Segment, holds: Callable[[], object]) -> float:
 
 
 def assert_calm(segment: Segment) -> None:
-    """Each address has exactly one holder, and all daemons name it."""
+    """Asserts that each address has exactly one holder, and that all daemons agree on it."""
     for service in segment.names:
         shown = {
             (entry["node"], entry["second"])
@@ -74,7 +74,7 @@ def assert_calm(segment: Segment) -> None:
 @pytest.mark.slow
 @SIZES
 def test_an_idle_node_does_little(names: str) -> None:
-    """It sends at most five probes and answers a second, and elects only when addresses are renewed."""
+    """An idle node sends at most five probes and replies per second, and elects only on address renewal."""
     segment = Segment(names)
     packets, elections = dict(segment.packets), segment.elections
 
@@ -88,7 +88,7 @@ def test_an_idle_node_does_little(names: str) -> None:
 @SIZES
 @pytest.mark.parametrize("has_gateway", [True, False])
 def test_a_power_cut(names: str, *, has_gateway: bool) -> None:
-    """Only the fast address moves soon, although both are on one node."""
+    """After a power failure, only the fast-failover address moves quickly, although the node held two."""
     segment = Segment(names, has_gateway=has_gateway, fast=True)
     segment.drain("b", "a")
     segment.run(10)
@@ -103,7 +103,11 @@ def test_a_power_cut(names: str, *, has_gateway: bool) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("has_gateway", "holders"), [(True, "c"), (False, "")])
 def test_the_last_node_needs_a_witness(*, has_gateway: bool, holders: str) -> None:
-    """Without one, it cannot tell the loss of both others from that of its link. It says so, and waits."""
+    """
+    The last node needs a witness to tell the loss of both other nodes from the loss of its own link.
+
+    Without a witness, it reports the reason and waits.
+    """
     segment = Segment("abc", has_gateway=has_gateway)
     segment.power_off("a")
     segment.power_off("b")
@@ -117,7 +121,11 @@ def test_the_last_node_needs_a_witness(*, has_gateway: bool, holders: str) -> No
 
 @pytest.mark.slow
 def test_a_node_that_starts_and_hears_nobody() -> None:
-    """It keeps what it has, also the address of a node that is off, and takes nothing."""
+    """
+    A node that starts in isolation takes no new address.
+
+    It keeps the addresses that it has, including that of a node that is down.
+    """
     segment = Segment("abc")
     segment.power_off("c")
     segment.run(20)
@@ -135,7 +143,7 @@ def test_a_node_that_starts_and_hears_nobody() -> None:
 
 @pytest.mark.slow
 def test_a_new_firewall_for_pings_delays_no_drain() -> None:
-    """Gossip shows each node that it still gets other packets."""
+    """A firewall that starts to drop pings delays no drain, because gossip shows that the links work."""
     segment = Segment("abc")
     segment.drops_pings = True
     segment.run(30)
@@ -149,7 +157,7 @@ def test_a_new_firewall_for_pings_delays_no_drain() -> None:
 
 @pytest.mark.slow
 def test_nodes_fail_one_after_the_other() -> None:
-    """The last one needs no gateway then."""
+    """If nodes fail one after another, the last one takes all addresses without needing a gateway."""
     segment = Segment("abcde", has_gateway=False)
     for name in "abcd":
         segment.power_off(name)
@@ -160,7 +168,11 @@ def test_nodes_fail_one_after_the_other() -> None:
 @pytest.mark.slow
 @SIZES
 def test_a_node_that_answers_only_arp(names: str) -> None:
-    """Another node takes its address, and shows the second holder. That one lets go, and takes no other."""
+    """
+    If a node responds only to ARP, another node takes its address and reports the second holder.
+
+    The impaired node then drops the address, and takes no other.
+    """
     segment = Segment(names)
     segment.deaf.add("a")
 
@@ -174,7 +186,7 @@ def test_a_node_that_answers_only_arp(names: str) -> None:
 
 @pytest.mark.slow
 def test_a_node_without_gossip_gives_way_to_the_majority() -> None:
-    """It serves for a minute. Afterwards its address has one holder again."""
+    """A node that loses gossip serves for a minute, and then leaves its address to the majority."""
     segment = Segment("abc")
     segment.cluster.drop = lambda name, send: "a" in (name, send.target.host)
 
@@ -187,7 +199,7 @@ def test_a_node_without_gossip_gives_way_to_the_majority() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("slow_s", [5, 100])
 def test_the_old_node_of_a_drain_waits_for_a_slow_one(slow_s: float) -> None:
-    """The address always has a holder."""
+    """During a drain, the old node keeps the address until a slow successor has it, so it is never unheld."""
     segment = Segment("abc")
     segment.stalled.add("b")
     segment.drain("a", "b")
@@ -201,7 +213,7 @@ def test_the_old_node_of_a_drain_waits_for_a_slow_one(slow_s: float) -> None:
 
 
 def cut(segment: Segment, names: str, seconds: float) -> None:
-    """These nodes reach only each other for a while, and their links stay up."""
+    """Isolates these nodes from the others for a while. Their links stay up."""
     segment.cluster.cut = {*names}
     segment.run(seconds)
     segment.cluster.cut = set()
@@ -251,7 +263,7 @@ def test_a_returning_node_takes_nothing_back(names: str, seconds: float, *, has_
     ("names", "seconds", "has_gateway"), [("abcd", 6, True), ("abc", 40, True), ("abcde", 40, False)]
 )
 def test_the_side_of_the_clients_wins_a_partition(names: str, seconds: float, *, has_gateway: bool) -> None:
-    """The side with the gateway, or else with most nodes, keeps the addresses that it had before."""
+    """In a partition, the side with the gateway, or else with most nodes, keeps its addresses."""
     segment = Segment(names, has_gateway=has_gateway)
     segment.endpoints = dict.fromkeys(names, names)
 
@@ -263,7 +275,7 @@ def test_the_side_of_the_clients_wins_a_partition(names: str, seconds: float, *,
 
 
 def disturb(segment: Segment, rng: Random) -> tuple[str, str]:
-    """Draws an event, and ends it. Returns its description, and the Services whose addresses may move."""
+    """Injects a random fault, and ends it. Returns its description, and the Services that may move."""
     name, seconds = rng.choice(segment.names), rng.choice([4, 10, 40, 150]) * rng.uniform(0.5, 1)
     some = "".join(rng.sample(segment.names, rng.randrange(len(segment.names)) + 1))
     services = "".join(service for service in segment.names if segment.holders(service) == name)
@@ -303,7 +315,11 @@ def disturb(segment: Segment, rng: Random) -> tuple[str, str]:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(50))
 def test_drawn_events(seed: int) -> None:
-    """An address moves only with a cause, its last holder never lets go, and it has one when all is calm."""
+    """
+    Under random faults, an address moves only for a reason, and its last holder never drops it.
+
+    Once the faults have ended, each address has one holder.
+    """
     rng = Random(seed)
     segment = Segment("abcdefg"[: rng.choice([2, 3, 3, 4, 5, 7])], seed)
     for _ in range(8):

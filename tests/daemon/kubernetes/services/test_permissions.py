@@ -1,4 +1,4 @@
-"""A daemon learns of its right to read Services, on a real API server."""
+"""A daemon detects its permission to read Services, on a real API server."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ RIGHTS = Path(__file__).parents[4] / "deploy" / "services" / "node-rights.yaml"
 
 @pytest.mark.parametrize("may_watch", [True, False], ids=["present roles", "earlier roles"])
 async def test_the_right_comes_and_goes(any_kubeconfig: Path, *, may_watch: bool) -> None:
-    """No request fails. Only the binding can confirm an answer, which makes the next pause long."""
+    """
+    The daemon notices when the permission is granted or revoked, without any failed request.
+
+    Only the role binding can confirm a result, which lengthens the next pause.
+    """
     answers: asyncio.Queue[tuple[bool, bool]] = asyncio.Queue()
     failures: list[Exception] = []
 

@@ -12,7 +12,7 @@ from weaveipam.daemon.kubernetes.services.rendezvous import Rendezvous
 
 @given(st.lists(st.frozensets(st.sampled_from("abcdefg"), min_size=1)))
 def test_earlier_calls_change_nothing(sets: list[frozenset[str]]) -> None:
-    """Each choice is that of earlier releases, which hash all nodes each time."""
+    """Whatever was computed before, each choice matches earlier releases, which hash all nodes each time."""
     rendezvous = Rendezvous()
     for nodes in sets:
         expected = min(nodes, key=lambda node: hashlib.sha256(f"{node} 192.0.2.1".encode()).digest())

@@ -23,7 +23,11 @@ ADDRESS = "192.0.2.200"
     ],
 )
 def test_the_next_term(own: int | None, rivals: list[int], expected: int, *, is_cut_off: bool) -> None:
-    """Only held addresses have a term."""
+    """
+    The next term of an address follows from its own and its rivals' terms.
+
+    Only held addresses have one.
+    """
     terms = {"192.0.2.201": 7} | ({} if own is None else {ADDRESS: own})
     others = [NodeProfile(), *(NodeProfile(terms={ADDRESS: term}) for term in rivals)]
 

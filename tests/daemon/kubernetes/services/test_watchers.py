@@ -41,7 +41,7 @@ def web(endpoints: Collection[str], address: str = ADDRESS, *, is_local: bool = 
 
 
 def election(me: str, live: str = "ab", **changed: NodeProfile) -> NodeElection:
-    """Among the nodes `a` and `b`, and those that are named."""
+    """Returns an election among the nodes `a` and `b`, and any others that are specified."""
     cluster = ClusterView({}, [*live], {"a": host(1), "b": host(2), **changed})
     return NodeElection(me, cluster, PoolRules())
 
@@ -52,14 +52,14 @@ def choice(me: str, service: AnnouncedService, live: str = "ab", **changed: Node
 
 
 def watched(hosts: Mapping[str, NodeProfile], services: list[AnnouncedService]) -> list[list[WatchedLink]]:
-    """The links that each node asks."""
+    """Returns the links that each node probes."""
     elections = [NodeElection(me, ClusterView({}, hosts.keys(), hosts), PoolRules()) for me in hosts]
     return [made.watched(made.choices(services)) for made in elections]
 
 
 @pytest.mark.parametrize(("nodes", "services"), [(2, 1), (3, 50), (12, 1), (12, 100)])
 def test_the_probes_of_a_node_are_limited(nodes: int, services: int) -> None:
-    """Each node has two watchers, and asks at most two nodes and a witness, whatever the numbers."""
+    """Each node has two watchers, and probes at most two nodes and a witness, whatever the cluster's size."""
     hosts = {f"node-{number}": host(number) for number in range(1, nodes + 1)}
     all_services = [web([""], f"10.0.200.{number}") for number in range(services)]
 
@@ -71,7 +71,7 @@ def test_the_probes_of_a_node_are_limited(nodes: int, services: int) -> None:
 
 
 def test_only_segments_with_addresses_are_probed() -> None:
-    """IPv4 is asked if the link has it, and IPv6 otherwise."""
+    """Only segments with Service addresses are probed, over IPv4 if the link has it and otherwise IPv6."""
     hosts = {"a": host(1), "b": host(2)}
     only6 = {
         name: NodeProfile((node.links[0]._replace(addresses=node.links[0].addresses[:1]),))
@@ -86,7 +86,11 @@ def test_only_segments_with_addresses_are_probed() -> None:
 
 
 def test_a_silent_node_loses_its_addresses() -> None:
-    """Gossip need not know. The node is still asked, and keeps the addresses itself."""
+    """
+    A node that stops replying to probes loses its addresses, even if gossip has not noticed.
+
+    It is still probed, and it does not drop the addresses itself.
+    """
     watcher = host(2, silent=(OF_A,))
     at_b = election("b", b=watcher)
     choices = at_b.choices([web("a")])
@@ -96,7 +100,7 @@ def test_a_silent_node_loses_its_addresses() -> None:
 
 
 def test_a_silence_needs_a_watcher_and_another_node() -> None:
-    """That of a lost or stopped watcher does not count, and the only possible node stays chosen."""
+    """A lost or stopped watcher's report of silence is ignored, and the only eligible node stays chosen."""
     watcher = host(3, silent=(OF_A,))
 
     assert "b" == choice("b", web("a"), "abc", c=watcher._replace(is_excluded=True)).node
@@ -116,7 +120,7 @@ def test_a_silence_needs_a_watcher_and_another_node() -> None:
     ids=["busy", "without routes", "upgraded", "wrongly silent"],
 )
 def test_an_absent_node_that_answers_keeps_its_address(live: str, a: NodeProfile, silent: Any) -> None:
-    """The next node waits, unless the address would not return to the absent one."""
+    """An absent node keeps its address while it replies to ARP, unless the address would not return to it."""
     b = host(2, conflicts=FOUND_AT_A, silent=silent)
 
     found = choice("b", web("a"), live, a=a, b=b)
@@ -127,7 +131,7 @@ def test_an_absent_node_that_answers_keeps_its_address(live: str, a: NodeProfile
 
 
 def test_no_node_waits_for_an_abandoned_one() -> None:
-    """It answers, but it is cut off from the others, and would keep the address for ever."""
+    """No node waits for an abandoned node, which is isolated and would keep its address forever."""
     cluster = ClusterView({}, ["b"], {"a": host(1), "b": host(2, conflicts=FOUND_AT_A)}, abandoned=["a"])
 
     (found,) = NodeElection("b", cluster, PoolRules()).choices([web("a")])
@@ -136,12 +140,12 @@ def test_no_node_waits_for_an_abandoned_one() -> None:
 
 
 def test_a_node_that_stays_unready_gives_way() -> None:
-    """The next one does not wait for it."""
+    """The next node takes over an address without waiting for a node that stays unready."""
     assert choice("b", web("a"), a=host(1, is_ready=False), b=host(2, conflicts=FOUND_AT_A)).here
 
 
 def test_a_short_silence_is_a_disturbance() -> None:
-    """So a node tells its neighbours again, although it has never heard that it was silent."""
+    """A short silence counts as a disturbance, so a node announces again although it never learned of it."""
     assert election("a").disturbances() != election("a", b=host(2, silences=1)).disturbances()
 
 
@@ -150,7 +154,7 @@ def test_a_short_silence_is_a_disturbance() -> None:
     [(ADDRESS, "ab", "10.0.0.1"), ("fd00::99", "ab", "fd00::1"), (ADDRESS, "b", None)],
 )
 def test_connections_go_on_to_a_running_node(address: str, live: str, previous: str | None) -> None:
-    """It is named by its address of the same family."""
+    """Existing connections are forwarded to a running previous holder, at its address of the same family."""
     made = election("b", live)
 
     assert previous == made.with_previous(made.choices([web("b", address)])[0], "a").previous

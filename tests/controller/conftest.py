@@ -20,7 +20,7 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
 
 @pytest.fixture(scope="module")
 def module_daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    """As `daemon`, for all tests of a module."""
+    """A cluster of one daemon with a pool for pods, shared by all tests of a module."""
     yield from _alone(tmp_path_factory.mktemp("daemon"))
 
 
@@ -41,7 +41,7 @@ def pair(tmp_path: Path) -> Iterator[list[Daemon]]:
 
 @pytest.fixture
 def trio(tmp_path: Path) -> Iterator[list[Daemon]]:
-    """A cluster of three daemons, which decides while one is off."""
+    """A cluster of three daemons, which keeps its quorum while one is down."""
     yield from _cluster(("a", "b", "c"), tmp_path)
 
 

@@ -1,4 +1,4 @@
-"""The addresses of claims at a real daemon."""
+"""The addresses of claims, with a real daemon."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ async def test_allocations(daemon: Daemon, allocations_at: Factory) -> None:
 
 @pytest.mark.slow
 async def test_pools_of_others(daemon: Daemon, allocations_at: Factory) -> None:
-    """Pools that only have the same names stay as they are."""
+    """A pool that merely has the name that the controller wants for its own pool is left unchanged."""
     daemon.ask("POST", "/v1/pools", {"name": "claims", "ranges": ["10.5.0.0/24"]})
     before = ranges(daemon)
     allocations = allocations_at(daemon, address_set(["10.5.0.0-10.5.1.5"]))
@@ -106,7 +106,7 @@ async def test_pools_of_others(daemon: Daemon, allocations_at: Factory) -> None:
 
 @pytest.mark.slow
 async def test_a_leader_on_another_host(pair: list[Daemon], allocations_at: Factory) -> None:
-    """It can release what the last one has allocated, and gets no address whose owner is away."""
+    """A new leader can release its predecessor's allocations, and gets no address whose owner is down."""
     wanted = address_set(["10.1.0.0/24"])
     last, leader = (allocations_at(daemon, wanted) for daemon in pair)
     await last.sync_pools()
@@ -134,7 +134,7 @@ def test_keys() -> None:
 
 @pytest.mark.slow
 async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocations_at: Factory) -> None:
-    """Keys whose daemon is away get other addresses. When it is back, each key keeps one."""
+    """Keys whose daemon is down get other addresses. When the daemon returns, each key keeps only one."""
     wanted = address_set(["10.1.0.0/24"])
     last, leader = (allocations_at(daemon, wanted) for daemon in pair)
     await last.sync_pools()
@@ -163,7 +163,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
 
 @pytest.mark.slow
 async def test_only_some_pools_concern_the_controller(daemon: Daemon, allocations_at: Factory) -> None:
-    """These are its own pool, and those that have wanted addresses, also after their deletion."""
+    """The controller depends only on its own pool, and on pools that have or had addresses that it wants."""
     wanted = address_set(["10.1.0.0/24", "10.2.0.0/28"])
     allocations, names = allocations_at(daemon, wanted), ("claims", "gone", "later", "other", "pods")
     daemon.ask("POST", "/v1/pools", {"name": "gone", "ranges": ["10.2.0.0/24"]})
@@ -181,7 +181,11 @@ async def test_only_some_pools_concern_the_controller(daemon: Daemon, allocation
 async def test_held_addresses_are_avoided_and_keep_their_pool(
     daemon: Daemon, allocations_at: Factory
 ) -> None:
-    """The controller chooses addresses itself, and would delete a restored pool that no object needs yet."""
+    """
+    The controller avoids held addresses and keeps their pool.
+
+    It chooses addresses itself, and would otherwise delete a restored pool that no object needs yet.
+    """
     wanted = address_set(["10.1.0.0/24"])
     allocations = allocations_at(daemon, wanted)
     await allocations.sync_pools()

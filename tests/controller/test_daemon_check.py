@@ -9,7 +9,7 @@ from weaveipam.kube.client import Client
 
 
 async def test_another_one_leads_if_the_daemon_does_not_answer() -> None:
-    """It waits for the daemon first, and the log says why it resigns."""
+    """If its daemon does not respond, a leader waits for a while, then resigns and logs the reason."""
     async with managing(Client(Access("")), register) as run:
         await until(lambda: run.reports)
         await run.settle()

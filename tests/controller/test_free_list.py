@@ -46,7 +46,7 @@ def test_spans_are_used_in_order() -> None:
 
 
 def test_a_place_with_two_holders_is_free_after_both() -> None:
-    """Somebody can create two objects with the same address."""
+    """An address with two holders, as when two objects share it, is free only after both release it."""
     free_list = FreeList([span("1-2")])
     for ip in (one(1), one(1), one(9)):
         free_list.hold(ip)
@@ -59,7 +59,7 @@ def test_a_place_with_two_holders_is_free_after_both() -> None:
 
 
 def test_kept_addresses_are_never_next() -> None:
-    """They belong to the pool, and can be held."""
+    """Kept addresses are never chosen as the next address, but belong to the pool and can be held."""
     free_list = FreeList([span("1-3")], kept=[one(1)])
 
     assert (3, 2, True, False) == (
@@ -74,7 +74,7 @@ def test_kept_addresses_are_never_next() -> None:
 
 
 def test_blocks_are_whole() -> None:
-    """Only aligned blocks are given, and an odd holder blocks all that it touches."""
+    """Only aligned blocks are assigned, and an unaligned holder blocks every block that it overlaps."""
     free_list = FreeList([span("3-21")], block=4)
     free_list.hold(one(9))
 
@@ -127,14 +127,14 @@ def test_the_cost_does_not_grow(steps: Callable[[Callable[[], object]], int]) ->
     ("text", "length"), [("10.0.0.1-10.0.0.2", None), ("10.0.0.0/24", None), ("fd00::1", 64)]
 )
 def test_places_are_strict(text: str, length: int | None) -> None:
-    """A place is one address, or the first one of a block."""
+    """A range must be given as one address, or as the first address of a block."""
     with pytest.raises(ValueError, match=r"fd00|10"):
         AddressRange.of(text, length)
     assert "fd00::/64" == str(AddressRange.of("fd00::", 64))
 
 
 def test_avoided_addresses() -> None:
-    """The next address is not one of them, in the order of the pool and at random."""
+    """Avoided addresses are never chosen as the next address, either in order or at random."""
     spans = [Span(Family.V4, (Range(0, 8),), 24)]
     for chance in (None, random.Random(1)):
         free_list = FreeList(spans, chance=chance)

@@ -36,7 +36,7 @@ FREE = {"spec": {"holderIdentity": ""}}
 
 @pytest.fixture
 def clock() -> AdvancingClock:
-    """Of all candidates. A leader has two timers, and each other candidate one."""
+    """The clock that all candidates share. A leader has two timers, and each other candidate one."""
     return AdvancingClock()
 
 
@@ -69,7 +69,7 @@ def test_one_leads_until_it_is_silent_for_long() -> None:
 
 
 def test_a_lease_that_was_given_back_is_free() -> None:
-    """When a leader stops in good order, another one can start at once."""
+    """When a leader shuts down cleanly, another candidate can take over immediately."""
     server, second = Server(), LeaseRules("second")
     server.lease = {"spec": {"holderIdentity": "", "leaseDurationSeconds": 1, "leaseTransitions": 4}}
 
@@ -77,7 +77,11 @@ def test_a_lease_that_was_given_back_is_free() -> None:
 
 
 def test_an_empty_lease_is_taken_when_any_leader_has_stopped() -> None:
-    """The wait begins again if it is empty with another version: it may have had a holder in between."""
+    """
+    An empty Lease is taken only after its full duration, when any leader must have stopped.
+
+    The wait restarts if the Lease is empty with a new version, because it may have had a holder in between.
+    """
     server, first = Server(), LeaseRules("first")
     server.lease = {"metadata": {"resourceVersion": "1"}}
     assert not server.let(first, 0)
@@ -197,7 +201,7 @@ async def test_a_leader_may_resign(api_server: ApiServer, clock: AdvancingClock)
 async def test_a_leader_without_the_api_server_stops(
     own_api_server: ApiServer, clock: AdvancingClock
 ) -> None:
-    """It stops before the Lease expires, and leads again when the server is back."""
+    """A leader that loses the API server stops before its Lease expires, and leads again when it returns."""
     leading, stopped = asyncio.Event(), asyncio.Event()
 
     async def lead() -> None:
@@ -229,7 +233,11 @@ async def test_a_leader_without_the_api_server_stops(
 
 @pytest.mark.slow
 async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer, clock: AdvancingClock) -> None:
-    """Also if the Lease is free again by now. Then its term ends, and the next one begins."""
+    """
+    A leader's term ends if another candidate has led meanwhile, even if the Lease is free again.
+
+    The next term then begins.
+    """
     answers: list[bool] = []
     began = asyncio.Queue[None]()
 
@@ -260,7 +268,7 @@ async def test_a_leader_learns_that_another_one_has_led(api_server: ApiServer, c
 
 @pytest.mark.slow
 async def test_a_request_that_hangs_does_not_end_the_term(clock: AdvancingClock) -> None:
-    """The leader gives it up, and renews the Lease at once with another one."""
+    """A leader abandons a renewal request that hangs, and immediately renews the Lease with another one."""
     lease: dict[str, Any] = {"metadata": {"name": "slow", "namespace": "default"}, **FREE}
     hangs, over, terms = asyncio.Event(), asyncio.Event(), list[None]()
 
@@ -297,7 +305,7 @@ async def test_a_request_that_hangs_does_not_end_the_term(clock: AdvancingClock)
 
 
 async def test_the_lease_is_released_after_a_late_renewal() -> None:
-    """The server may carry out a cancelled renewal between the last reading and the release."""
+    """The Lease is released even if a cancelled renewal lands between the last read and the release."""
     lease: dict[str, Any] = {"metadata": {"name": "late", "namespace": "default"}, **FREE}
     conflicts = [web.json_response({"reason": "Conflict"}, status=409)]
 

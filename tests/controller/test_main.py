@@ -55,7 +55,7 @@ async def recording(daemon: Daemon) -> AsyncIterator[tuple[Path, list[str]]]:
 
 @pytest.fixture
 async def clients(api_server: ApiServer, tmp_path: Path) -> AsyncIterator[tuple[Client, Client]]:
-    """An administrator and the controller, in a cluster with one Node and all optional manifests."""
+    """Administrator and controller clients, in a cluster with one Node and all optional manifests."""
     async with AsyncExitStack() as stack:
         admin = await stack.enter_async_context(Client(from_kubeconfig([api_server.kubeconfig])))
         own = tmp_path / "kubeconfig"
@@ -81,7 +81,7 @@ async def wait(run: ManagerRun, seconds: int) -> None:
 
 
 async def test_an_idle_controller_sends_few_requests(clients: tuple[Client, Client], daemon: Daemon) -> None:
-    """Its daemon gets under 40 a minute, although all kinds of objects are installed."""
+    """An idle controller sends its daemon under 40 requests a minute, even with all CRDs installed."""
     admin, own = clients
     await admin.create(INSTANCES, instance("vpc", "10.0.0.0/8"), "default")
 
@@ -128,7 +128,7 @@ async def test_a_steady_cluster_is_checked_at_once_after_news(
 
 
 async def test_a_leader_resigns_when_its_daemon_hangs(clients: tuple[Client, Client], daemon: Daemon) -> None:
-    """The time for which a request has waited counts, so no further request has to fail."""
+    """A leader resigns when a request to its daemon hangs, without needing another request to fail."""
     assert daemon.pid is not None
     os.kill(daemon.pid, signal.SIGSTOP)
     async with recording(daemon) as (socket, requests), managing(clients[1], nodes.register, socket) as run:

@@ -65,7 +65,7 @@ async def test_objects_are_reconciled_until_it_works(api_server: ApiServer) -> N
 
 @pytest.mark.slow
 async def test_a_subscriber_that_fails_restarts_only_its_controller(api_server: ApiServer) -> None:
-    """Both controllers have one informer, which goes on."""
+    """A failing subscriber restarts only its own controller, and the shared informer keeps running."""
     informers: dict[str, list[Informer]] = {"broken": [], "steady": []}
     errors = [KeyError("a mistake")]
 
@@ -91,7 +91,7 @@ async def test_a_subscriber_that_fails_restarts_only_its_controller(api_server: 
 
 
 async def test_a_manager_that_resigns_ends_all_controllers() -> None:
-    """A setup that fails is logged with its name, and does not stop the others."""
+    """Resigning stops all controllers. A failed setup is logged by name, and does not stop the others."""
     cancelled = asyncio.Event()
 
     async def broken(_controller: Controller) -> None:
@@ -115,7 +115,7 @@ async def test_a_manager_that_resigns_ends_all_controllers() -> None:
 
 
 async def test_a_controller_that_is_stopped_while_it_fails_does_not_restart() -> None:
-    """Otherwise it would work beside the next leader."""
+    """A controller that is stopped while failing does not restart, or it would run beside the next leader."""
     is_ending, may_end = asyncio.Event(), asyncio.Event()
 
     async def slow_to_end() -> None:
@@ -140,7 +140,7 @@ async def test_a_controller_that_is_stopped_while_it_fails_does_not_restart() ->
 
 
 async def test_periodic_work_pauses_between_calls() -> None:
-    """Several requests for it during the pause are one call at its end."""
+    """Several requests for periodic work during its pause result in one call at the end of the pause."""
     calls: list[float] = []
     triggers: list[Callable[[], None]] = []
 
@@ -176,7 +176,7 @@ def definition(kind: Kind, **served: bool) -> Object:
 
 @pytest.mark.slow
 async def test_a_controller_follows_the_installed_versions(api_server: ApiServer) -> None:
-    """It starts with the kind that it needs, restarts with another version, and stops without it."""
+    """A controller starts when its CRD is installed, restarts on a new version, and stops on its removal."""
     events: list[str] = []
 
     async def setup(controller: Controller, found: Mapping[Kind, Kind]) -> None:

@@ -1,4 +1,4 @@
-"""Warnings about NetworkPolicy objects, on a real API server and with the rights of the manifests."""
+"""Warnings about NetworkPolicy objects, on a real API server with the manifests' RBAC permissions."""
 
 from __future__ import annotations
 
@@ -28,7 +28,11 @@ NAMES = {"first", "second"}
 async def test_policies_are_reported_until_a_program_enforces_them(
     any_kubeconfig: Path, tmp_path: Path
 ) -> None:
-    """Each gets an event, and `check` counts them. With our enforcer, it counts the nodes that lack it."""
+    """
+    Each unenforced NetworkPolicy gets an event, and `check` counts them.
+
+    With our enforcer installed, `check` counts the nodes that lack it.
+    """
     text = any_kubeconfig.read_text().replace(": ca.crt", f": {any_kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
     async with Client(from_kubeconfig([any_kubeconfig])) as admin, asyncio.timeout(PATIENCE_S):
         table = yaml.safe_load(text)

@@ -30,7 +30,7 @@ from weaveipam.system.clock import Clock
 
 
 def test_a_refusal_speaks_the_language_of_objects() -> None:
-    """The reason is one word, and the keys of pools are those of the object. Users' text stays."""
+    """A rejection has a one-word reason and the WeavePool's field names, but keeps users' text intact."""
     detail = "node_selector: unknown 'pod_selector: x'; per_node: too long; a_b is a name"
     refusal = refusal_of(RefusedError("not-ready", detail))
 
@@ -39,7 +39,7 @@ def test_a_refusal_speaks_the_language_of_objects() -> None:
 
 
 def test_users_have_the_names_that_operators_know() -> None:
-    """These are pods, keys of other clients, and names whose pods are gone."""
+    """Address users are shown as pods, keys of other clients, or sticky names whose pods are gone."""
     given = Address(address=ip_address("10.0.0.9"), block=ip_network("10.0.0.9"), prefix_length=24, pool="p")
     here = partial(Allocation, node="n1", addresses=(given,))
     labels = {"namespace": "shop", "pod": "db-0"}
@@ -51,7 +51,11 @@ def test_users_have_the_names_that_operators_know() -> None:
 
 @pytest.mark.slow
 async def test_a_reading_names_only_the_changes_of_others(tmp_path: Path) -> None:
-    """The controller's own changes are known at once. Counts name the pools whose numbers are new."""
+    """
+    A refresh reports only the changes of other clients, because the controller's own are known immediately.
+
+    A refresh of the counts reports the pools whose numbers have changed.
+    """
     ranges = ("a=10.1.0.0/24", "b=10.2.0.0/24")
     plan = DaemonPlan(name="n1", directory=tmp_path, place=own_place(), join=(), pools=ranges)
     heard: list[Collection[str]] = []
@@ -83,7 +87,11 @@ async def test_a_reading_names_only_the_changes_of_others(tmp_path: Path) -> Non
 
 @pytest.mark.slow
 async def test_a_reading_has_only_the_changed_pools(daemon: Daemon) -> None:
-    """The first reading has all pools. Subscribers are told the names of new and deleted pools."""
+    """
+    The first refresh reads all pools, and later ones only changes.
+
+    Subscribers get new and deleted names.
+    """
     heard: list[Collection[str]] = []
     async with aclosing(Counting(str(daemon.socket))) as client:
         pools = PoolCache(client, Clock(), Log(lambda _: None))
@@ -104,14 +112,14 @@ async def test_a_reading_has_only_the_changed_pools(daemon: Daemon) -> None:
 
 
 class LateAnswer(internal_client.InternalClient):
-    """The answer to a patch of a pool arrives after a reading that shows the change."""
+    """A client whose response to a pool patch arrives after a refresh that already shows the change."""
 
     cache: PoolCache
     later: Document | None = None
     """A patch of somebody else, which the reading shows too."""
 
     async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
-        """As in `InternalClient`."""
+        """Sends a request, as `InternalClient.ask` does."""
         answer = await super().ask(method, target, body, waits_s=waits_s)
         if method == "PATCH":
             if self.later:
@@ -122,7 +130,7 @@ class LateAnswer(internal_client.InternalClient):
 
 @pytest.mark.slow
 async def test_a_change_that_was_read_before_its_answer_is_named_once(daemon: Daemon) -> None:
-    """The answer has nothing new."""
+    """A change that a refresh sees before its response arrives is reported to subscribers only once."""
     heard: list[str] = []
     async with aclosing(LateAnswer(str(daemon.socket))) as client:
         client.cache = pools = PoolCache(client, Clock(), Log(lambda _: None))
@@ -136,7 +144,7 @@ async def test_a_change_that_was_read_before_its_answer_is_named_once(daemon: Da
 
 @pytest.mark.slow
 async def test_a_late_answer_hides_no_later_change(daemon: Daemon) -> None:
-    """The daemon does not send that change again."""
+    """A late response does not overwrite a later change, which the daemon would not send again."""
     async with aclosing(LateAnswer(str(daemon.socket))) as client:
         client.cache = pools = PoolCache(client, Clock(), Log(lambda _: None))
         client.later = {"cooldown": 6}
@@ -148,7 +156,7 @@ async def test_a_late_answer_hides_no_later_change(daemon: Daemon) -> None:
 
 @pytest.mark.slow
 async def test_subscribers_hear_of_resyncs_and_of_a_lost_daemon(daemon: Daemon) -> None:
-    """Neither is an event of the daemon."""
+    """Subscribers are notified of resyncs and of a lost daemon, although neither is a daemon event."""
     heard: list[Collection[str]] = []
 
     async def setup(controller: Controller) -> None:
@@ -168,7 +176,7 @@ async def test_subscribers_hear_of_resyncs_and_of_a_lost_daemon(daemon: Daemon) 
 
 @pytest.mark.slow
 async def test_subscribers_hear_of_each_change_once(daemon: Daemon) -> None:
-    """This holds for changes of commands and of the controller, also after a restart of the daemon."""
+    """Subscribers are notified once of each change by a command or the controller, also after a restart."""
     heard: list[str] = []
 
     async def setup(controller: Controller) -> None:

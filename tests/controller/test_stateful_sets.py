@@ -1,4 +1,4 @@
-"""Sticky addresses end with their StatefulSet; with a real API server, daemon and the manifests' rights."""
+"""Sticky addresses end with their StatefulSet; with a real API server, daemon and the manifests' RBAC."""
 
 from __future__ import annotations
 
@@ -21,7 +21,11 @@ SPEC = {"replicas": 3, "serviceName": "db", "selector": {"matchLabels": {"app": 
 
 @pytest.mark.slow
 async def test_tied_names_end_with_their_stateful_set(any_kubeconfig: Path, tmp_path: Path) -> None:
-    """Other names stay, and so do those of pods that still run, or that will be created again."""
+    """
+    Names that are tied to a StatefulSet are released with it.
+
+    Other names stay, and so do those of pods that are still running or will be recreated.
+    """
     text = any_kubeconfig.read_text().replace(": ca.crt", f": {any_kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
     with lone_daemon(tmp_path, "pods=10.32.0.0/24") as daemon:
         daemon.ask("POST", "/v1/networks", {"name": "red"})

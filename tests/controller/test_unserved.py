@@ -19,7 +19,11 @@ from weaveipam.kube.client import Client
 
 @pytest.mark.slow
 async def test_objects_are_reported_while_they_stay_unserved(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """A short wait is no problem, and the daemon accepts any number of objects with any messages."""
+    """
+    Objects are reported while they stay unserved, but not for a short wait.
+
+    The daemon accepts any number of objects with any messages.
+    """
     objects = [Unserved("Widget", f"shop/{name}", "the pool is full") for name in "ab"]
     objects += [Unserved("Widget", f"odd/{number}", f"{number}\n" * 2000) for number in range(50)]
 
@@ -49,7 +53,7 @@ async def test_objects_are_reported_while_they_stay_unserved(any_kubeconfig: Pat
 
 
 async def test_a_crash_loop_is_reported(daemon: Daemon) -> None:
-    """A controller that fails only once is not, and the finding ends when the controller recovers."""
+    """A controller in a crash loop is reported until it recovers, but a single failure is not."""
     failures = {"looping": 1000, "once": 1}
 
     async def setup(controller: Controller) -> None:
@@ -79,7 +83,7 @@ async def test_a_crash_loop_is_reported(daemon: Daemon) -> None:
 
 
 def test_the_report_of_a_stopped_controller_expires() -> None:
-    """The next leader may run on another node."""
+    """The report of a stopped controller expires, because the next leader may run on another node."""
     now = 0.0
     report = ControllerReport(lambda: now)
     report.replace(["Widget a is not ready."], 1)

@@ -53,7 +53,7 @@ def test_the_pool_counts_before_its_namespace_and_the_option() -> None:
 @pytest.mark.slow
 @given(st.text(min_size=1, max_size=80) | st.from_regex(r"[a-z]{30,70}", fullmatch=True))
 def test_every_annotation_gives_a_valid_network(name: str) -> None:
-    """Its name leaves room for the names of the network's pools."""
+    """Every annotation value maps to a valid network name that leaves room for the names of its pools."""
     network = network_of(PoolKey(GROUP, POOLS.name, "site-a", "lan"), naming(name), None, "shared")
 
     assert not name_problem(f"{network}-names-9")
@@ -126,7 +126,11 @@ async def sites(api_server: ApiServer, daemon: Daemon, own: Path) -> AsyncIterat
 
 @pytest.mark.slow
 async def test_an_annotation_separates_pools(sites: Sites) -> None:
-    """Until then they share, and say so. Allocations follow their pool, and unused networks are deleted."""
+    """
+    Pools share addresses, and report that, until an annotation separates them.
+
+    Allocations follow their pool, and unused networks are deleted.
+    """
     await sites.claim("site-a")
     await sites.served("site-a")
     await sites.claim("site-b")
@@ -152,7 +156,7 @@ async def test_an_annotation_separates_pools(sites: Sites) -> None:
 
 @pytest.mark.slow
 async def test_the_option_separates_pools(sites: Sites) -> None:
-    """Both claims get the address, as they do from the in-cluster provider."""
+    """With the option that separates pools, both claims get the address, as with the in-cluster provider."""
     await sites.cluster.stop()
     sites.cluster.separation = "pool"
     sites.cluster.start()
@@ -163,7 +167,11 @@ async def test_the_option_separates_pools(sites: Sites) -> None:
 
 @pytest.mark.slow
 async def test_a_switch_keeps_duplicates(sites: Sites) -> None:
-    """Both claims get their status back. The address stays allocated until both are deleted."""
+    """
+    After a switch of providers, two claims with the same address both get their status back.
+
+    The address stays allocated until both are deleted.
+    """
     await sites.cluster.stop()
     for site in SITES:
         await sites.claim(site)

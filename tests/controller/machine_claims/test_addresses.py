@@ -18,7 +18,7 @@ ADDRESS = "lan-10-9-0-1"
 
 
 class LateAnswer(Client):
-    """The answer to a patch of an address object arrives just after the news that the object is gone."""
+    """A client whose response to a patch of an address object arrives just after the object's deletion."""
 
     cluster: ClaimCluster
     deleting: asyncio.Future[Object | None]
@@ -43,7 +43,7 @@ class LateAnswer(Client):
 async def test_an_object_that_is_deleted_during_a_patch_returns(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """The claim gets its object again, also if the answer to its patch comes after the deletion."""
+    """A claim gets its address object again, even if the patch response arrives after the deletion."""
     own = await install_claims(any_kubeconfig, tmp_path / "kubeconfig", "metal3.yaml")
     async with (
         serving_claims(any_kubeconfig, daemon, own, "late") as cluster,

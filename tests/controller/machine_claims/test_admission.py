@@ -59,7 +59,7 @@ async def review(group: str, kind: str, item: Object, before: Object | None = No
     ],
 )
 async def test_pools_of_addresses(spec: Object, refusal: str) -> None:
-    """The in-cluster provider allows and refuses the same ones, for one namespace and for the cluster."""
+    """The webhook accepts and rejects the same address pools as the in-cluster provider, in both scopes."""
     for kind in ("InClusterIPPool", "GlobalInClusterIPPool"):
         decision = await review(GROUP, kind, {"metadata": {"name": "a"}, "spec": spec})
         if refusal:
@@ -87,7 +87,7 @@ async def test_pools_of_addresses(spec: Object, refusal: str) -> None:
     ],
 )
 async def test_pools_of_prefixes(spec: Object, refusal: str) -> None:
-    """As above."""
+    """The webhook accepts and rejects the same prefix pools as the in-cluster provider."""
     for kind in ("InClusterPrefixPool", "GlobalInClusterPrefixPool"):
         decision = await review(GROUP, kind, {"metadata": {"name": "a"}, "spec": spec})
         assert refusal in decision.refusal
@@ -99,7 +99,7 @@ async def test_pools_of_prefixes(spec: Object, refusal: str) -> None:
     ("gateway", "count"), [({}, 1), ({"gateway": "fd00::1"}, 2), ({"gateway": "fd51::1"}, 1)]
 )
 async def test_single_addresses_as_prefixes_are_surprising(gateway: dict[str, str], count: int) -> None:
-    """They are allowed with a warning, and with a second one if a claim can get the gateway."""
+    """A prefix pool of single addresses gets a warning, and a second one if a claim can get the gateway."""
     spec = {"prefixes": ["fd00::/64"], "allocationPrefixLength": 128, **gateway}
     decision = await review(GROUP, "InClusterPrefixPool", {"metadata": {"name": "a"}, "spec": spec})
     assert not decision.refusal
@@ -135,7 +135,7 @@ async def test_single_addresses_as_prefixes_are_surprising(gateway: dict[str, st
     ],
 )
 async def test_pools_of_metal3(spec: Object, refusal: str) -> None:
-    """Metal3 allows and refuses the same ones. The definition of IPPool checks gateways and name servers."""
+    """The webhook accepts and rejects the same IPPools as Metal3. The CRD checks gateways and DNS servers."""
     decision = await review(METAL3, "IPPool", {"metadata": {"name": "a"}, "spec": spec})
     assert refusal in decision.refusal
     assert bool(refusal) == bool(decision.refusal)
@@ -150,7 +150,7 @@ async def test_pools_of_metal3(spec: Object, refusal: str) -> None:
     ],
 )
 async def test_metal3_accepts_settings_without_effect(spec: Object, warning: str) -> None:
-    """Such pools can be moved to this cluster. No claim can get these addresses."""
+    """Addresses that no claim can get cause only a warning, so that such Metal3 pools can be moved here."""
     decision = await review(METAL3, "IPPool", {"metadata": {"name": "a"}, "spec": spec})
     assert not decision.refusal
     assert len(decision.warnings) == 1
@@ -171,7 +171,7 @@ async def test_metal3_accepts_settings_without_effect(spec: Object, warning: str
     ],
 )
 async def test_requested_addresses(text: str | None, before: str | None, refusal: str) -> None:
-    """A claim of Metal3 can ask only for an address. Claims from before the webhook stay changeable."""
+    """A Metal3 claim can request only a valid address. Claims that predate the webhook remain editable."""
     old, new = (
         {"metadata": {"name": "a", "annotations": {} if value is None else {"ipAddress": value}}}
         for value in (before, text)
@@ -182,13 +182,13 @@ async def test_requested_addresses(text: str | None, before: str | None, refusal
 
 
 async def test_other_changes_of_an_invalid_pool_are_allowed() -> None:
-    """The controller must be able to add and remove its finalizer."""
+    """An invalid pool accepts unrelated changes, because the controller must add and remove its finalizer."""
     item = {"metadata": {"name": "a"}, "spec": {**ADDRESSES, "prefix": 99}}
     changed = {**item, "metadata": {"name": "a", "finalizers": ["x/y"]}}
     assert await review(GROUP, "InClusterIPPool", changed, item) == Decision()
 
 
 async def test_other_kinds_are_allowed() -> None:
-    """Somebody may add rules to the configuration."""
+    """Objects of other kinds are admitted, because an operator may add rules to the webhook configuration."""
     assert await review("example.org", "Widget", {"metadata": {"name": "a"}}) == Decision()
     assert await review(GROUP, "IPAddressClaim", {"metadata": {"name": "a"}}) == Decision()

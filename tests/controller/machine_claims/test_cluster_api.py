@@ -84,7 +84,7 @@ def test_addresses(spec: dict[str, Any], expected: tuple[int, str]) -> None:
     ],
 )
 def test_wrong_addresses(spec: dict[str, Any], message: str) -> None:
-    """The message names the field and the value."""
+    """A pool with invalid addresses is rejected with a message that names the field and the value."""
     with pytest.raises(ValueError, match=message):
         ADDRESSES.read(pool(**spec))
 
@@ -108,7 +108,11 @@ def test_prefixes() -> None:
 
 
 def test_counts() -> None:
-    """They have the names and limits of the original, and addresses outside of a prefix pool do not count."""
+    """
+    Status counts have the in-cluster provider's names and limits.
+
+    Addresses outside a prefix pool do not count.
+    """
     now = datetime(2026, 6, 1, tzinfo=UTC)
     counts = Counts(total=2**70, used=3, outside=1, holders=dict)
 
@@ -123,7 +127,7 @@ def test_counts() -> None:
 
 @pytest.mark.parametrize("version", ["v1beta2", "v1beta1"])
 def test_claims(version: str) -> None:
-    """Both versions have the same fields, except for conditions."""
+    """Claims have the same fields in both API versions, except for conditions."""
     form = ClusterApiClaims(version)
     reference = {"apiGroup": "ipam.cluster.x-k8s.io", "kind": "InClusterIPPool", "name": "p"}
     about = {

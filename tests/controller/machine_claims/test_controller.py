@@ -1,4 +1,4 @@
-"""The life of claims on real API servers, with a real daemon and the rights of the manifests."""
+"""The lifecycle of claims on real API servers, with a real daemon and the manifests' RBAC permissions."""
 
 from __future__ import annotations
 
@@ -196,7 +196,7 @@ async def foreign_users(cluster: ClaimCluster) -> None:
 
 
 async def shared_addresses(cluster: ClaimCluster) -> None:
-    """Pools can overlap. What one gives, the other one leaves out, until it is free."""
+    """Pools can overlap. An address that one pool has assigned is skipped by the other until it is free."""
     await pool(cluster, "one", addresses=["10.1.0.5-10.1.0.6"])
     await pool(cluster, "two", GLOBAL_POOLS, addresses=["10.1.0.6-10.1.0.7"])
     for name, source, kind in (("a", "one", POOLS), ("b", "two", GLOBAL_POOLS), ("c", "one", POOLS)):
@@ -240,7 +240,7 @@ async def pauses(cluster: ClaimCluster) -> None:
 
 
 async def grace(cluster: ClaimCluster) -> None:
-    """An address is not used again at once, unless the pool is being deleted."""
+    """A released address is not reused immediately, unless the pool is being deleted."""
     await pool(cluster, "slow", addresses=["10.1.0.5"], addressReuseGracePeriodSeconds=600)
     await claim(cluster, "a", "slow")
     await served(cluster, "a")
@@ -390,7 +390,7 @@ async def objects_of_others(cluster: ClaimCluster) -> None:
 
 
 async def daemon_away(cluster: ClaimCluster) -> None:
-    """Claims are served and deleted when the daemon on this host is back."""
+    """Claims are served and deleted once the local daemon is back after an outage."""
     await pool(cluster, "lan", addresses=["10.1.0.0/24"])
     await claim(cluster, "a", "lan")
     await served(cluster, "a")
@@ -407,7 +407,7 @@ async def daemon_away(cluster: ClaimCluster) -> None:
 
 
 async def old_version(cluster: ClaimCluster) -> None:
-    """Claims are served in clusters that only have the older version of their definitions."""
+    """Claims are served in clusters that have only the older version of their CRDs."""
     names = [f"{kind.plural}.{kind.group}" for kind in (CLUSTERS, CLAIMS, ADDRESSES)]
     await offer_newest(cluster, names, is_served=False)
     try:
@@ -424,7 +424,7 @@ async def old_version(cluster: ClaimCluster) -> None:
 
 
 async def offer_newest(cluster: ClaimCluster, names: Iterable[str], *, is_served: bool) -> None:
-    """Has the API server offer the newest version of some definitions or not, and restarts the controller."""
+    """Enables or disables the newest version of some CRDs, and restarts the controller."""
     await cluster.stop()
     for name in names:
         spec = (await cluster.client.get(DEFINITIONS, name))["spec"]
@@ -436,7 +436,7 @@ async def offer_newest(cluster: ClaimCluster, names: Iterable[str], *, is_served
 
 
 async def no_rights(cluster: ClaimCluster) -> None:
-    """Without the rights for claims, the controller leaves them alone, and logs nothing."""
+    """Without RBAC permissions for claims, the controller ignores them and logs nothing."""
     await cluster.stop()
     await cluster.client.delete(
         Kind("clusterrolebindings", "rbac.authorization.k8s.io"), "weaveipam-cluster-api"
@@ -485,7 +485,7 @@ SCENES = (
 async def test_the_life_of_claims(
     any_kubeconfig: Path, module_daemon: Daemon, own: Path, scene: Callable[[ClaimCluster], Awaitable[None]]
 ) -> None:
-    """Claims get addresses, keep them, wait for them, and give them back."""
+    """Claims get addresses, keep them, wait for them, and release them."""
     async with (
         serving_claims(any_kubeconfig, module_daemon, own, "machines") as cluster,
         cluster.scene(CLAIMS, ADDRESSES, POOLS, PREFIX_POOLS, GLOBAL_POOLS, CLUSTERS),
@@ -498,7 +498,11 @@ async def test_the_life_of_claims(
 async def test_restored_claims_get_their_addresses(
     any_kubeconfig: Path, module_daemon: Daemon, own: Path
 ) -> None:
-    """Claims come before their address objects, as with Velero, and one has lost its annotation."""
+    """
+    Restored claims get their addresses even if they arrive before their address objects, as with Velero.
+
+    One of the claims has also lost its annotation.
+    """
     async with serving_claims(any_kubeconfig, module_daemon, own, "restore") as cluster:
         await pool(cluster, "lan", addresses=["10.7.0.0/24"])
         before = {}

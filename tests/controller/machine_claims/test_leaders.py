@@ -46,14 +46,14 @@ class PausedClient(Client):
             await self.resumed.wait()
 
     async def create(self, kind: Kind, new: Object, namespace: str | None = None) -> Object:
-        """Waits if it is an address."""
+        """Creates an object, pausing first if it is an address object."""
         await self._pause(kind)
         return await super().create(kind, new, namespace)
 
     async def delete(
         self, kind: Kind, name: str, namespace: str | None = None, *, seen: Object | None = None
     ) -> None:
-        """Waits if it is an address."""
+        """Deletes an object, pausing first if it is an address object."""
         await self._pause(kind)
         try:
             await super().delete(kind, name, namespace, seen=seen)
@@ -129,7 +129,7 @@ class Scene:
 
 
 def address_of(claim: Object) -> object:
-    """What programs look at to get the address of a claim."""
+    """Returns the reference through which consumers find the address of a claim."""
     return (claim.get("status") or {}).get("addressRef")
 
 
@@ -152,7 +152,7 @@ def daemons(tmp_path: Path) -> Iterator[tuple[Daemon, Daemon]]:
 
 @pytest.mark.slow
 async def test_a_paused_leader_does_no_harm(api_server: ApiServer, daemons: tuple[Daemon, Daemon]) -> None:
-    """It goes on with the creation or deletion of an address object long after another one leads."""
+    """A paused leader does no harm if it creates or deletes an address object long after it was replaced."""
     async with AsyncExitStack() as stack:
         admin = await stack.enter_async_context(Client(from_kubeconfig([api_server.kubeconfig])))
         await apply(admin, DEFINITION)
@@ -179,7 +179,7 @@ async def test_a_paused_leader_does_no_harm(api_server: ApiServer, daemons: tupl
 
 
 async def late_creation(scene: Scene, client: PausedClient, daemons: tuple[Daemon, Daemon]) -> None:
-    """The next leader has given the address to another claim. The late object does not count."""
+    """An address object that is created late is ignored if the next leader has reassigned its address."""
     await scene.start("first", client, daemons[0])
     await scene.claim("a", clusterName="prod")
     await client.reached.wait()
@@ -202,7 +202,7 @@ async def late_creation(scene: Scene, client: PausedClient, daemons: tuple[Daemo
 
 
 async def late_deletion(scene: Scene, client: PausedClient, daemons: tuple[Daemon, Daemon]) -> None:
-    """The claim was created anew since, and keeps its new address object."""
+    """A late deletion does not remove the new address object of a claim that has been recreated."""
     await scene.start("third", client, daemons[0])
     await asyncio.to_thread(
         daemons[0].wait, lambda: "10.1.0.6" in str(daemons[0].ask("GET", "/v1/allocations")), "restored"

@@ -37,7 +37,7 @@ def claim(**about: Any) -> Object:
 
 
 def book_of(item: Object, *held: str) -> FreeList:
-    """The book of a pool, some of whose addresses are in use."""
+    """The record of a pool's free addresses, with some addresses in use."""
     offer = Metal3Pool().read(item)
     free_list = FreeList(offer.spans, kept=offer.kept.values())
     for text in held:
@@ -105,7 +105,7 @@ def test_a_wrong_range_does_not_affect_the_others(entry: Mapping[str, Any], expe
     ],
 )
 def test_a_range_without_addresses_is_noted(entry: Mapping[str, Any], expected: str) -> None:
-    """Metal3 accepts it."""
+    """A range without addresses is noted but not rejected, because Metal3 accepts it."""
     offer = Metal3Pool().read(pool(entry, {"start": "10.0.9.1", "end": "10.0.9.1"}))
     assert ((), 1, 1) == (offer.flaws, len(offer.notes), len(offer.spans))
     assert "pools[0]: " in offer.notes[0]
@@ -133,7 +133,7 @@ FIRST = {"prefix": 26, "gateway": "192.168.1.1", "dnsServers": ["8.8.8.8"]}
     ],
 )
 def test_ranges_are_used_up_in_order(ranges: list[Mapping[str, Any]], held: str, expected: str) -> None:
-    """The lowest free address of the first range that has one; the families can be mixed."""
+    """The next address is the lowest free one in the first range that has any. Families can be mixed."""
     found = book_of(pool(*ranges), *held.split()).next()
 
     assert expected == (found.address if found else "")
@@ -169,7 +169,7 @@ def test_the_settings_of_a_range_come_first(entry: Mapping[str, Any], expected: 
 
 
 def test_a_pre_allocated_address_is_kept_in_every_spelling() -> None:
-    """No other claim gets it."""
+    """No other claim gets a pre-allocated address, however the address is written."""
     ranges = {"start": "2001:db8::5", "end": "2001:db8::6"}
     item = pool(ranges, preAllocations={"mine": "2001:DB8::0005", "none": "fe80::"})
 
@@ -198,12 +198,12 @@ def test_pre_allocations_are_checked() -> None:
     [("192.168.0.13", "test-192-168-0-13"), ("FD00::0001", "test-fd00--1"), ("fd00::", "test-fd00")],
 )
 def test_address_objects_have_the_names_of_metal3(address: str, expected: str) -> None:
-    """The prefix of the pool and the address, with hyphens."""
+    """As in Metal3, an address object's name is the pool's name prefix and the address, with hyphens."""
     assert expected == Metal3Pool().address_name(pool(), claim(), AddressRange.of(address))
 
 
 def test_address_objects_belong_to_pool_and_claim() -> None:
-    """Neither is their controller, and the labels are those of the claim."""
+    """Pool and claim both own an address object, neither as its controller. It has the claim's labels."""
     mine = claim(labels={"a": "b"})
 
     assert {"a": "b"} == Metal3Pool().labels(mine)

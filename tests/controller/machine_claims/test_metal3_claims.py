@@ -1,4 +1,4 @@
-"""The life of Metal3's claims on real API servers, with a real daemon and the rights of the manifest."""
+"""The lifecycle of Metal3 claims on real API servers, with a real daemon and the manifest's RBAC rules."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def own(any_kubeconfig: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 async def both_kinds_of_claims(cluster: ClaimCluster) -> None:
-    """Both get what Metal3 would give them, and the pool shows all addresses in use."""
+    """Both kinds of claims get what Metal3 would assign, and the pool shows all addresses in use."""
     await pool(cluster, "lan", {"subnet": "10.1.0.0/24"}, gateway="10.1.0.254", dnsServers=["10.1.0.2"])
     await claim(cluster, "a", "lan", labels={"rack": "7"})
     assert "10.1.0.1" == await served(cluster, "a")
@@ -128,7 +128,7 @@ async def certain_addresses(cluster: ClaimCluster) -> None:
 
 
 async def random_addresses(cluster: ClaimCluster) -> None:
-    """They are from the first range until it is full, and not from objects that somebody has created."""
+    """Random addresses come from the first range until it is full, and skip manually created objects."""
     ranges = ({"start": "10.8.0.1", "end": "10.8.0.3"}, {"subnet": "10.8.1.0/24"})
     await pool(cluster, "dice", *ranges, allocationStrategy="random")
     reference = {"name": "dice", "namespace": cluster.namespace}
@@ -190,7 +190,7 @@ async def move_from_metal3(cluster: ClaimCluster) -> None:
 
 
 async def pool_of_a_cluster(cluster: ClaimCluster) -> None:
-    """Its pool waits for the Cluster, belongs to it, and pauses with it."""
+    """A pool that specifies a Cluster waits for it, is owned by it, and is paused with it."""
     await pool(cluster, "owned", {"subnet": "10.6.0.0/24"}, clusterName="prod")
     await claim(cluster, "a", "owned")
     made = await cluster.make(CLUSTERS, "prod", {"paused": True})
@@ -221,7 +221,7 @@ async def deleted_while_waiting(cluster: ClaimCluster) -> None:
 
 
 async def pre_allocated_while_waiting(cluster: ClaimCluster) -> None:
-    """Claims that wait for an address get one that the pool keeps for them from now on."""
+    """A waiting claim is served when its pool gains a pre-allocation for it."""
     kept: Object = {"spare": "10.11.0.2", "other": "10.11.0.3"}
     await pool(cluster, "few", {"start": "10.11.0.1", "end": "10.11.0.3"}, preAllocations=kept)
     await claim(cluster, "a", "few")
@@ -255,7 +255,7 @@ async def refused_object(cluster: ClaimCluster) -> None:
 
 
 async def restored_before_claims(cluster: ClaimCluster) -> None:
-    """A backup can be restored in the order of the alphabet: addresses without owners, claims, pools."""
+    """A backup can be restored in alphabetical order: addresses without owners, then claims, then pools."""
     reference = {"name": "saved", "namespace": cluster.namespace}
     for name, address in (("a", "10.14.0.7"), ("gone", "10.14.0.8")):
         spec = {"address": address, "pool": reference, "claim": {**reference, "name": name}}
@@ -270,7 +270,7 @@ async def restored_before_claims(cluster: ClaimCluster) -> None:
 
 
 async def wrong_settings(cluster: ClaimCluster) -> None:
-    """A pool works without the settings that are wrong, and says which these are."""
+    """A pool works without its invalid settings, and reports which they are."""
     await pool(cluster, "odd", {"start": "10.7.0.9", "end": "10.7.0.1"}, {"subnet": "10.7.1.0/24"})
     await claim(cluster, "a", "odd")
 
@@ -302,7 +302,7 @@ SCENES = (
 async def test_the_life_of_claims(
     any_kubeconfig: Path, module_daemon: Daemon, own: Path, scene: Callable[[ClaimCluster], Awaitable[None]]
 ) -> None:
-    """Claims of Metal3 and of Cluster API get addresses of the same pools, and give them back."""
+    """Metal3 and Cluster API claims get addresses from the same pools, and release them."""
     async with (
         serving_claims(any_kubeconfig, module_daemon, own, "metal") as cluster,
         cluster.scene(CLAIMS, cluster_api.CLAIMS, ADDRESSES, cluster_api.ADDRESSES, POOLS, CLUSTERS),
@@ -341,7 +341,7 @@ FIXED: tuple[tuple[Kind, Object, Object], ...] = (
 
 @pytest.mark.slow
 async def test_the_api_server_refuses_what_metal3_refuses(any_kubeconfig: Path) -> None:
-    """It checks each field, and some cannot change."""
+    """The API server validates each field as Metal3 does, and keeps some fields immutable."""
     async with Client(from_kubeconfig([any_kubeconfig])) as client:
 
         async def create(kind: Kind, spec: Object) -> None:

@@ -1,4 +1,4 @@
-"""Which claims are called when an address is free."""
+"""Which waiting claims are woken when an address becomes free."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FORM = AddressPool("InClusterIPPool")
 
 
 class RecordingPools:
-    """Pools, and the claims that they have called."""
+    """Pools, and the claims that they have woken."""
 
     def __init__(self) -> None:
         self.called: list[str] = []
@@ -54,7 +54,7 @@ class RecordingPools:
         self.pools.free(pool, ("c", ("default", name)))
 
     def join(self, pool: ClaimPool, *names: str) -> None:
-        """Puts claims into the line of a pool. Their age is in the order of the alphabet."""
+        """Adds claims to the queue of a pool. Claims that come first in the alphabet are older."""
         for name in names:
             self.pools.join(pool, Age("2026-01-01T00:00:00Z", ord(name), name, claim(name)))
 
@@ -65,13 +65,13 @@ class RecordingPools:
             self.pools.sleep(pool, claim(name))
 
     def turns(self, pool: ClaimPool, *names: str) -> list[str]:
-        """Those of some claims that may take the next address."""
+        """Returns which of these claims may take the next address."""
         ip = self.pools.next(pool)
         assert ip is not None
         return [name for name in names if self.pools.has_turn(pool, claim(name), ip)]
 
     def take_called(self) -> list[str]:
-        """The claims that were called since the last time."""
+        """Returns the claims that were woken since the last call."""
         called, self.called = self.called, []
         return called
 
@@ -82,7 +82,7 @@ def claim(name: str) -> Claimant:
 
 
 def test_as_many_claims_are_called_as_addresses_are_free() -> None:
-    """The oldest come first, and a called claim that needs no address leaves it to the next one."""
+    """One claim is woken per free address, oldest first. A claim that needs no address passes its turn on."""
     recording = RecordingPools()
     pool = recording.pool("p", "10.0.0.5-10.0.0.6")
     recording.use(pool, "a", "b")
@@ -101,7 +101,11 @@ def test_as_many_claims_are_called_as_addresses_are_free() -> None:
 
 
 def test_no_claim_overtakes_an_older_one() -> None:
-    """The order in which they are tried does not matter, and claims with a free address do not wait."""
+    """
+    No claim overtakes an older one, in whatever order the claims are tried.
+
+    A claim does not wait if there are enough free addresses for it and all older claims.
+    """
     recording = RecordingPools()
     pool = recording.pool("p", "10.0.0.5-10.0.0.6")
     recording.join(pool, *"dcba")
@@ -148,7 +152,7 @@ def test_pools_of_other_address_spaces_share_nothing() -> None:
 
 
 def test_overlapping_pools_share_addresses() -> None:
-    """The next address of one pool is none that another one has given, until that one is free."""
+    """A pool skips an address that an overlapping pool has assigned, until the address is free again."""
     recording = RecordingPools()
     one, two = recording.pool("one", "10.0.0.5-10.0.0.6"), recording.pool("two", "10.0.0.5-10.0.0.6")
     recording.use(one, "a")
@@ -162,7 +166,7 @@ def test_overlapping_pools_share_addresses() -> None:
 
 
 def test_blocked_addresses_are_tried_again() -> None:
-    """A pod can have released them. Those of claims stay blocked."""
+    """Blocked addresses are retried, because a pod may have released them. Those of claims stay blocked."""
     recording = RecordingPools()
     pool, other = recording.pool("p", "10.0.0.5-10.0.0.6"), recording.pool("other", "10.0.0.6")
     recording.use(other, "a")
@@ -179,7 +183,7 @@ def test_blocked_addresses_are_tried_again() -> None:
 
 
 def test_a_changed_pool_keeps_what_is_in_use() -> None:
-    """Addresses outside of the new ranges are counted, and those that are about to be given are not free."""
+    """After a pool changes, addresses outside its new ranges are counted, and pending ones are not free."""
     recording = RecordingPools()
     pool = recording.pool("p", "10.0.0.5-10.0.0.9")
     recording.use(pool, "a")
@@ -194,7 +198,7 @@ def test_a_changed_pool_keeps_what_is_in_use() -> None:
 
 
 def test_claims_wait_for_a_pool() -> None:
-    """They are called when its settings change, and not when only its counts do."""
+    """Claims that wait for a pool are woken when its settings change, but not when only its counts do."""
     recording = RecordingPools()
     pool = recording.pool("p", "10.0.0.5")
     recording.waiting[pool.topic] = "a"
@@ -210,7 +214,7 @@ def test_claims_wait_for_a_pool() -> None:
 
 
 def test_the_cost_of_a_claim_does_not_grow(steps: Callable[[Callable[[], object]], int]) -> None:
-    """An address is given and freed at the same cost with 10 and with 5,000 others in use."""
+    """Assigning and freeing an address costs the same with 10 and with 5,000 others in use."""
     costs = []
     for held in (10, 5_000):
         recording = RecordingPools()
@@ -234,7 +238,7 @@ def test_the_cost_of_a_claim_does_not_grow(steps: Callable[[Callable[[], object]
 
 
 def test_claims_are_called_when_settings_come_into_force_late() -> None:
-    """The daemons can take the addresses of a changed pool long after the change of its object."""
+    """Claims are woken when the daemons adopt a pool's new addresses, which can be long after the edit."""
     recording = RecordingPools()
     pool = recording.pool("p", "10.0.0.5")
     recording.pool("p", "10.0.0.5", generation=2)
@@ -246,7 +250,7 @@ def test_claims_are_called_when_settings_come_into_force_late() -> None:
 
 
 def test_a_claim_without_a_spec_has_no_pool() -> None:
-    """It is read as soon as it is seen, where an error would stop all other claims."""
+    """A claim without a spec has no pool, rather than causing an error that would stop all other claims."""
     item = {"metadata": {"namespace": "default", "name": "empty"}}
 
     assert ["", ""] == [form.pool_of(item).name for form in (ClusterApiClaims(), Metal3Claims())]

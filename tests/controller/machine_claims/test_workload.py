@@ -104,7 +104,7 @@ class Workload:
 
 
 def check(addresses: list[Object]) -> None:
-    """No address is in two objects."""
+    """Checks that no address is in two objects."""
     texts = [item["spec"]["address"] for item in addresses]
     assert len(texts) == len({*texts}), texts
 
@@ -128,7 +128,7 @@ def is_settled(workload: Workload, addresses: list[Object], keys: dict[str, str]
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 async def test_random_steps(api_server: ApiServer, daemon: Daemon, own: Path, seed: int) -> None:
-    """No address is given twice, every claim is served that can be, and nothing is left behind."""
+    """After random steps, no address is assigned twice or leaked, and every claim that can be is served."""
     async with serving_claims(api_server.kubeconfig, daemon, own, f"w{seed}") as cluster:
         await cluster.make(CLUSTERS, "prod", {"paused": False})
         for name, addresses in RANGES.items():

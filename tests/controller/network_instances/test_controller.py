@@ -1,4 +1,4 @@
-"""Network instances on a real API server, with the rights of the manifest and a real daemon."""
+"""Network instances on a real API server, with the manifest's RBAC permissions and a real daemon."""
 
 from __future__ import annotations
 
@@ -241,7 +241,7 @@ async def test_waiting_claims_are_served_by_age(plans: Plans) -> None:
 
 
 async def test_address_that_another_client_releases(plans: Plans) -> None:
-    """A new claim does not get it while an older one waits."""
+    """An address that another client releases goes to an older waiting claim, not to a new one."""
     await plans.add(instance("both", "10.0.0.0/8"), prefix("both", "net", "10.0.1.1/30", labels=NET))
     await plans.until(PREFIXES, "net", shown_prefix)
     async with aclosing(internal_client.InternalClient(str(plans.daemon.socket))) as daemon:
@@ -256,7 +256,11 @@ async def test_address_that_another_client_releases(plans: Plans) -> None:
 
 
 async def test_a_refused_change(plans: Plans) -> None:
-    """The claim keeps its address, also if it names another instance, and waits behind older claims."""
+    """
+    A claim whose change cannot be satisfied keeps its address, and waits behind older claims.
+
+    It also keeps the address if the change specifies another network instance.
+    """
     other = {"net": "other"}
     await plans.add(instance("keep", "10.0.0.0/8"), prefix("keep", "net", "10.0.1.1/30", labels=NET))
     await plans.add(prefix("keep", "other", "10.0.2.1/30", labels=other), claim("keep", "holder", NET))
@@ -311,7 +315,7 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
 
 
 async def test_a_new_leader_serves_new_claims_first(plans: Plans) -> None:
-    """It begins with their instance, although its name is the last. It builds the others again too."""
+    """A new leader starts with the instances that have new claims, whatever their names, and rebuilds all."""
     names = [f"vpc-{number}" for number in range(AT_ONCE + 1)]
     await plans.add(*(instance(name, "10.0.0.0/8") for name in names))
     for name in names:

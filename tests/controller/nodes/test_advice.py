@@ -1,4 +1,4 @@
-"""The advice about daemons that do not answer."""
+"""The advice about daemons that do not respond."""
 
 from __future__ import annotations
 
@@ -32,7 +32,11 @@ B_AWAY = RemovalPlan(bindings={"b#1": "u", "d#1": "v"}, remove=("d#1",), silent=
 
 
 def test_a_node_that_is_away_has_each_way_out() -> None:
-    """A removal that waits for it names the same ways, and does not claim that addresses are free."""
+    """
+    The advice for an unreachable node lists every remedy.
+
+    A removal that waits for the node lists the same remedies, and does not claim that addresses are free.
+    """
     told = advice(B_AWAY, awaited=["b"])
     (waits,) = told.progress(["d#1"])
 
@@ -45,7 +49,7 @@ def test_a_node_that_is_away_has_each_way_out() -> None:
 
 
 def test_a_node_that_runs_is_neither_started_nor_deleted() -> None:
-    """Its pods run, and only its daemon needs help."""
+    """The advice for a running node is not to start or delete it, because only its daemon needs help."""
     told = advice(replace(B_AWAY, running=frozenset("b")), awaited=["b"])
 
     for event in (*told.progress(["d#1"]), told.away()["b"]):
@@ -56,7 +60,11 @@ def test_a_node_that_runs_is_neither_started_nor_deleted() -> None:
 
 
 def test_a_node_that_is_gone_is_neither_deleted_nor_tainted() -> None:
-    """A daemon outside the cluster may still have the binding to its earlier Node."""
+    """
+    The advice for a Node that no longer exists is neither to delete nor to taint it.
+
+    A daemon outside the cluster may still be bound to its former Node.
+    """
     (event,) = advice(replace(B_AWAY, away=(), outside=("b#1",)), awaited=["b"]).progress(["d#1"])
 
     assert f"`{EXEC} b#1 d#1`" in event.message
@@ -65,12 +73,12 @@ def test_a_node_that_is_gone_is_neither_deleted_nor_tainted() -> None:
 
 @pytest.mark.parametrize("awaited", [[], ["a"], ["e"]])
 def test_what_ends_by_itself_is_not_told(awaited: list[str]) -> None:
-    """Such a member runs, or has only just stopped, or is about to be removed too."""
+    """No event reports a wait for a member that is running, has just stopped, or is being removed too."""
     assert [] == advice(B_AWAY, awaited=awaited).progress(["d#1"])
 
 
 def test_a_daemon_without_a_binding_needs_the_command() -> None:
-    """The controller would not remove it after the deletion of its Node."""
+    """A daemon without a binding needs the command, as deleting its Node would not trigger its removal."""
     told = advice(RemovalPlan(bindings={}, silent=("b#1",), away=("b#1",)))
 
     assert f"`{EXEC} b#1`" in told.away()["b"].message
@@ -78,14 +86,18 @@ def test_a_daemon_without_a_binding_needs_the_command() -> None:
 
 
 def test_a_removal_that_is_done_is_told() -> None:
-    """The event is not a warning."""
+    """A completed removal is reported by an event that is not a warning."""
     (event,) = advice(B_AWAY, removed="d#1").progress(["d#1"])
 
     assert ("NodeRemoved", False) == (event.reason, event.is_warning)
 
 
 def test_the_survivors_wait_for_each_node() -> None:
-    """No command is suggested meanwhile: its list would name a dead node, or leave out a member."""
+    """
+    No removal command is suggested until each node has responded.
+
+    Its list of survivors would include a dead node, or omit a member.
+    """
     survivors = Survivors(("a", "c"), idle=("b", "new"), outside=("db-*",))
     told = advice(replace(B_AWAY, running=frozenset(["new"])), needs_survivors=True)
     (event,) = told.progress(["d#1"], survivors)
@@ -96,7 +108,7 @@ def test_the_survivors_wait_for_each_node() -> None:
 
 
 def test_only_hosts_outside_kubernetes_need_an_operator() -> None:
-    """The command removes those that do not answer, and names the others as survivors."""
+    """Only hosts outside Kubernetes need a command, which removes unreachable ones and lists the rest."""
     plan = RemovalPlan(bindings={}, remove=("d#1",), silent=("d#1", "db#1"), outside=("db#1",))
     told = advice(plan, needs_survivors=True)
     (event,) = told.progress(["d#1"], Survivors(("a", "c"), silent=("db#1",), outside=("db*",)))
@@ -107,7 +119,7 @@ def test_only_hosts_outside_kubernetes_need_an_operator() -> None:
 
 
 def test_no_list_of_survivors_is_suggested_while_a_node_is_away() -> None:
-    """Its daemon may be a survivor, or not."""
+    """No list of survivors is suggested while a node is unreachable, because its daemon may be one."""
     plan = RemovalPlan(bindings={}, silent=("b#1", "x#1", "y#1"), away=("b#1",), unknown=("x#1", "y#1"))
     (event,) = advice(plan, electors="a#1 x#1 y#1").unknown()
 
@@ -116,7 +128,7 @@ def test_no_list_of_survivors_is_suggested_while_a_node_is_away() -> None:
 
 @pytest.mark.parametrize(("electors", "rest"), [("a#1 c#1 x#1", ""), ("a#1 x#1 y#1", " --survivors a,c")])
 def test_nodes_of_an_earlier_cluster_are_removed_by_one_command(electors: str, rest: str) -> None:
-    """It names the survivors if the electors that are left do not suffice."""
+    """One command removes an earlier cluster's nodes, and lists the survivors if too few electors remain."""
     lost = ("x#1", "y#1")
     (event,) = advice(RemovalPlan(bindings={}, silent=lost, unknown=lost), electors=electors).unknown()
 
@@ -125,7 +137,7 @@ def test_nodes_of_an_earlier_cluster_are_removed_by_one_command(electors: str, r
 
 
 def test_no_event_has_half_a_command() -> None:
-    """If it is too long, the event says where to find it."""
+    """If a command is too long for an event, the event says where to find it instead of truncating it."""
     lost = tuple(f"node-{number}#18a9f0c2d3e40000" for number in range(100))
     told = advice(RemovalPlan(bindings={}, silent=lost, unknown=lost))
     message = told.shortened(told.unknown()[0]).message
@@ -136,7 +148,7 @@ def test_no_event_has_half_a_command() -> None:
 
 
 def test_pods_in_the_way_are_named() -> None:
-    """The command is for one namespace."""
+    """The event names all pods that block a removal, and has the command to delete those of one namespace."""
     event = advice(B_AWAY).pods_in_the_way("b#1", ["shop/a", "shop/b", "web/c"])
 
     assert "shop/a, shop/b, web/c" in event.message

@@ -18,12 +18,12 @@ def test_what_is_stored_is_read_again() -> None:
 
 
 def test_an_empty_object_says_nothing() -> None:
-    """This holds for an object without data, as in the manifest, and for a missing one."""
+    """A missing ConfigMap, or one without data as in the manifest, is read as having no content."""
     assert NodesConfigMap().data() == NodesConfigMap.of({"metadata": {"name": "weaveipam-nodes"}}).data()
 
 
 def test_lines_that_are_no_bindings_are_passed_over() -> None:
-    """An operator may have edited the object."""
+    """Lines that are not valid bindings are skipped, because an operator may have edited the ConfigMap."""
     assert {"n1#0001": "uid-1"} == NodesConfigMap.of(
         {"data": {"bindings": "# mine\n\nn1#0001 uid-1\nn2"}}
     ).bindings

@@ -14,7 +14,7 @@ NEW = (NodeInfo("a", "uid-a2", 0.0), NodeInfo("c", "uid-c", 0.0))
 
 
 def test_a_cluster_whose_nodes_were_all_deleted_is_over() -> None:
-    """This happens after the grace period, even if new nodes have the names of old ones."""
+    """A cluster ends a grace period after all its Nodes are deleted, even if new nodes reuse their names."""
     ending = ClusterEndDetector()
 
     assert ending.seems_over("c0ffee", STORED, NEW, 0.0)
@@ -36,7 +36,7 @@ def test_a_cluster_whose_nodes_were_all_deleted_is_over() -> None:
 def test_a_cluster_that_may_have_members_is_not_over(
     cluster: str, stored: NodesConfigMap, nodes: tuple[NodeInfo, ...]
 ) -> None:
-    """A single doubt is enough. After it the grace period starts again."""
+    """Any sign of a member keeps a cluster from ending, and restarts the grace period."""
     ending = ClusterEndDetector()
     ending.seems_over("c0ffee", STORED, NEW, 0.0)
 
@@ -47,7 +47,11 @@ def test_a_cluster_that_may_have_members_is_not_over(
 
 
 def test_members_on_hosts_that_are_no_nodes_are_known() -> None:
-    """This includes members from the last check, but no removed, former or earlier identities."""
+    """
+    The controller knows the members on hosts outside Kubernetes, including those of the last check.
+
+    Removed, former and earlier identities do not count.
+    """
     members = (
         MemberInfo("a", "0", "dead"),
         MemberInfo("a", "1", "alive"),

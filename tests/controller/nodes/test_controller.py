@@ -20,7 +20,7 @@ from weaveipam.controller.nodes.controller import node_of
     ],
 )
 def test_a_node_is_read(spec: dict[str, Any], is_leaving: bool, is_off: bool) -> None:
-    """A host counts as off only if an operator has confirmed it, not if it is unreachable."""
+    """A host counts as powered off only if an operator has confirmed it, not because it is unreachable."""
     about = {"name": "n1", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z"}
     node = node_of({"metadata": about, "spec": spec})
 
@@ -29,7 +29,7 @@ def test_a_node_is_read(spec: dict[str, Any], is_leaving: bool, is_off: bool) ->
 
 @pytest.mark.parametrize(("ready", "is_reporting"), [("True", True), ("False", True), ("Unknown", False)])
 def test_a_silent_kubelet_is_noticed(ready: str, is_reporting: bool) -> None:
-    """A node that waits for its network is not ready, but its kubelet reports."""
+    """An unresponsive kubelet is distinguished from a node that is only waiting for its network."""
     about = {"name": "n1", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z"}
     status = {"conditions": [{"type": "Ready", "status": ready}]}
 

@@ -1,4 +1,4 @@
-"""The condition `NetworkUnavailable`, on a real API server and with the rights of the manifests."""
+"""The `NetworkUnavailable` condition, on a real API server with the manifests' RBAC permissions."""
 
 from __future__ import annotations
 
@@ -44,7 +44,11 @@ async def report(admin: Client, name: str, container: str, *, is_ready: bool) ->
 
 @pytest.mark.slow
 async def test_it_is_cleared_while_routes_are_ready(any_kubeconfig: Path, tmp_path: Path) -> None:
-    """This holds also if Calico sets it later. Other conditions stay, and so do nodes without routes."""
+    """
+    The condition is cleared while the routes process is ready, even if Calico sets it later.
+
+    Other conditions, and nodes without the routes process, are left alone.
+    """
     text = any_kubeconfig.read_text().replace(": ca.crt", f": {any_kubeconfig.parent}/ca.crt")  # noqa: ASYNC240 - short
     async with Client(from_kubeconfig([any_kubeconfig])) as admin, asyncio.timeout(PATIENCE_S):
         await install(admin, {"a": "192.0.2.1"})

@@ -31,7 +31,11 @@ RUNS = [
     ],
 )
 def test_a_pod_counts_while_it_can_use_an_address(ips: list[str], more: dict[str, Any], is_old: bool) -> None:
-    """Addresses of further interfaces count too. A damaged annotation is ignored."""
+    """
+    A pod counts while it can use an address, also on a secondary interface.
+
+    Bad annotations are ignored.
+    """
     annotations = {NETWORK_STATUS: more["multus"]} if "multus" in more else None
     pod = {
         "metadata": {"namespace": "shop", "name": "web", "annotations": annotations},

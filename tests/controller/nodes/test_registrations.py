@@ -16,7 +16,7 @@ def test_only_known_identities_are_bound() -> None:
 
 
 def test_records_do_not_accumulate() -> None:
-    """A record ends with its binding, or a grace time after its Node. The watch of Nodes may lag."""
+    """A record is deleted with its binding, or a grace period after its Node, as the Node watch may lag."""
     registrations, nodes = Registrations(grace_s=60), [NodeInfo("b", "uid-b", 0)]
     registered, bound = {"a#01": "uid-a", "b#02": "uid-b", "c#03": "uid-c"}, {"a#01": "uid-a"}
 

@@ -71,7 +71,11 @@ def test_a_deleted_node_gives_its_space_back() -> None:
 
 
 def test_a_plan_is_steady_only_if_time_changes_nothing() -> None:
-    """Checks go on while a daemon is silent or lacks its Node, a Node is cordoned, or a binding must wait."""
+    """
+    Checks continue as long as time alone can change the plan.
+
+    That is the case while a daemon is unreachable or has no Node, a Node is cordoned, or a binding must wait.
+    """
     silent, stray, cordoned, unbound = (Cluster() for _ in range(4))
     assert silent.check().is_steady
     silent.dies("d")
@@ -83,7 +87,7 @@ def test_a_plan_is_steady_only_if_time_changes_nothing() -> None:
 
 
 def test_a_node_that_is_there_keeps_its_space() -> None:
-    """A silent daemon may have running pods until its node is deleted."""
+    """An unreachable daemon is not removed while its Node exists, because its pods may still be running."""
     cluster = Cluster()
     cluster.dies("d")
 
@@ -149,7 +153,7 @@ def test_a_dying_daemon_is_not_bound_to_the_next_host() -> None:
 
 
 def test_out_of_service_is_as_good_as_deleted() -> None:
-    """With this taint, an operator confirms that the host is off."""
+    """The out-of-service taint counts as a deletion, because it confirms that the host is powered off."""
     cluster = Cluster()
     cluster.nodes["d"] = node("d", is_off=True)
     cluster.dies("d")
@@ -158,7 +162,7 @@ def test_out_of_service_is_as_good_as_deleted() -> None:
 
 
 def test_several_are_removed_together() -> None:
-    """Otherwise the members would wait for the ones that are not named."""
+    """Daemons of several deleted nodes are removed together, or each removal would wait for the others."""
     cluster = Cluster("abcdef")
     for name in "def":
         del cluster.nodes[name]
@@ -168,7 +172,7 @@ def test_several_are_removed_together() -> None:
 
 
 def test_a_stream_of_deletions_keeps_no_removal_waiting() -> None:
-    """If nodes are deleted all the time, members would otherwise always wait for another daemon."""
+    """Continuous node deletions do not stall removals by always leaving another daemon to wait for."""
     cluster = Cluster("abcdef")
     removed = []
     for name in "def":
@@ -182,11 +186,7 @@ def test_a_stream_of_deletions_keeps_no_removal_waiting() -> None:
 
 
 def test_nodes_deleted_in_pairs_again_and_again_are_removed() -> None:
-    """
-    Some daemons still seem to run for a few seconds after their nodes were deleted.
-
-    That only delays removals.
-    """
+    """Repeated deletions of node pairs only delay removals, although some daemons seem alive for seconds."""
     cluster = Cluster("abcdefghijkl")
     removed = set[str]()
     for pair in ("cd", "ef", "gh", "ij"):
@@ -222,7 +222,7 @@ def test_a_server_that_lacks_live_nodes_is_not_believed(missing: str) -> None:
 
 
 def test_a_server_without_any_node_is_not_believed() -> None:
-    """This also holds if only one live daemon is left without its node."""
+    """No daemon is removed if the API server lists no Node at all, even with only one live daemon left."""
     cluster = Cluster("ab")
     cluster.nodes.clear()
     cluster.dies("b")
@@ -231,7 +231,7 @@ def test_a_server_without_any_node_is_not_believed() -> None:
 
 
 def test_daemons_outside_of_kubernetes_are_let_be() -> None:
-    """They have no nodes, and are never removed."""
+    """Daemons outside Kubernetes have no Nodes, and are never removed."""
     cluster = Cluster("abcd", outside=("db-*",))
     for name in ("db-1", "db-2", "db-3"):
         cluster.members[name] = member(name)
@@ -261,7 +261,7 @@ def test_without_bindings_nobody_is_removed() -> None:
 
 @pytest.mark.parametrize("change", [{"state": "left"}, {"is_removed": True}])
 def test_who_is_removed_or_has_left_is_forgotten(change: dict[str, object]) -> None:
-    """Their bindings are deleted, and there are no findings about them."""
+    """Members that were removed or have left lose their bindings, and cause no findings."""
     cluster = Cluster()
     del cluster.nodes["d"]
     cluster.dies("d")
@@ -273,7 +273,7 @@ def test_who_is_removed_or_has_left_is_forgotten(change: dict[str, object]) -> N
 
 
 def test_cordoned_nodes_are_named() -> None:
-    """They may be deleted soon."""
+    """The plan lists cordoned nodes, because they may be deleted soon."""
     cluster = Cluster()
     cluster.nodes["b"] = node("b", is_leaving=True)
 
@@ -281,7 +281,11 @@ def test_cordoned_nodes_are_named() -> None:
 
 
 def test_a_daemon_that_lost_its_disk_is_over() -> None:
-    """Its Node runs a new identity for the grace time, and its kubelet reports which pods are there."""
+    """
+    An identity that lost its disk has ended once its Node has run a new one for the grace period.
+
+    The Node's kubelet must also be reporting which pods it runs.
+    """
     cluster = Cluster()
     old = cluster.members["d"].identity
     cluster.members["d"] = member("d", later_s=100)
@@ -301,7 +305,7 @@ def test_a_daemon_that_lost_its_disk_is_over() -> None:
 
 
 def test_a_removal_that_waits_shortens_no_grace_time() -> None:
-    """While a node is away for weeks, each deleted node is still removed, and no sooner than otherwise."""
+    """While one node is down for weeks, each deleted node is still removed, and no sooner than usual."""
     cluster = Cluster("abcdef")
     del cluster.nodes["e"]
     cluster.dies("d", "e")
@@ -316,7 +320,7 @@ def test_a_removal_that_waits_shortens_no_grace_time() -> None:
 
 
 def test_the_taint_also_helps_on_a_node_that_registered_again() -> None:
-    """No daemon was seen there, but the operator says that the host is off."""
+    """The taint also works for a re-registered Node on which no daemon was seen, as the host is then off."""
     cluster = Cluster()
     cluster.nodes["d"] = node("d", "uid-new", is_off=True)
     cluster.dies("d")
@@ -325,7 +329,11 @@ def test_the_taint_also_helps_on_a_node_that_registered_again() -> None:
 
 
 def test_daemons_from_before_a_restart_are_unknown_too() -> None:
-    """A daemon that has restarted lists no member that it has not heard of since."""
+    """
+    Members from before a restart are also reported as unknown.
+
+    A daemon that has restarted does not list members that it has not heard from since.
+    """
     cluster = Cluster()
     facts = (tuple(cluster.members.values()), tuple(cluster.nodes.values()), cluster.bindings)
     plans = [cluster.planner.plan(*facts, now, LONG_AFTER_S, absent=["x#01"]) for now in (0, GRACE_S)]
@@ -339,7 +347,7 @@ def test_daemons_from_before_a_restart_are_unknown_too() -> None:
 def test_a_new_controller_hurries_only_after_most_electors(
     electors: str, is_new: bool, left_s: float
 ) -> None:
-    """If they were gone before it began, the grace time counts from the death of their daemons."""
+    """If most electors died before a controller started, the grace period counts from their death."""
     cluster = Cluster()
     for name in "cd":
         del cluster.nodes[name]

@@ -28,7 +28,11 @@ def found(
 
 
 def test_a_daemon_that_answers_on_each_node_is_enough() -> None:
-    """That includes a new daemon without a binding, and one whose Node was deleted while its host runs."""
+    """
+    The survivors are known if a daemon responds on each node.
+
+    That includes a new daemon without a binding, and one whose Node was deleted while its host is running.
+    """
     for survivors in (found([A, B], nodes("ab"), unbound=["b#1"]), found([A, B], nodes("a"))):
         assert (("a", "b"), True) == (survivors.names, survivors.are_all)
 
@@ -37,27 +41,35 @@ def test_a_daemon_that_answers_on_each_node_is_enough() -> None:
     "others", [[], [B._replace(state="dead")], [B._replace(state="left")], [B._replace(is_removed=True)]]
 )
 def test_a_node_without_an_answer_may_have_a_member(others: list[MemberInfo]) -> None:
-    """Only the lost electors may know its daemon, or the latest identity of it."""
+    """A node without a response may have a member, whose latest identity only the lost electors may know."""
     survivors = found([A, *others], nodes("ab"))
 
     assert (Survivors(("a",), idle=("b",)), False) == (survivors, survivors.are_all)
 
 
 def test_a_node_that_is_out_of_service_has_none() -> None:
-    """An operator has confirmed that its host is off."""
+    """An out-of-service node has no survivor, because an operator has confirmed that it is powered off."""
     assert found([A], [*nodes("a"), NodeInfo("b", "uid-b", 0.0, is_off=True)]).are_all
 
 
 @pytest.mark.parametrize("identity", ["c#1", "a#0"])
 def test_a_silent_identity_must_be_removed_too(identity: str) -> None:
-    """Its Node was deleted a moment ago, or pods still have addresses from its lost disk."""
+    """
+    The list of survivors is incomplete while an unreachable identity is not part of the removal.
+
+    Its Node may have just been deleted, or pods may still have addresses from its lost disk.
+    """
     survivors = found([A], nodes("a"), identity)
 
     assert (Survivors(("a",), silent=(identity,)), False) == (survivors, survivors.are_all)
 
 
 def test_a_host_outside_kubernetes_may_not_be_the_only_one() -> None:
-    """The option shows such hosts, and so does a member that any controller has seen without a Node."""
+    """
+    The list of survivors is incomplete if any host is outside Kubernetes, because there may be more.
+
+    The option reveals such hosts, and so does a member that any controller has seen without a Node.
+    """
     named = found([A], nodes("a"), patterns=["db-*"])
     answering = found([A, B], nodes("a"), unbound=["b#1"])
     remembered = found([A], nodes("a"), unbound=["b#1"])
@@ -68,5 +80,9 @@ def test_a_host_outside_kubernetes_may_not_be_the_only_one() -> None:
 
 @pytest.mark.parametrize(("wanted", "names"), [(2, "ab"), (3, "abw"), (0, "abw"), (None, "abw")])
 def test_only_the_daemon_set_can_leave_a_node_out(wanted: int | None, names: str) -> None:
-    """A node may lack its pod for a moment. The pod of a deleted node does not make up for that."""
+    """
+    Only the DaemonSet's own count can exclude a node, because a node may briefly lack its pod.
+
+    The pod of a deleted node does not make up for a missing one.
+    """
     assert nodes(names) == with_daemons(nodes("abw"), {"a", "b", "x"}, wanted)

@@ -52,12 +52,12 @@ SERVICES = tuple(
 
 @given(st.one_of(*(st.lists(st.sampled_from(some), min_size=1, max_size=5) for some in (CONFIGS, SERVICES))))
 def test_without_other_edits_the_last_configuration_counts(configs: list[Table]) -> None:
-    """It does not matter which ranges were draining in between."""
+    """Without other edits, a pool matches the last configuration, whichever ranges drained in between."""
     assert configs[-1] == changed(configs[0], *configs)
 
 
 def test_edits_stay_unless_the_configuration_changes_the_same_setting() -> None:
-    """A wider range keeps them too."""
+    """Users' edits survive unless the configuration changes the same setting, even if it widens the range."""
     edits: dict[str, Any] = {"exclude": ["10.32.0.7"], "vlan": 7, "node_limit": 9}
     current = pool(FIRST, SECOND, cooldown=1, labels={"a": "b"}, **edits)
     configs = pool(FIRST, node_limit=5), pool(WIDE, node_limit=5, cooldown=2, labels={"c": "d"})
@@ -66,14 +66,14 @@ def test_edits_stay_unless_the_configuration_changes_the_same_setting() -> None:
 
 
 def test_a_range_that_is_put_back_keeps_what_users_have_reserved() -> None:
-    """Only the addresses that were reserved for the drain are free again."""
+    """Restoring a draining range frees only the addresses reserved for the drain, not users' reservations."""
     current = pool(FIRST, reserve=["10.32.0.8/29"])
 
     assert current == changed(current, pool(FIRST), {}, pool(FIRST))
 
 
 def test_a_pool_that_is_taken_out_stays_for_ranges_of_users() -> None:
-    """Without such ranges it is deleted."""
+    """A pool that is removed from the configuration is deleted, unless users have added ranges to it."""
     assert pool(SECOND, manual=True) == changed(
         pool(FIRST, SECOND, manual=True), pool(FIRST, manual=True), {}
     )
@@ -81,7 +81,11 @@ def test_a_pool_that_is_taken_out_stays_for_ranges_of_users() -> None:
 
 
 def test_a_range_that_is_taken_out_goes_in_any_size() -> None:
-    """Users may have widened or narrowed it. Their other ranges stay."""
+    """
+    A range that is removed from the configuration goes even if users resized it.
+
+    Their other ranges stay.
+    """
     upper, own = "10.32.1.0/24", "10.34.0.0/24"
 
     assert pool(SECOND, own) == changed(pool(WIDE, own), pool(FIRST), pool(SECOND))
@@ -92,7 +96,7 @@ def test_a_range_that_is_taken_out_goes_in_any_size() -> None:
 
 
 def test_a_widened_range_stays_while_no_address_is_taken_out() -> None:
-    """The configuration may add a range, or grow by less than users have added."""
+    """A range that users have widened stays if the configuration adds a range or widens it by less."""
     widest = "10.32.0.0/22"
 
     assert pool(widest, SECOND) == changed(pool(widest), pool(FIRST), pool(FIRST, SECOND))
@@ -100,7 +104,7 @@ def test_a_widened_range_stays_while_no_address_is_taken_out() -> None:
 
 
 def test_a_deleted_pool_is_created_only_if_its_configuration_changes() -> None:
-    """So an upgrade with the same values leaves it deleted."""
+    """A deleted pool is recreated only if its configuration changes, not by an upgrade that keeps it."""
     before, after = pool(FIRST), pool(FIRST, cooldown=3)
 
     assert {} == plan({}, before, before, Drain()).now
@@ -108,14 +112,18 @@ def test_a_deleted_pool_is_created_only_if_its_configuration_changes() -> None:
 
 
 def test_blocks_of_nodes_are_not_reserved() -> None:
-    """A node has only one block, so it could start no pods. The daemons refuse to remove used ones."""
+    """
+    Per-node blocks are not reserved for a drain, because a node has only one and could start no pods.
+
+    The daemons refuse to remove blocks that are in use.
+    """
     before, after = pool(FIRST, per_node="/26"), pool(SECOND, per_node="/26")
 
     assert after == stored(before, plan(before, before, after, Drain()).now)
 
 
 def test_a_pool_that_is_put_back_has_its_new_settings() -> None:
-    """Those of the configuration before the drain do not count as edits of users."""
+    """A pool that returns to the configuration gets its new settings. The old ones are not users' edits."""
     before = pool(FIRST, manual=True, vlan=7, exclude=["10.32.0.9"])
 
     assert pool(FIRST) == changed(before, before, {}, pool(FIRST))

@@ -1,4 +1,4 @@
-"""Pools of the ConfigMap on a real API server, with real daemons and the rights of the manifest."""
+"""The ConfigMap's pools on a real API server, with real daemons and the manifest's RBAC permissions."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def ranges(daemon: Daemon) -> dict[str, list[str]]:
 
 
 async def test_a_change_and_its_rollback_keep_other_edits(site: Site, daemon: Daemon) -> None:
-    """Another leader takes out the range and the pool that the first one has added."""
+    """A configuration change and its rollback under another leader both preserve users' edits."""
     async with site.leading(daemon):
         await site.admin.patch(POOLS, "pods", {"spec": {"ranges": [FIRST, THIRD], "cooldown": 5}})
         await site.run.settle()
@@ -161,7 +161,7 @@ async def test_the_first_configuration_changes_nothing(site: Site, daemon: Daemo
 
 
 async def test_the_first_pool_for_services_comes_with_an_upgrade(site: Site, daemon: Daemon) -> None:
-    """It is created by the first configuration, and drains as other pools do."""
+    """The first configuration that the controller sees creates a Service pool, which drains like others."""
     await site.configure('services = "local"', pods=[FIRST], web=["192.0.2.0/28"])
     async with site.leading(daemon):
         await site.until_ready(
@@ -176,7 +176,11 @@ async def test_the_first_pool_for_services_comes_with_an_upgrade(site: Site, dae
 
 
 async def test_forgotten_values_keep_the_chosen_ranges(site: Site, daemon: Daemon) -> None:
-    """The default range replaces them only in two steps."""
+    """
+    An upgrade that omits the chosen ranges keeps them.
+
+    The default range replaces them only in two steps.
+    """
     assert f'ranges = ["{DEFAULT_RANGE}"]' in (MANIFESTS / "config.yaml").read_text()
     chosen = "10.244.0.0/16"
     async with site.leading(daemon):
@@ -192,7 +196,11 @@ async def test_forgotten_values_keep_the_chosen_ranges(site: Site, daemon: Daemo
 
 
 async def test_a_range_in_use_drains(site: Site, daemon: Daemon) -> None:
-    """It gives no new addresses, can be put back, and goes with the node's own address when it is empty."""
+    """
+    A removed range that is in use assigns no new addresses, and can be restored.
+
+    Once it is empty, it is deleted together with the node's own address.
+    """
     old = allocate(daemon, "old")
     allocate(daemon, "routes/n1/ipv4")
     async with site.leading(daemon):
@@ -212,7 +220,7 @@ async def test_a_range_in_use_drains(site: Site, daemon: Daemon) -> None:
 
 
 async def test_the_only_ipv6_range_drains(site: Site, daemon: Daemon) -> None:
-    """Its users keep their addresses meanwhile."""
+    """Pods keep their addresses while the pool's only IPv6 range drains."""
     async with site.leading(daemon):
         await site.configure(pods=[FIRST, IPV6])
         await site.until_ready(pods={"ranges": [FIRST, IPV6]})
@@ -225,14 +233,18 @@ async def test_the_only_ipv6_range_drains(site: Site, daemon: Daemon) -> None:
 
 
 async def test_an_add_on_can_remove_its_last_pool(site: Site, daemon: Daemon) -> None:
-    """Beside another pod network, no pod depends on it."""
+    """An add-on install can remove its last pool, because pods get their addresses from another network."""
     async with site.leading(daemon, pod_network=False):
         await site.configure()
         await site.until(lambda _: not ranges(daemon))
 
 
 async def test_nothing_of_a_wrong_configuration_is_applied(site: Site, daemon: Daemon) -> None:
-    """The WeavePool and `check` have the reason until it is corrected."""
+    """
+    No part of an invalid configuration is applied.
+
+    The WeavePool and `check` show why until it is fixed.
+    """
     wrong: dict[str, dict[str, Any]] = {
         "10.33.0.1/24": {"pods": ["10.33.0.1/24"], "fine": [THIRD]},
         "did you mean pool?": {"more": '[[pools]]\nname = "pods"'},
@@ -253,7 +265,7 @@ async def test_nothing_of_a_wrong_configuration_is_applied(site: Site, daemon: D
 
 
 async def test_a_node_that_is_off_delays_only_the_removal(site: Site, trio: list[Daemon]) -> None:
-    """The others serve from the new pool at once, and the old pool goes when the node is back."""
+    """While a node is down, the others use the new pool immediately. The old pool goes when it returns."""
     first, second, off = trio
     allocate(second, "routes/b/ipv4")
     async with site.leading(first):
@@ -267,7 +279,7 @@ async def test_a_node_that_is_off_delays_only_the_removal(site: Site, trio: list
 
 
 async def test_a_range_that_drains_moves_to_another_pool_when_it_is_empty(site: Site, daemon: Daemon) -> None:
-    """The change that needs the range does not stop its drain."""
+    """A draining range moves to another pool once it is empty. The pending change does not stop the drain."""
     allocate(daemon, "old")
     async with site.leading(daemon):
         await site.configure(pods=[SECOND])

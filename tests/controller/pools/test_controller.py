@@ -1,4 +1,4 @@
-"""WeavePools and WeaveReservations on real API servers, with a real daemon and the rights of the manifest."""
+"""WeavePools and WeaveReservations on real API servers, with a real daemon and the manifest's RBAC rules."""
 
 from __future__ import annotations
 
@@ -126,7 +126,7 @@ class Cluster:
 async def controlled(
     kubeconfig: Path, daemon: Daemon, own: Path, register: Callable[[Manager], None] = register
 ) -> AsyncIterator[Cluster]:
-    """Runs the controller with the rights of its own account."""
+    """Runs the controller with the permissions of its own ServiceAccount."""
     reports: list[Report] = []
     # A kubeconfig in another directory needs the whole path.
     text = kubeconfig.read_text()  # noqa: ASYNC240 - short
@@ -166,7 +166,7 @@ async def test_pools_and_objects_are_equal(own_api_server: ApiServer, daemon: Da
 async def test_a_pool_with_a_node_gets_a_warning(
     api_server: ApiServer, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """The daemon of this test has an address on loopback."""
+    """A pool that contains a node's address gets a warning. This test's daemon has a loopback address."""
     async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
         item = await cluster.client.create(POOLS, {"kind": POOLS.name, **new("lan", ranges=["127.0.0.0/8"])})
         await cluster.until_reason("lan", "Ready")
@@ -188,7 +188,11 @@ async def follow_and_count(cluster: Cluster) -> None:
 
 
 async def names(cluster: Cluster) -> None:
-    """A pool for names gets no object. One that an operator writes works, and deletes its pool."""
+    """
+    The internal pool for names gets no WeavePool.
+
+    If an operator creates one, it works as usual. Deleting that WeavePool deletes the pool.
+    """
     cluster.ask("POST", "/v1/pools", {"name": "names", "ranges": ["100::/64"]})
     cluster.ask("POST", "/v1/pools", {"name": "other", "ranges": ["10.39.0.0/24"]})
     await cluster.until_reason("other", "Ready")
@@ -274,7 +278,7 @@ async def delete(cluster: Cluster) -> None:
 
 
 async def uninstall(cluster: Cluster) -> None:
-    """If the definition of the objects is deleted, they go at once, and the pools stay."""
+    """Deleting the CRD removes the objects immediately, but keeps the pools."""
     before = cluster.ask("GET", "/v1/pools")
     name = f"{POOLS.plural}.{POOLS.group}"
     definition = await cluster.client.get(DEFINITIONS, name)
@@ -290,7 +294,11 @@ async def uninstall(cluster: Cluster) -> None:
 async def test_a_pool_works_while_its_change_waits(
     api_server: ApiServer, pair: list[Daemon], tmp_path: Path
 ) -> None:
-    """Its object stays ready and names the node that is away. The change is made when that one is back."""
+    """
+    While a change waits for a node that is down, the WeavePool stays ready and names the node.
+
+    The change is applied when the node returns.
+    """
     here, away = pair
     async with controlled(api_server.kubeconfig, here, tmp_path / "kubeconfig") as cluster:
         await cluster.client.create(POOLS, {**new("lan", ranges=["10.1.0.0/24"]), "kind": POOLS.name})
@@ -324,7 +332,7 @@ class OvertakenPools(PoolCache):
 async def test_an_object_follows_a_change_during_its_refusal(
     api_server: ApiServer, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """The command came after the edit, although the controller saw its result before the refusal."""
+    """A WeavePool follows a command that came after its rejected edit, even if the result was seen first."""
 
     def overtaken(manager: Manager) -> None:
         manager.pools = OvertakenPools(manager.daemon, manager.clock, manager.log)
@@ -342,7 +350,7 @@ async def test_an_object_follows_a_change_during_its_refusal(
 async def test_an_object_is_deleted_before_the_pools_are_read(
     api_server: ApiServer, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """Its pool is deleted as soon as the daemon answers. The other pool stays."""
+    """If a WeavePool is deleted before the pools are read, only its pool goes once the daemon responds."""
     daemon.kill()
     async with controlled(api_server.kubeconfig, daemon, tmp_path / "kubeconfig") as cluster:
         await cluster.client.create(POOLS, {"kind": POOLS.name, **new("pods", ranges=["10.32.0.0/16"])})
@@ -360,7 +368,11 @@ async def test_an_object_is_deleted_before_the_pools_are_read(
 async def test_an_outdated_definition_changes_no_pool(
     api_server: ApiServer, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """Its objects would lack settings. The log says so, and the controller begins after the upgrade."""
+    """
+    An outdated CRD changes no pool, because its objects would lack settings.
+
+    The controller logs the problem, and starts after the CRD is upgraded.
+    """
     name, path = f"{POOLS.plural}.{POOLS.group}", api_server.kubeconfig
     async with Client(from_kubeconfig([path])) as admin:
         await install_controller(admin, MANIFESTS, path.read_text())
@@ -380,7 +392,7 @@ async def test_an_outdated_definition_changes_no_pool(
 async def test_a_new_object_reads_only_its_own_pool(
     api_server: ApiServer, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """The controller gets it twice: as the answer to its creation, and as a change."""
+    """Creating a WeavePool reads only its own pool, twice: in the response, and as a change."""
     counting = Counting(str(daemon.socket))
 
     def counted(manager: Manager) -> None:
@@ -402,7 +414,11 @@ async def test_a_new_object_reads_only_its_own_pool(
 async def test_a_removed_range_drains(
     api_server: ApiServer, trio: list[Daemon], tmp_path: Path, edited: str
 ) -> None:
-    """The edit takes effect although a node is down. It survives a command, and can be undone."""
+    """
+    A range that is removed from a WeavePool drains, even while a node is down.
+
+    The drain survives a command, and can be undone.
+    """
     async with controlled(api_server.kubeconfig, trio[0], tmp_path / "kubeconfig") as cluster:
         await cluster.client.create(POOLS, {**new("lan", ranges=["10.1.0.0/24"]), "kind": POOLS.name})
         await cluster.until_reason("lan", "Ready")
@@ -436,7 +452,7 @@ async def test_a_removed_range_drains(
 async def test_applying_a_pool_again_cancels_its_deletion(
     api_server: ApiServer, daemon: Daemon, tmp_path: Path, flags: list[str]
 ) -> None:
-    """The manifest is the same as before."""
+    """Applying an unchanged manifest again cancels the pending deletion of its pool."""
     kubectl = shutil.which("kubectl", path=os.environ.get("KUBEBUILDER_ASSETS"))
     if kubectl is None:
         pytest.skip("needs kubectl; see `make kubernetes`")
@@ -467,7 +483,7 @@ async def test_applying_a_pool_again_cancels_its_deletion(
 async def test_an_old_manifest_keeps_holds_and_the_reservations_of_an_import(
     api_server: ApiServer, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """A WeavePool is applied while its pool waits for a restore and an import. Its spec gets no hold."""
+    """Applying an old manifest keeps a restore's hold and an import's reservations. The spec gets no hold."""
     protected = {"hold": ["10.40.0.5"], "reserve": ["10.40.0.9"], "labels": {DIGEST_LABEL: "1"}}
     daemon.ask("POST", "/v1/pools", {"name": "vms", "ranges": ["10.40.0.0/24"], **protected})
     async with Client(from_kubeconfig([api_server.kubeconfig])) as admin:

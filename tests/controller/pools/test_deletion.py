@@ -8,7 +8,11 @@ from weaveipam.controller.pools.deletion import WHEN_UNUSED, advice, is_unwanted
 
 
 def test_a_deleted_object_is_created_again_with_a_note() -> None:
-    """It keeps its labels, annotations and settings. The message has the command that keeps the pool."""
+    """
+    A deleted WeavePool whose pool remains is recreated with its labels, annotations and settings.
+
+    Its message includes the command that keeps the pool.
+    """
     about = {
         "name": "vms",
         "uid": "u",

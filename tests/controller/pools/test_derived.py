@@ -44,7 +44,7 @@ def settings_by_address(pool: Pool) -> dict[int, tuple[Any, ...]]:
 @settings(derandomize=True, max_examples=40)
 @given(TABLES, NUMBERS, NUMBERS)
 def test_remaining_addresses_keep_their_settings(table: Any, kept: set[int], added: set[int]) -> None:
-    """This holds for any subset, although defaults depend on whether a range happens to be a CIDR."""
+    """Any subset of a pool's addresses keeps its settings, although CIDRs have different defaults."""
     pool = parse_pool({"name": "p", "manual": True, **table})
     before, kept = settings_by_address(pool), kept | {5}
 

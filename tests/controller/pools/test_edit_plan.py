@@ -9,7 +9,7 @@ CURRENT = {"name": "lan", "ranges": [{"range": "10.1.0.0/24", "reserve": ["10.1.
 
 
 def test_a_range_with_a_reservation_drains() -> None:
-    """The reservation does not make the edit invalid."""
+    """A range that contains a reservation drains. The reservation does not make the edit invalid."""
     wanted = {"name": "lan", "ranges": ["10.2.0.0/24"]}
     step = plan_edit(CURRENT, {**wanted, "reserve": ["10.1.0.9"]})
 
@@ -19,6 +19,6 @@ def test_a_range_with_a_reservation_drains() -> None:
 
 
 def test_wider_and_invalid_ranges_need_no_drain() -> None:
-    """The daemon applies or rejects them in one step."""
+    """Wider and invalid ranges need no drain, because the daemon applies or rejects them in one step."""
     for ranges in (["10.1.0.0/23", "10.2.0.0/24"], ["nonsense"], []):
         assert plan_edit(CURRENT, {"name": "lan", "ranges": ranges}) is None

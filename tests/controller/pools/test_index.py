@@ -13,7 +13,7 @@ def item(name: str, created: str, pool: str = "") -> Object:
 
 
 def test_one_object_counts() -> None:
-    """The object with the pool's name counts before older ones, and the next one when it is gone."""
+    """The WeavePool with the pool's name takes precedence over older ones. When it goes, the next applies."""
     index = PoolIndex()
     for one in (item("b", "2", "pods"), item("a", "3", "pods"), item("pods", "4")):
         assert index.note(("", one["metadata"]["name"]), one) == ""

@@ -50,7 +50,7 @@ SPECS: list[dict[str, Any]] = [
 
 @pytest.mark.parametrize("spec", SPECS)
 def test_a_spec_survives_the_cluster(spec: dict[str, Any]) -> None:
-    """What an operator writes comes back in the same words when a pool's object is created anew."""
+    """A spec comes back as the operator wrote it when the WeavePool is regenerated from its pool."""
     item = {"metadata": {"name": "pods"}, "spec": spec}
     pool = parse_pool(table_of(item))
 
@@ -69,7 +69,7 @@ def test_shared_reservations_are_not_the_pools_own() -> None:
 
 @pytest.mark.parametrize("key", ["name", "node_selector", "per_node", "pod_cidr", "block_size"])
 def test_keys_have_one_name_each(key: str) -> None:
-    """Each key of a pool has its own name in the API of Kubernetes."""
+    """Each pool setting has its own field name in the Kubernetes API."""
     assert snake(camel(key)) == key
 
 

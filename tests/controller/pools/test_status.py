@@ -16,7 +16,7 @@ def row(family: int, size: int, **used: int) -> dict[str, Any]:
 
 
 def test_counts_are_exact_and_short() -> None:
-    """Programs get each number, as text for IPv6, and people one column for both families."""
+    """The status has exact counts for programs (strings for IPv6), and one short column for both families."""
     status = counts_of([row(6, 2**64, n1=1), row(4, 254, n1=2)])
 
     assert ("254,1.8e19", "2,1") == (status["size"], status["used"])
@@ -25,7 +25,7 @@ def test_counts_are_exact_and_short() -> None:
 
 
 def test_a_partial_count_is_marked() -> None:
-    """A pool whose daemons do not answer never looks unused."""
+    """A partial count is marked, so a pool whose daemons do not respond never looks unused."""
     rows = [row(4, 254, n1=0), row(6, 254, n1=2)]
 
     assert "?,2+" == counts_of([{**counts, "is_partial": True} for counts in rows])["used"]

@@ -8,7 +8,7 @@ from weaveipam.kube.objects import Condition, with_conditions
 
 
 def test_conditions_say_whether_the_cluster_has_the_settings() -> None:
-    """It has them while a pool is disabled or waits for its deletion, but not after a refusal."""
+    """The conditions show the settings as applied for a disabled or deleting pool, but not a rejected one."""
     item: Object = {"metadata": {"name": "pods", "generation": 1}, "spec": {}}
     refused = Condition("Ready", is_true=False, reason="InUse", message="")
     conditions = {

@@ -47,7 +47,7 @@ def unserved_of(site: Site) -> list[str]:
 async def test_pools_are_created_and_widened_while_a_node_is_down(
     any_kubeconfig: Path, trio: list[Daemon], tmp_path: Path
 ) -> None:
-    """An administrator's settings and pools stay as they are."""
+    """Pools are created and widened while a node is down. An administrator's settings and pools are kept."""
     async with running(any_kubeconfig, trio, tmp_path) as site:
         await site.put("lan", "192.168.2.32-192.168.2.63/24")
         await site.event("lan", "PoolCreated")
@@ -168,7 +168,11 @@ async def test_a_recreated_nad_costs_no_address_and_no_exclusion(
 async def test_an_administrator_can_keep_a_pool(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path, settings: dict[str, Any]
 ) -> None:
-    """It outlives its NAD, and serves its part of a wider range unless it is restricted to other pods."""
+    """
+    A pool that an administrator keeps outlives its NAD.
+
+    It serves its part of a wider range, unless it is restricted to other pods.
+    """
     async with running(any_kubeconfig, [daemon], tmp_path) as site:
         await site.put("lan", "192.168.2.10-192.168.2.11/24")
         await site.rest()
@@ -187,7 +191,11 @@ async def test_an_administrator_can_keep_a_pool(
 async def test_an_old_manifest_of_a_derived_pool_changes_only_its_settings(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """A drain of the omitted range would keep new pods out of it for as long as one pod uses it."""
+    """
+    Applying an old manifest of a derived pool changes its settings, but not its ranges.
+
+    Draining the omitted range would keep new pods out of it for as long as one pod uses it.
+    """
     async with running(any_kubeconfig, [daemon], tmp_path) as site:
         await site.put("lan", "192.168.2.10-192.168.2.20/24")
         await site.rest()
@@ -207,7 +215,11 @@ async def test_an_old_manifest_of_a_derived_pool_changes_only_its_settings(
 async def test_pools_of_release_0_4_0_shrink_too(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """Its import took the whole CIDR, without the label if NADs of several namespaces used the range."""
+    """
+    Pools that release 0.4.0 imported shrink too.
+
+    That import took the whole CIDR, and set no label if NADs in several namespaces used the range.
+    """
     imported = {"manual": True, "gateway": "none"}
     labels = {NAD_NAMESPACE_LABEL: "default"}
     async with running(any_kubeconfig, [daemon], tmp_path) as site:
@@ -242,7 +254,7 @@ async def test_pools_of_release_0_4_0_shrink_too(
 async def test_a_node_that_is_down_holds_back_only_its_own_addresses(
     any_kubeconfig: Path, trio: list[Daemon], tmp_path: Path
 ) -> None:
-    """The rest of a deleted NAD's range is given up immediately."""
+    """A deleted NAD's range is given up immediately, except for the addresses of a node that is down."""
     async with running(any_kubeconfig, trio, tmp_path) as site:
         await site.put("lan", "192.168.2.0/24")
         await site.rest()
@@ -284,7 +296,7 @@ async def test_a_nad_without_a_range_gets_the_weavepool_to_create(
 async def test_an_imported_nad_can_be_edited_while_whereabouts_is_installed(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path
 ) -> None:
-    """Its pool outlives it, and gains addresses of the imported subnet without another import."""
+    """The pool of an imported NAD outlives it, and grows within the subnet without another import."""
     name, labels = "192.168.2.0-24", {NAD_NAMESPACE_LABEL: "default"}
     async with running(any_kubeconfig, [daemon], tmp_path) as site:
         await site.stop()
@@ -307,7 +319,11 @@ async def test_an_imported_nad_can_be_edited_while_whereabouts_is_installed(
 async def test_settings_of_addresses_survive_their_nad(
     any_kubeconfig: Path, daemon: Daemon, tmp_path: Path, settings: dict[str, Any]
 ) -> None:
-    """The pool gives up all other addresses but one, and applies the settings when it grows again."""
+    """
+    Address settings survive the deletion of their NAD.
+
+    The pool gives up all other addresses but one, and applies the settings when it grows again.
+    """
     async with running(any_kubeconfig, [daemon], tmp_path) as site:
         await site.put("lan", "192.168.2.10-192.168.2.19/24")
         await site.rest()

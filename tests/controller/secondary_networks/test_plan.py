@@ -82,7 +82,11 @@ def test_a_name_does_not_give_access_to_a_pool(name: str) -> None:
 
 
 def test_no_new_network_moves_a_nad_that_the_default_network_serves() -> None:
-    """Its pods would otherwise get addresses that its earlier pods still have."""
+    """
+    A NAD that the default network serves never moves to a new network.
+
+    Otherwise its new pods would get addresses that its earlier pods still have.
+    """
     served, shared = nad(network_name="red"), pool("10.0.0.0/24")
 
     assert "red" == plan([served])[1]
@@ -92,7 +96,7 @@ def test_no_new_network_moves_a_nad_that_the_default_network_serves() -> None:
 
 
 def test_ranges_of_whereabouts_are_left_alone_while_it_is_installed() -> None:
-    """The rest of the subnet can be used beside it."""
+    """While whereabouts is installed, its ranges are left alone, but the rest of the subnet can be used."""
     theirs, wider = nad(type="whereabouts"), nad("ours", range="10.0.0.60-10.0.0.90/24")
 
     assert ("NotImported",) == plan([theirs], has_whereabouts=True)
@@ -102,7 +106,7 @@ def test_ranges_of_whereabouts_are_left_alone_while_it_is_installed() -> None:
 
 
 def test_nads_without_usable_ranges_get_no_pool() -> None:
-    """A wrong one is reported."""
+    """A NAD without usable ranges gets no pool, and an invalid range is reported."""
     assert () == plan([nad(pools=["mine"])])
     assert ("InvalidConfig",) == plan([nad(range="10.0.0.0/33")])
     assert ("PoolConflict",) == plan([nad(range="::/1")])
@@ -113,7 +117,7 @@ def test_nads_without_usable_ranges_get_no_pool() -> None:
     [("shop/lan", [REST]), ("shop/deleted", [REST]), ("shop/host-local", []), ("", []), ("cbr0", [])],
 )
 def test_no_pool_gains_the_address_of_a_running_pod(source: str, expected: list[str]) -> None:
-    """If another IPAM plugin still assigns addresses in the range, the pool gains none at all."""
+    """No pool gains a running pod's address, or any of a range in which another IPAM plugin still assigns."""
     layout = layout_of([nad(range="10.0.0.40-10.0.0.70/24")])
     running = RunningPods(
         [PodAddress("shop/web", *parse_address("10.0.0.40"), source)], layout, {"shop/host-local"}
@@ -144,7 +148,7 @@ def test_no_pool_gains_the_address_of_a_running_pod(source: str, expected: list[
 def test_a_nad_without_ranges_is_told_which_pool_it_lacks(
     ipam: dict[str, Any], annotation: str, pools: list[Any], expected: str | None
 ) -> None:
-    """The subnet comes from the pods' requests, or else from the gateways."""
+    """A NAD without ranges is told which pool it needs, from its pods' requests or else from its gateways."""
     rangeless = nad(range=None, **ipam)
     requested = static_ips_of({"metadata": {"namespace": "shop", "annotations": {NETWORKS: annotation}}})
 

@@ -140,7 +140,7 @@ async def test_the_error_of_a_pod_follows_the_state_of_its_nad(site: Site) -> No
 
 
 async def test_the_config_map_follows_the_problems(site: Site) -> None:
-    """It changes only with the problems, is restored after a deletion, and has a size limit."""
+    """The ConfigMap changes only with the problems, is restored after a deletion, and has a size limit."""
     await site.enable()
     problems = [(f"web/lan-{number}", block(SMALL), Event("NoPool", "ü" * 2000)) for number in range(500)]
     assert await site.publisher.publish(problems)
@@ -160,7 +160,11 @@ async def test_the_config_map_follows_the_problems(site: Site) -> None:
 
 
 async def test_only_rejected_calls_contact_a_silent_api_server() -> None:
-    """They share one request and get the same neutral advice as outside Kubernetes."""
+    """
+    Only rejected CNI calls contact an unresponsive API server.
+
+    They share one request, and get the same neutral advice as outside Kubernetes.
+    """
     connections: list[asyncio.StreamWriter] = []
     server = await asyncio.start_server(lambda _, writer: connections.append(writer), "127.0.0.1", 0)
     async with Client(Access(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")) as client:

@@ -83,18 +83,18 @@ class Cluster:
 
 
 def restored(address: str, **more: Any) -> Object:
-    """What a Service has after a restore without its status."""
+    """Returns the annotations that a Service has after a restore without its status."""
     return {ANNOTATION: text_of([Announced(address, "local")]), **more}
 
 
 def cilium(port: int, namespace: str, others: str = "") -> Object:
-    """What a Service with Cilium's sharing key asks for."""
+    """Returns the request of a Service with Cilium's sharing key."""
     notes = {"lbipam.cilium.io/sharing-key": "k", "lbipam.cilium.io/sharing-cross-namespace": others}
     return {**notes, "namespace": namespace, "ports": [{"port": port}]}
 
 
 def share(key: str, port: int, protocol: str = "TCP", **more: Any) -> Object:
-    """What a Service with a sharing key asks for."""
+    """Returns the request of a Service with a sharing key."""
     return {"allow-shared-ip": key, "ports": [{"port": port, "protocol": protocol}], **more}
 
 
@@ -294,7 +294,7 @@ CASES: dict[str, tuple[Object, list[tuple[str, Object, str]]]] = {
 
 @pytest.mark.parametrize("case", CASES)
 def test_addresses(case: str) -> None:
-    """One Service after the other gets these addresses, or waits for this reason."""
+    """In each case, Services that are applied in order get the expected addresses or reasons to wait."""
     spec, steps = CASES[case]
     cluster = Cluster(default=spec)
 
@@ -302,7 +302,7 @@ def test_addresses(case: str) -> None:
 
 
 def test_a_changed_group_touches_no_address() -> None:
-    """A Service only moves if its user asks for that, and its address is not given again meanwhile."""
+    """A Service moves only on its user's request, and its address is not reassigned in the meantime."""
     cluster = Cluster(default=ranges("10.1.0.0/30"))
     assert cluster.apply("a", {}) == "10.1.0.0"
     cluster.use()
@@ -339,14 +339,18 @@ def test_a_changed_group_touches_no_address() -> None:
     ],
 )
 def test_namespaces(first: Object, second: Object, asks: Object, expected: str) -> None:
-    """The annotation counts before the group of the namespace, and that before the group `default`."""
+    """The annotation takes precedence over the namespace's group, and that over the group `default`."""
     groups = {"first": ranges("10.1.0.0/30") | first, "second": ranges("10.2.0.0/30") | second}
 
     assert Cluster((), default=ranges("10.0.0.0/30"), **groups).apply("a", asks) == expected
 
 
 def test_a_pool_is_no_way_into_a_bound_group() -> None:
-    """Services of other namespaces can neither name nor share an address that both have."""
+    """
+    Services of other namespaces cannot use an overlapping pool to get a restricted group's addresses.
+
+    They can neither request nor share such an address.
+    """
     lan = {"name": "lan", "ranges": ["10.1.0.0/24"], "services": "local"}
     cluster = Cluster([lan], shop=ranges("10.1.0.8/30") | {"namespaces": ["shop"], "enforceNamespaces": True})
     other = {"namespace": "other", "weaveipam.io/pools": "lan"}
@@ -386,7 +390,7 @@ def test_pools() -> None:
     ],
 )
 def test_wrong_groups(spec: Object, expected: str) -> None:
-    """A wrong group says why, and the others work."""
+    """An invalid group reports why, and the other groups still work."""
     catalog = Catalog([group("new", spec, 1), group("old", ranges("10.0.0.0/30"))])
 
     assert expected in str(catalog.outcomes["purelb", "new"])
@@ -407,14 +411,14 @@ def test_aggregation(kind: str, aggregation: str, length: int | None) -> None:
 
 
 def test_a_key_fits_the_daemon() -> None:
-    """Any text can be a sharing key."""
+    """Any text can be a sharing key, and maps to an allocation key that the daemon accepts."""
     about = {"namespace": "a", "name": "b", "annotations": {"purelb.io/allow-shared-ip": "ü/\n" * 500}}
 
     assert len(key_for(Service(reduced({"metadata": about})), AddressRange.of("10.1.0.1"))) < 100
 
 
 async def test_a_free_address_calls_few_services() -> None:
-    """Of many Services that wait, only the first is called, and the next one when that has left."""
+    """A free address wakes only the first waiting Service, and the next one when the first stops waiting."""
     called: list[int] = []
     topic = topics.free(of_group(group("default", ranges("10.1.0.0/32"))), Family.V4)
 
@@ -433,7 +437,7 @@ async def test_a_free_address_calls_few_services() -> None:
 
 
 def test_annotations_that_are_removed() -> None:
-    """What PureLB's nodes have written is out of date. GitOps tools would write the other one again."""
+    """The stale annotation of PureLB's nodes is removed, but not one that GitOps tools would restore."""
     notes = {"purelb.io/announcing-IPv4": "node,eth0,10.1.0.1", "purelb.io/re-evaluate": "false"}
     service = Service(reduced({"metadata": {"namespace": "a", "name": "b", "annotations": notes}}))
 
@@ -443,7 +447,7 @@ def test_annotations_that_are_removed() -> None:
 
 
 def test_the_address_of_a_gateway() -> None:
-    """A Service that has it keeps it. Others get it only when it is no longer in use."""
+    """A Service that already has a gateway's address keeps it. Others get it only once it is not in use."""
     cluster = Cluster(default=ranges("10.1.0.1-10.1.0.3"))
     cluster.apply("old", {})
     cluster.state.table.note_in_use({AddressRange.of(f"10.1.0.{last}"): "a gateway" for last in (1, 2)})

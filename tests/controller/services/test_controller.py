@@ -1,4 +1,4 @@
-"""The life of Services on real API servers, with real daemons and the rights of the manifests."""
+"""The lifecycle of Services on real API servers, with real daemons and the manifests' RBAC permissions."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ async def test_the_life_of_services(any_kubeconfig: Path, daemon: Daemon) -> Non
 
 
 async def test_many_new_pools_need_few_readings(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """Each reading has all pools, so one for each new pool would take quadratic time."""
+    """Many new pools cause few reads, because reading all pools for each would take quadratic time."""
     heard: list[Collection[str]] = []
     async with serving_services(any_kubeconfig, daemon, "readings") as cluster:
         await cluster.settle()
@@ -90,7 +90,7 @@ async def test_many_new_pools_need_few_readings(any_kubeconfig: Path, daemon: Da
 
 
 async def test_sharing(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """Services with one key and other ports have one allocation, until the last of them has gone."""
+    """Services with one sharing key and different ports share an allocation until the last is deleted."""
     async with serving_services(any_kubeconfig, daemon, "sharing") as cluster:
         await cluster.make(GROUPS, "default", {"remote": v4("192.0.2.0/30")})
         await cluster.service("a", {SHARING: "web ü"}, externalTrafficPolicy="Local", selector={"app": "a"})
@@ -161,7 +161,11 @@ async def test_a_key_changes_while_another_service_joins(
 
 
 async def test_one_sharing_key_and_one_port(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """Each Service gets the next address. In a full group, it gets the first one whose port becomes free."""
+    """
+    Services with the same sharing key and port each get their own address.
+
+    In a full group, a Service gets the first address on which its port becomes free.
+    """
     async with serving_services(any_kubeconfig, daemon, "ports") as cluster:
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/31")})
         for last, name in enumerate("ab"):
@@ -294,7 +298,11 @@ async def test_a_pool_that_comes_later(any_kubeconfig: Path, daemon: Daemon) -> 
 
 
 async def test_groups_say_what_is_wrong(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """Wrong groups and those of other namespaces are not used. A local multiPool follows the nodes."""
+    """
+    Invalid groups and those of other namespaces report why they are unused.
+
+    A local multiPool follows the nodes.
+    """
     async with serving_services(any_kubeconfig, daemon, "wrong") as cluster:
         await cluster.make(GROUPS, "outside", {"local": v4("198.51.100.0/30")})
         assert "not inside the subnet" in await cluster.event("outside", "ParseFailed")
@@ -370,7 +378,7 @@ async def test_a_lost_node_stops_no_service(any_kubeconfig: Path, pair: list[Dae
 
 @pytest.mark.nightly
 async def test_a_removed_node(any_kubeconfig: Path, pair: list[Daemon]) -> None:
-    """Its allocations are gone. So those of Services are made again, and the others are free."""
+    """When a node is removed, its Service addresses are allocated again, and its other ones are freed."""
     left, lost = pair
     async with serving_services(any_kubeconfig, lost, "removed") as cluster:
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/31")})
@@ -425,7 +433,7 @@ async def test_a_busy_pool_of_pods(any_kubeconfig: Path, daemon: Daemon) -> None
 
 
 async def test_a_replaced_service(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """`kubectl replace` and Terraform remove the annotations that their user has not written."""
+    """A Service keeps working after `kubectl replace` or Terraform removes the controller's annotations."""
     async with serving_services(any_kubeconfig, daemon, "replaced") as cluster:
         await cluster.make(GROUPS, "default", {"remote": v4("192.0.2.0/30")})
         await cluster.service("a", {"purelb.io/addresses": "192.0.2.1"})
@@ -448,7 +456,11 @@ async def test_a_replaced_service(any_kubeconfig: Path, daemon: Daemon) -> None:
 
 
 async def test_annotations_of_kube_vip_and_cilium(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """They choose the first address. A Service that has another one gets a warning, and moves on request."""
+    """
+    The annotations of kube-vip and Cilium choose a Service's first address.
+
+    A Service that already has another address gets a warning, and moves on request.
+    """
     async with serving_services(any_kubeconfig, daemon, "foreign") as cluster:
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/29")})
         await cluster.service("new", {"kube-vip.io/loadbalancerIPs": "192.0.2.5"})
@@ -463,7 +475,7 @@ async def test_annotations_of_kube_vip_and_cilium(any_kubeconfig: Path, daemon: 
 
 
 async def test_a_service_that_kube_proxy_ignores(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """Its event names the label."""
+    """A Service that kube-proxy ignores gets an event that names the responsible label."""
     label = "service.kubernetes.io/service-proxy-name"
     async with serving_services(any_kubeconfig, daemon, "unproxied") as cluster:
         await cluster.make(GROUPS, "default", {"local": v4("192.0.2.0/29")})
@@ -474,7 +486,7 @@ async def test_a_service_that_kube_proxy_ignores(any_kubeconfig: Path, daemon: D
 
 
 async def test_the_addresses_of_a_node(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """Only a Service that names one gets it, until the Node is deleted. The Node need not be ready."""
+    """While a Node exists, ready or not, its addresses go only to Services that request them."""
     async with serving_services(any_kubeconfig, daemon, "own") as cluster:
         await cluster.stop()
         addresses = [{"type": "InternalIP", "address": f"192.0.2.{last}"} for last in (64, 65)]
@@ -494,7 +506,7 @@ async def test_the_addresses_of_a_node(any_kubeconfig: Path, daemon: Daemon) -> 
 
 
 async def test_a_pool_of_only_a_nodes_address(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """Services that request no address get it, until the pool has other addresses too."""
+    """If a pool has only a node's address, Services get it without requesting it, until the pool grows."""
     async with serving_services(any_kubeconfig, daemon, "single") as cluster:
         await cluster.stop()
         status = {"addresses": [{"type": "InternalIP", "address": "192.0.2.80"}]}

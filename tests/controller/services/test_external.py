@@ -28,7 +28,7 @@ SHARED = {**OTHER, "purelb.io/allow-shared-ip": "key"}
 
 
 async def test_netbox(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """While NetBox fails, only its own Services wait. Releases are made up for, also after a restart."""
+    """While NetBox fails, only its own Services wait. Missed releases are retried, even after a restart."""
     async with NetBoxServer() as netbox, serving_services(any_kubeconfig, daemon, "netbox") as cluster:
         tenant = netbox.database.add(TENANTS, slug="shop")["id"]
         for last, status in ((1, "reserved"), (2, "reserved"), (3, "active")):
@@ -117,7 +117,7 @@ async def test_an_external_group(any_kubeconfig: Path, daemon: Daemon) -> None:
 
 
 async def test_a_netbox_group_names_its_vrf_and_fields(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """The API server keeps both settings, and the controller uses them."""
+    """The API server stores the VRF and fields of a NetBox group, and the controller uses them."""
     async with NetBoxServer() as netbox, serving_services(any_kubeconfig, daemon, "vrf") as cluster:
         free = {"tenant": netbox.database.add(TENANTS, slug="shop")["id"], "status": "reserved"}
         netbox.database.add(ADDRESSES, address="10.1.0.1/24", **free)
@@ -138,7 +138,11 @@ async def test_a_netbox_group_names_its_vrf_and_fields(any_kubeconfig: Path, dae
 
 @pytest.mark.parametrize("kind", ["LoadBalancer", "NodePort"])
 async def test_replaced_while_no_controller_runs(any_kubeconfig: Path, daemon: Daemon, kind: str) -> None:
-    """The Service gets its finalizer back, and the server its address, also if the type has changed."""
+    """
+    A Service that is replaced while no controller runs gets its finalizer back.
+
+    Its address is eventually released to the server, even if the Service's type has changed.
+    """
     daemon.ask("POST", "/v1/pools", {"name": "other", "ranges": ["10.1.0.1-10.1.0.1"], "manual": True})
     with tempfile.TemporaryDirectory() as directory:
         socket = f"{directory}/ipam.sock"

@@ -43,7 +43,11 @@ async def until_recorded(lan: Lan) -> None:
 
 
 async def test_services_get_every_address_while_a_node_is_down(any_kubeconfig: Path, tmp_path: Path) -> None:
-    """That includes the address of a deleted Service. The cluster of two has no quorum meanwhile."""
+    """
+    Services can get every address while a node is down, including that of a deleted Service.
+
+    The two-node cluster has no quorum during that time.
+    """
     async with pledging(any_kubeconfig, "ba", tmp_path, "down") as lan:
         cluster, lost = lan.cluster, lan.daemons[1]
         await cluster.stop()
@@ -73,7 +77,12 @@ async def test_services_get_every_address_while_a_node_is_down(any_kubeconfig: P
 async def test_a_partitioned_daemon_gives_no_service_address_to_another_client(
     any_kubeconfig: Path, tmp_path: Path
 ) -> None:
-    """Its first other use waits for the unrecorded address. From then on, the controller waits instead."""
+    """
+    A partitioned daemon does not allocate a Service's address to another client.
+
+    Its first allocation for another client waits for the unrecorded address. From then on, the controller
+    waits instead.
+    """
     async with pledging(any_kubeconfig, "ab", tmp_path, "partitioned") as lan:
         cluster, other = lan.cluster, lan.daemons[1]
         first, second, *_ = lan.owned_by(other)
@@ -95,7 +104,11 @@ async def test_a_partitioned_daemon_gives_no_service_address_to_another_client(
 async def test_a_deposed_leader_cannot_write_an_address_that_its_successor_assigns(
     any_kubeconfig: Path, tmp_path: Path
 ) -> None:
-    """It has allocated the address at a daemon that the successor cannot reach, and was paused after that."""
+    """
+    A deposed leader cannot write an address that its successor assigns.
+
+    In this test it allocates the address from a daemon that the successor cannot reach, and is then paused.
+    """
     confirmed, resumed = asyncio.Event(), asyncio.Event()
 
     async def pause_after_confirming() -> bool:
@@ -179,7 +192,7 @@ class Faults:
                         self.others[f"vm{step}"] = address
 
     async def list_services(self) -> list[Any]:
-        """Returns all Services, after checking that no address has two users."""
+        """Returns all Services, after checking that there is no duplicate IP."""
         items = await self._lan.cluster.items(SERVICES)
         users = Counter(
             [*self.others.values(), *(address for item in items for address in addresses_of(item))]
@@ -207,7 +220,11 @@ class Faults:
 async def test_no_failure_of_nodes_duplicates_or_withholds_an_address(
     any_kubeconfig: Path, tmp_path: Path, seed: int
 ) -> None:
-    """Until another client uses the pool, Services are served during the failures too."""
+    """
+    No node failure duplicates or withholds an address.
+
+    Until another client uses the pool, Services are also served during the failures.
+    """
     chance, has_other_clients = random.Random(seed), bool(seed % 2)
     async with pledging(any_kubeconfig, "abc", tmp_path, f"faults-{seed}") as lan:
         faults = Faults(lan, chance, has_other_clients=has_other_clients)

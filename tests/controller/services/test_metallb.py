@@ -105,7 +105,11 @@ async def test_services_keep_their_addresses(any_kubeconfig: Path, daemon: Daemo
 
 
 async def test_a_class_is_adopted(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """Its Services name the setting, keep their addresses, and are announced while the setting has it."""
+    """
+    Services of another class get an event that names the setting that adopts the class.
+
+    Once adopted, they keep their addresses, and are announced for as long as the setting lists the class.
+    """
     async with serving_services(any_kubeconfig, daemon, "adopted") as cluster:
 
         async def adopt(classes: str) -> None:
@@ -140,7 +144,7 @@ async def test_a_class_is_adopted(any_kubeconfig: Path, daemon: Daemon) -> None:
 
 @needs_helm
 async def test_the_steps_of_the_guide(own_api_server: ApiServer, daemon: Daemon, tmp_path: Path) -> None:
-    """They work in their order in an add-on install, with the chart's permissions, and change no address."""
+    """The guide's steps work in order in an add-on install with the chart's RBAC, and change no address."""
     user = Kubectl(own_api_server.kubeconfig, tmp_path, "helm")
     (tmp_path / "deploy").symlink_to(ROOT / "deploy")
     # The server has no kubelets, so the test's daemon takes the place of the daemon pod.

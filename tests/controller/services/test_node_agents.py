@@ -24,7 +24,7 @@ def agent(name: str, **spec: object) -> Object:
 
 
 def test_agents_with_a_selector_come_first() -> None:
-    """Those that PureLB would skip are left out."""
+    """LBNodeAgents with a node selector come first, and those that PureLB would skip are omitted."""
     agents = [
         agent("a", local={"localInterface": "default"}),
         agent("b", nodeSelector=DMZ),
@@ -44,7 +44,7 @@ def test_agents_with_a_selector_come_first() -> None:
     ],
 )
 def test_interfaces(local: Object, names: list[str]) -> None:
-    """The expression matches anywhere in a name, and the list has plain names."""
+    """An interface expression matches anywhere in a name, whereas the interface list has literal names."""
     (found,) = announcers_of([agent("a", local=local)])
     known = ("eth0", "eth1", "br0", "virbr0", "bond0.7", "bond017")
 
@@ -53,7 +53,7 @@ def test_interfaces(local: Object, names: list[str]) -> None:
 
 @pytest.mark.slow
 async def test_the_controller_tells_the_nodes(any_kubeconfig: Path, daemon: Daemon) -> None:
-    """With the rights of the manifest, it writes the announcers into the status of a group's Service."""
+    """The manifest's permissions let the controller write a group's announcers into a Service's status."""
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     spec = {
         "group": "purelb.io",

@@ -60,7 +60,7 @@ def state(ingress: list[Object], *conditions: Object) -> Service:
     ],
 )
 def test_the_pause_grows_and_the_contest_ends(ingress: list[Object], said: str) -> None:
-    """A controller that answers each write at once causes few writes, and is forgotten after it has ended."""
+    """A rival controller that overwrites each write immediately causes few writes, and is later forgotten."""
     contests, service, now, writes = Contests(), state(ingress), 0.0, 0
     while now < 3600 or contests.judge(service, now).pauses:
         verdict = contests.judge(service, now)
@@ -79,12 +79,12 @@ def test_the_pause_grows_and_the_contest_ends(ingress: list[Object], said: str) 
 
 
 def test_one_empty_status_is_no_contest() -> None:
-    """The addresses come back without a warning, as after two quick changes of the type."""
+    """A status that is emptied once, as by two quick changes of the type, is restored without a warning."""
     assert Contests().judge(state([]), 0.0)[:2] == ("", False)
 
 
 def test_a_new_leader_ends_the_condition() -> None:
-    """It keeps the condition of the earlier leader until the Service has been calm."""
+    """A new leader keeps its predecessor's condition until the Service has been uncontested for a while."""
     contests, service = Contests(), state(OURS, {"type": CONTESTED, "message": "two"})
     assert contests.judge(service, 5.0) == Verdict("two", pauses=False, after_s=CALM_S)
     assert contests.judge(service, 5.0 + CALM_S) == Verdict()

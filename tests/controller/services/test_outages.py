@@ -35,7 +35,7 @@ def answer(reason: str) -> list[dict[str, Any]]:
 
 
 def messages(outages: Outages, *conditions: dict[str, str]) -> list[str]:
-    """Those of the conditions for a Service that has these now."""
+    """Returns the messages of the planned conditions for a Service that currently has these conditions."""
     item = {"metadata": {"namespace": "default", "name": "web"}, "status": {"conditions": conditions}}
     plan = ServicePlan(addresses={AddressRange.of(ADDRESS): None})
     outages.complete(Service(item), plan)
@@ -57,7 +57,7 @@ def test_only_a_lasting_outage_counts() -> None:
 
 
 def test_a_new_leader_keeps_the_condition() -> None:
-    """It neither removes nor delays it, and ends it when the daemon has a node."""
+    """A new leader neither removes nor delays an outage condition, and clears it once a node announces."""
     called: list[Key] = []
     outages = Outages(called.append)
     assert messages(outages, SAID) == ["as before"]
@@ -81,7 +81,7 @@ def nodes(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -
 @pytest.mark.slow
 @pytest.mark.root
 async def test_gateway_and_api_server(own_api_server: ApiServer, nodes: AnnouncingCluster) -> None:
-    """Not even the first Service gets one of their addresses."""
+    """No Service, not even the first, gets the address of a gateway or of the API server."""
     daemon, gateway, server = nodes.daemons["node-1"], "172.30.0.254", "172.30.0.252"
     daemon.ask("POST", "/v1/pools", {"name": "lan", "ranges": [f"{server}-{gateway}"], "services": "local"})
     about = {"name": "servers", "labels": {"kubernetes.io/service-name": "kubernetes"}}
@@ -173,7 +173,7 @@ async def test_a_pool_that_only_allocates(own_api_server: ApiServer, nodes: Anno
 @pytest.mark.slow
 @pytest.mark.root
 def test_an_ignored_service_opens_no_port(nodes: AnnouncingCluster) -> None:
-    """A program of the node does not answer for a Service that kube-proxy ignores."""
+    """A process on the node does not respond on the address of a Service that kube-proxy ignores."""
     nodes.add_service("hidden", [Announced(ADDRESS, "local")], [])
     change: dict[str, Any] = {
         "metadata": {"labels": {"service.kubernetes.io/service-proxy-name": "other"}},

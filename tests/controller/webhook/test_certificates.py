@@ -13,7 +13,7 @@ HOSTS = ("weaveipam-webhook.kube-system.svc", "192.0.2.1", "fd00::1")
 
 
 def test_certificate_is_good_until_its_renewal() -> None:
-    """Then there is time for all controllers to get the next one."""
+    """A certificate is due for renewal early enough for all controllers to get the next one in time."""
     certificate = create(HOSTS, NOW).public
     assert is_good(certificate, reversed(HOSTS), NOW)
     assert is_good(certificate, HOSTS, NOW + VALID - RENEWED - timedelta(seconds=1))
@@ -22,7 +22,7 @@ def test_certificate_is_good_until_its_renewal() -> None:
 
 @pytest.mark.parametrize("hosts", [HOSTS[:2], (*HOSTS, "localhost"), ()])
 def test_certificate_is_replaced_if_the_server_has_other_names(hosts: tuple[str, ...]) -> None:
-    """Clients would refuse it."""
+    """A certificate is replaced if the server's names change, because clients would reject it."""
     assert not is_good(create(HOSTS, NOW).public, hosts, NOW)
 
 
@@ -30,13 +30,13 @@ def test_certificate_is_replaced_if_the_server_has_other_names(hosts: tuple[str,
     "text", ["", "garbage", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"]
 )
 def test_damaged_certificates_are_replaced(text: str) -> None:
-    """People edit Secrets by hand."""
+    """Damaged certificates are replaced, because people edit Secrets by hand."""
     assert not is_good(text, HOSTS, NOW)
     assert join_valid([text], NOW) == ""
 
 
 def test_expired_certificates_are_left_out() -> None:
-    """The others keep their order, and none is repeated."""
+    """Expired certificates are omitted, and the others keep their order without duplicates."""
     old, new = (create(HOSTS, NOW + timedelta(days=days)).public for days in (0, 60))
     assert join_valid([new, new + old, ""], NOW + timedelta(days=61)) == new + old
     assert join_valid([new, new + old], NOW + VALID) == new

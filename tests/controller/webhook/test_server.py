@@ -79,7 +79,7 @@ class Cluster:
         return ""
 
     async def delete(self, kind: Kind, name: str) -> str:
-        """Deletes an object. Returns as above."""
+        """Deletes an object. Returns why the deletion was rejected, or nothing."""
         try:
             await self.client.delete(kind, name, None if kind is GLOBAL_POOLS else "default")
         except ApiError as error:
@@ -105,7 +105,7 @@ class Cluster:
 
 @asynccontextmanager
 async def controlled(kubeconfig: Path, own: Path, count: int = 2) -> AsyncIterator[Cluster]:
-    """Runs the webhook of some controllers on one host, with the rights of their account."""
+    """Runs the webhooks of some controllers on one host, with the permissions of their ServiceAccount."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     async with AsyncExitStack() as stack:
@@ -134,7 +134,7 @@ V6 = {"prefixes": ["fd00::/48"]}
 
 @pytest.mark.slow
 async def test_definitions_refuse_what_needs_no_calculation(any_kubeconfig: Path, tmp_path: Path) -> None:
-    """So these mistakes are refused without the webhook, too."""
+    """The CRDs reject mistakes that need no calculation, so those are caught even without the webhook."""
     async with controlled(any_kubeconfig, tmp_path / "kubeconfig", count=0) as cluster:
         for kind, spec, refusal in (
             (POOLS, {**V4, "addresses": ["10.0.0.9", "fd00::9"]}, "a pool has either IPv4 or IPv6"),
@@ -177,7 +177,7 @@ async def test_definitions_refuse_what_needs_no_calculation(any_kubeconfig: Path
 
 @pytest.mark.slow
 async def test_pools_keep_the_addresses_in_use(any_kubeconfig: Path, tmp_path: Path) -> None:
-    """They can grow, and lose other addresses. Only pools of Metal3 can be deleted."""
+    """Pools can grow or shrink, but cannot lose addresses in use. Only Metal3 pools in use can be deleted."""
     async with controlled(any_kubeconfig, tmp_path / "kubeconfig") as cluster:
         await cluster.until_refused()
         for kind, namespace in ((POOLS, "default"), (GLOBAL_POOLS, None)):
@@ -220,7 +220,11 @@ async def test_pools_keep_the_addresses_in_use(any_kubeconfig: Path, tmp_path: P
 async def test_no_wrong_pool_is_accepted_while_the_certificate_is_renewed(
     any_kubeconfig: Path, tmp_path: Path
 ) -> None:
-    """An operator renews it by deleting it. The API server trusts the old one until it expires."""
+    """
+    No invalid pool is accepted while an operator renews the certificate by deleting it.
+
+    The API server trusts the old certificate until it expires.
+    """
     async with controlled(any_kubeconfig, tmp_path / "kubeconfig") as cluster:
         await cluster.until_refused()
         before = await asyncio.to_thread(ssl.get_server_certificate, ("127.0.0.1", cluster.port))
@@ -242,7 +246,7 @@ async def test_no_wrong_pool_is_accepted_while_the_certificate_is_renewed(
 
 @pytest.mark.slow
 async def test_pools_are_stored_while_no_controller_runs(any_kubeconfig: Path, tmp_path: Path) -> None:
-    """Otherwise Clusters could not be created or moved meanwhile."""
+    """Pools are admitted while no controller runs, so that Clusters can still be created and moved."""
     async with controlled(any_kubeconfig, tmp_path / "kubeconfig") as cluster:
         await cluster.until_refused()
     async with Client(from_kubeconfig([any_kubeconfig])) as client:

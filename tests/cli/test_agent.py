@@ -83,7 +83,7 @@ class Agent:
         self.hear(SERVES)
 
     def api(self, method: str, path: str, body: object = None) -> Any:
-        """The answer of the daemon to an HTTP request."""
+        """Returns the daemon's response to an HTTP request."""
         return Transport(str(self.socket)).ask(method, path, body)
 
     def kill(self) -> None:
@@ -177,7 +177,7 @@ def test_an_address_is_allocated_and_released(agent: Agent) -> None:
 
 
 def test_an_allocation_with_a_ttl_ends(agent: Agent) -> None:
-    """The answer and the list show when. It ends a second later, unless it is renewed."""
+    """An allocation with a TTL shows its expiry time, and ends a second later unless it is renewed."""
     agent.start()
     agent.ask("claim", "--key", "long", "--ttl", "1m", "10.32.0.9")
     given = agent.ask("allocate", "--key", "short", "--ttl", "1s")
@@ -213,7 +213,7 @@ def test_an_allocation_with_a_ttl_ends(agent: Agent) -> None:
     ],
 )
 def test_a_refusal_is_status_1_and_one_line(shared: Agent, arguments: tuple[str, ...], reason: str) -> None:
-    """Standard error has only the stable reason and a sentence."""
+    """A rejected request exits with status 1, and prints one line with the stable reason and a message."""
     ran = shared.run(*arguments)
 
     assert (1, "", 1) == (ran.returncode, ran.stdout, len(ran.stderr.splitlines()))
@@ -278,7 +278,7 @@ def call(agent: Agent, verb: str, container: str) -> None:
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("loop", ["--uvloop", "--no-uvloop"])
 def test_a_signal_ends_the_daemon(agent: Agent, number: signal.Signals, loop: str) -> None:
-    """The exit status is 0, the sockets are removed, and the log has no error."""
+    """On a signal, the daemon exits with status 0, removes its sockets, and logs no error."""
     agent.is_forked = False
     agent.start(loop)
 
@@ -306,7 +306,7 @@ def waiting_request(agent: Agent) -> socket.socket:
 
 @pytest.mark.parametrize("loop", ["--uvloop", "--no-uvloop"])
 def test_waiting_requests_are_refused_when_the_daemon_ends(agent: Agent, loop: str) -> None:
-    """This includes requests that wait for a cluster."""
+    """On shutdown, the daemon rejects waiting requests, including those that wait for a cluster."""
     agent.launch(loop, "--join", "127.0.0.1:9", "--init", "observe")
     agent.wait(lambda: agent.run("status").returncode == 0)
     with waiting_request(agent) as client, socket.socket(socket.AF_UNIX) as idle:
@@ -323,7 +323,7 @@ def test_waiting_requests_are_refused_when_the_daemon_ends(agent: Agent, loop: s
 
 @pytest.mark.parametrize("loop", ["--uvloop", "--no-uvloop"])
 def test_a_killed_client_cancels_its_request(agent: Agent, loop: str) -> None:
-    """The daemon then has no waiting request."""
+    """Killing a client cancels its waiting request in the daemon."""
     agent.launch(loop, "--join", "127.0.0.1:9", "--init", "observe")
     agent.wait(lambda: agent.run("status").returncode == 0)
 
@@ -353,7 +353,7 @@ def test_a_damaged_store_is_a_new_identity(agent: Agent) -> None:
 
 
 def test_a_failing_disk_ends_the_daemon(agent: Agent) -> None:
-    """The client is refused, and the daemon exits with status 1 and a message."""
+    """If the disk fails, the request is rejected, and the daemon exits with status 1 and a message."""
     limited = ["sh", "-c", 'ulimit -f 300; exec "$@"', "sh"]  # no file over 150 KiB: stands for a full disk
     agent.launch(before=limited)
     agent.hear(SERVES)
@@ -375,7 +375,7 @@ def test_a_failing_disk_ends_the_daemon(agent: Agent) -> None:
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
 def test_a_full_disk_refuses_requests_until_there_is_room(agent: Agent) -> None:
-    """Clients see what to do. Then the same process continues, and no allocation is lost."""
+    """While the disk is full, requests are rejected with advice. The process then resumes without losses."""
     agent.data.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "-o", "size=2m", "none", agent.data], check=True)
     try:
@@ -458,7 +458,7 @@ def test_a_data_directory_belongs_to_one_name(agent: Agent) -> None:
 
 
 def test_a_port_in_use_is_refused(agent: Agent) -> None:
-    """The start fails with one sentence."""
+    """If its port is in use, the daemon fails to start with a one-sentence error."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         status, sentence = agent.fails("--bind", f"127.0.0.1:{taken.getsockname()[1]}")
         http = agent.fails("--http", f"127.0.0.1:{taken.getsockname()[1]}")
@@ -470,7 +470,7 @@ def test_a_port_in_use_is_refused(agent: Agent) -> None:
 
 
 def test_an_empty_token_is_replaced(agent: Agent) -> None:
-    """A power cut can empty the file."""
+    """An empty token file, which a power failure can leave behind, is replaced."""
     agent.data.mkdir()
     (agent.data / "http.token").touch()
     port = free_port()
@@ -488,7 +488,7 @@ def test_an_address_may_come_later(agent: Agent) -> None:
 
 
 def test_a_spool_that_is_no_directory_is_named(agent: Agent) -> None:
-    """The error has the path of the file."""
+    """If the spool path is a file instead of a directory, the error includes the path."""
     agent.socket.parent.mkdir(parents=True, exist_ok=True)
     spool = agent.socket.with_name("spool")
     spool.touch()
@@ -499,7 +499,7 @@ def test_a_spool_that_is_no_directory_is_named(agent: Agent) -> None:
 
 
 def test_commands_reach_a_daemon_on_another_host(agent: Agent) -> None:
-    """They use its HTTP port, with a token from a file or the environment."""
+    """Commands reach a remote daemon on its HTTP port, with a token from a file or the environment."""
     port = free_port()
     agent.start("--http", f"127.0.0.1:{port}")
     file = agent.data / "http.token"
@@ -517,7 +517,7 @@ def test_commands_reach_a_daemon_on_another_host(agent: Agent) -> None:
 
 
 def test_tcp_needs_the_token_of_the_data_directory(agent: Agent) -> None:
-    """With --http-public, health needs none."""
+    """The HTTP port requires the token from the data directory, except for health with `--http-public`."""
     port = free_port()
     agent.start("--http", f"127.0.0.1:{port}", "--http-public")
     token = (agent.data / "http.token").read_text().strip()
@@ -537,7 +537,7 @@ def test_tcp_needs_the_token_of_the_data_directory(agent: Agent) -> None:
 
 
 def test_the_daemon_raises_its_limit_of_open_files(agent: Agent) -> None:
-    """Programs start with a lower limit than they may have."""
+    """The daemon raises its open file limit, because processes start with a lower limit than is allowed."""
     agent.launch(before=["sh", "-c", 'ulimit -Sn 300; ulimit -Hn 900; exec "$@"', "sh"])
     agent.hear(SERVES)
     assert agent.process is not None
@@ -556,7 +556,7 @@ def test_only_the_owner_can_use_the_sockets(agent: Agent) -> None:
 
 
 def test_characters_outside_the_locale_are_escaped(agent: Agent) -> None:
-    """So each answer can be printed."""
+    """Characters that the locale cannot encode are escaped, so that every response can be printed."""
     agent.start()
     command = [sys.executable, "-m", "weaveipam", "--socket", str(agent.socket), "allocate", "--key", "ü"]
     ran = subprocess.run(
@@ -574,7 +574,7 @@ def test_characters_outside_the_locale_are_escaped(agent: Agent) -> None:
 
 
 def test_systemd_hears_ready_before_there_is_a_cluster(agent: Agent) -> None:
-    """Services that start after the daemon do not wait for its peers."""
+    """The daemon notifies systemd before a cluster exists, so later services do not wait for peers."""
     agent.launch("--init", "seeds=n1,b,c", "--join", "127.0.0.1:9")
 
     assert [line for line in agent.hear("READY=1") if line.startswith("STATUS=not ready: ")]
@@ -595,7 +595,7 @@ def test_messages_to_systemd(agent: Agent) -> None:
 
 @pytest.mark.parametrize("init", ["seeds=a,b,c", "consensus=3"])
 def test_three_daemons_form_a_cluster(init: str, tmp_path: Path) -> None:
-    """They have one ring, and no address is allocated twice."""
+    """Three daemons form a cluster with one ring, and allocate no address twice."""
     names = ("a", "b", "c")
     agents = [Agent(tmp_path / name) for name in names]
     endpoints = [f"127.0.0.1:{free_port()}" for _ in names]

@@ -1,4 +1,4 @@
-"""The commands that install and remove the CNI program."""
+"""The commands that install and remove the CNI plugin."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def run(place: Path, command: str, *words: str) -> Result:
     ],
 )
 def test_another_configuration_is_a_warning(place: Path, other: str, said: str) -> None:
-    """The message says which of the two the runtime uses."""
+    """Another CNI configuration causes a warning that says which of the two the runtime uses."""
     directory = place / "net.d"
     (directory / other).write_text("{}")
     ran = run(place, "install")
@@ -54,7 +54,7 @@ def test_another_configuration_is_a_warning(place: Path, other: str, said: str) 
 
 
 def test_uninstall_lists_the_files(place: Path) -> None:
-    """It lists removed files, and kept ones with the reason."""
+    """Uninstalling lists the removed files, and the kept files with the reason."""
     run(place, "install")
     removed = [f"removed {place}/net.d/10-weaveipam.conflist", f"removed {place}/bin/weaveipam"]
     assert removed == run(place, "uninstall").stdout.splitlines()
@@ -85,7 +85,11 @@ def test_an_upgrade_keeps_the_settings(place: Path) -> None:
 
 
 def test_one_option_changes_one_setting(place: Path) -> None:
-    """A new MTU or other pools do not turn a routed network into a bridge. --network begins anew."""
+    """
+    A new MTU or other pools do not turn a routed network into a bridge.
+
+    `--network` starts from scratch.
+    """
     (place / "bin").mkdir()
     for plugin in ("loopback", "portmap", "ptp"):
         (place / "bin" / plugin).touch()
@@ -128,7 +132,11 @@ def test_a_network_of_routes(place: Path) -> None:
 
 
 def test_the_main_plugin_is_a_second_copy(place: Path) -> None:
-    """Its configuration replaces that of `routed`. Each later install renews it, and uninstall removes it."""
+    """
+    The main plugin is a second copy of the binary, whose configuration replaces that of `routed`.
+
+    Each later install updates the copy, and uninstall removes it.
+    """
     if not any((source / "ptp").is_file() for source in SOURCES):
         pytest.skip("the standard CNI plugins are missing")
     main, config = place / "bin" / "weaveipam-veth", place / "net.d" / CONFLIST
@@ -147,7 +155,7 @@ def test_the_main_plugin_is_a_second_copy(place: Path) -> None:
 
 
 def test_cni_1_1_0_is_offered_on_request(place: Path) -> None:
-    """An upgrade keeps that choice. Only the main plugin has it."""
+    """CNI 1.1.0 is offered on request, only by the main plugin, and an upgrade keeps that choice."""
     for name in STANDARD_PLUGINS[NetworkKind.VETH]:
         (place / "bin").mkdir(exist_ok=True)
         (place / "bin" / name).touch()
@@ -176,7 +184,11 @@ def test_cni_1_1_0_is_offered_on_request(place: Path) -> None:
 def test_only_a_file_that_hides_ours_is_named(
     files: dict[str, str], tmp_path: Path, *, is_unused: bool
 ) -> None:
-    """Files that call weaveipam are fine, and so are hosts on which ours was not installed."""
+    """
+    A configuration file is reported only if it hides ours and does not call weaveipam itself.
+
+    Nothing is reported on a host where ours was not installed.
+    """
     for name, text in files.items():
         (tmp_path / name).write_text(text)
 

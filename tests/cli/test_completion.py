@@ -33,10 +33,10 @@ def complete(socket: Path, *words: str) -> list[str]:
     ],
 )
 def test_names_come_from_the_daemon(place: Path, words: tuple[str, ...], expected: list[str]) -> None:
-    """Only those that begin with what the user has typed."""
+    """Completion offers the daemon's names that begin with what the user has typed."""
     assert expected == complete(place, *words)
 
 
 def test_without_a_daemon_there_are_no_names(tmp_path: Path) -> None:
-    """No error appears in the user's line either."""
+    """Without a daemon, completion offers no names and prints no error into the user's command line."""
     assert [] == complete(tmp_path / "none.sock", "pool", "show", "")

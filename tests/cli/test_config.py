@@ -52,7 +52,7 @@ def agent(tmp_path: Path) -> Iterator[Agent]:
 
 
 def test_the_printed_configuration_starts_a_daemon(agent: Agent, tmp_path: Path) -> None:
-    """It has the present pools, and comments with the source of each option."""
+    """The printed configuration starts a daemon. It has the current pools, and each option's source."""
     assert 0 == agent.run("pool", "change", "p", "--label", "zone=a").returncode
     printed = agent.run("config")
     assert (0, "") == (printed.returncode, printed.stderr)
@@ -79,7 +79,7 @@ def test_the_printed_configuration_starts_a_daemon(agent: Agent, tmp_path: Path)
 
 
 def test_a_reload_lists_its_changes(agent: Agent) -> None:
-    """It lists applied options, those that need a restart, and each pool. Otherwise it lists all errors."""
+    """A reload lists the applied options, those that need a restart, and each pool, or else all errors."""
     agent.file.write_text(
         agent.content('preset = "wan"\nlog_level = "error"\nuvloop = false\n') + "limit = 9"
     )
@@ -120,7 +120,7 @@ def test_a_dry_run_shows_what_a_reload_would_change(agent: Agent) -> None:
 
 
 def test_a_refused_pool_is_a_failure(agent: Agent) -> None:
-    """The other pools are changed, and the exit status is 1."""
+    """If a reload rejects one pool, the other pools are still changed, and the exit status is 1."""
     assert 0 == agent.run("claim", "--key", "k", "10.32.0.200").returncode
     agent.file.write_text(
         agent.content().replace("/24", "/25") + '[[pool]]\nname = "q"\nranges = ["10.40.0.0/24"]'

@@ -1,4 +1,4 @@
-"""The controller with real daemons and a real API server, and only the rights of its manifest."""
+"""The controller with real daemons, a real API server, and only its manifest's RBAC permissions."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ SPACE = "kube-system"
 
 @pytest_asyncio.fixture
 async def client(api_server: ApiServer) -> AsyncIterator[Client]:
-    """A client of the API server with all rights. Other tests get no events and pools of this one."""
+    """An administrator's client of the API server. This test's events and pools do not reach other tests."""
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
         yield client
         for kind, namespace in ((EVENTS, SPACE), (POOLS, None)):
@@ -162,7 +162,7 @@ async def are_bound(client: Client) -> bool:
 async def test_the_daemon_of_a_deleted_node_is_removed(
     client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
 ) -> None:
-    """This needs no command, and goes on after a restart of the controller."""
+    """The daemon of a deleted Node is removed without any command, even across a controller restart."""
     kubeconfig = await install(client, api_server)
     await start_nodes(client, daemons)
 
@@ -196,7 +196,11 @@ async def test_the_daemon_of_a_deleted_node_is_removed(
 async def test_survivors_go_on_once_each_node_answers(
     client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
 ) -> None:
-    """Most electors are deleted, with a daemon that waits for admission and a Node that has none."""
+    """
+    After most electors are deleted, the survivors continue once each node has responded.
+
+    The cluster also has a daemon that waits for admission, and a Node without a daemon.
+    """
     kubeconfig = await install(client, api_server)
     await start_nodes(client, daemons)
     first, new = daemons["n1"], daemons["n4"]
@@ -247,7 +251,11 @@ async def test_survivors_go_on_once_each_node_answers(
 async def test_a_replacement_that_vanishes_needs_no_operator(
     client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
 ) -> None:
-    """Most electors vanish with the controller. A new node registers, and vanishes before it is admitted."""
+    """
+    No operator is needed if a replacement node vanishes before it is admitted.
+
+    Before that, most electors have vanished together with the controller.
+    """
     kubeconfig = await install(client, api_server)
     await start_nodes(client, daemons)
     first, new = daemons["n1"], daemons["n4"]
@@ -286,7 +294,11 @@ async def test_a_replacement_that_vanishes_needs_no_operator(
 async def test_the_controller_creates_the_objects_that_are_missing(
     client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
 ) -> None:
-    """Argo CD applies no Lease, and a prune deletes objects. The rights allow no other names."""
+    """
+    The controller creates its missing objects, because Argo CD applies no Lease and pruning deletes objects.
+
+    Its RBAC permissions allow no other names.
+    """
     kubeconfig = await install(client, api_server)
     await client.delete(LEASES, LEASE, SPACE)
     await start_nodes(client, daemons)
@@ -313,7 +325,7 @@ async def test_the_controller_creates_the_objects_that_are_missing(
 async def test_a_daemon_that_lost_its_disk_is_removed_after_its_pods(
     client: Client, api_server: ApiServer, daemons: dict[str, Daemon]
 ) -> None:
-    """Meanwhile an event of its Node names the pods that have addresses from before."""
+    """A daemon that lost its disk is removed after its pods are gone. Until then, a Node event lists them."""
     kubeconfig = await install(client, api_server)
     await start_nodes(client, daemons)
     old = daemons["n4"].ask("GET", "/v1/status")["incarnation"]
@@ -353,7 +365,7 @@ async def test_a_daemon_that_lost_its_disk_is_removed_after_its_pods(
 async def test_the_command_releases_its_lease_at_a_signal(
     client: Client, api_server: ApiServer, tmp_path: Path
 ) -> None:
-    """It ends with the code 0, and its log is JSON."""
+    """On a signal, the controller releases its Lease and exits with status 0. Its log is JSON."""
     environ = {name: value for name, value in os.environ.items() if not name.startswith("WEAVEIPAM_")}
     environ["KUBECONFIG"] = str(await install(client, api_server))
     command = [sys.executable, "-m", "weaveipam", "controller", "--socket", str(tmp_path / "api.sock")]

@@ -110,7 +110,7 @@ def test_the_example_of_the_manual_works(site: Site) -> None:
 
 
 def test_a_whole_plan_works_in_any_order(site: Site) -> None:
-    """Claims come before the plan here. A second run changes no byte and no time."""
+    """A plan is filled even if claims come before it, and a second run changes no byte or timestamp."""
     put("a/1.yaml", site.claim("selecting", selector={"matchLabels": {"interface": "n3"}}))
     put("a/2.yaml", site.claim("dynamic"))
     put("a/3.yaml", site.claim("static", prefix="10.0.1.10/24", labels={"interface": "n3"}))
@@ -181,7 +181,7 @@ def test_git_applies_the_diff_of_a_dry_run(site: Site, *, planned: bool) -> None
 
 
 def test_a_dry_run_says_what_it_cannot_know(site: Site) -> None:
-    """It creates no prefix in an instance that others use."""
+    """A dry run creates no prefix in an instance that others use, and reports what it cannot know."""
     site.run(str(put("plan.yaml", site.plan())))
     put("pool.yaml", site.claim("pool", kind="pool", createPrefix=True, prefixLength=16))
     before = site.state()
@@ -194,7 +194,11 @@ def test_a_dry_run_says_what_it_cannot_know(site: Site) -> None:
 
 
 def test_a_refusal_stops_no_other_claim(site: Site) -> None:
-    """It names file and line, and the Kptfile has a condition for each claim."""
+    """
+    A rejected claim is reported by file and line, and stops no other.
+
+    The Kptfile has a condition for each.
+    """
     put("plan.yaml", site.plan())
     put("p/Kptfile", "kind: Kptfile\nstatus:\n  conditions:\n  - type: other # stays\n    status: 'True'\n")
     put(
@@ -237,7 +241,7 @@ def test_other_files_do_not_stop_a_directory(site: Site) -> None:
 
 
 def test_a_misspelled_kind_is_an_error(site: Site) -> None:
-    """The IPClaim of Metal3 is another kind, and no error."""
+    """A misspelled kind is an error, but Metal3's IPClaim is a different kind and is not."""
     put("a.yaml", site.claim("a").replace("IPClaim", "IpClaim"))
     put("b.yaml", site.claim("b").replace("resource.nephio.org", "metal3.io"))
 
@@ -246,7 +250,7 @@ def test_a_misspelled_kind_is_an_error(site: Site) -> None:
 
 
 def test_packages_with_the_same_names_share_no_address(site: Site) -> None:
-    """This holds in one run and in two, and one cannot release the address of the other."""
+    """Packages with the same names share no address, in one run or two, and cannot release each other's."""
     put("plan.yaml", site.plan())
     put("one/plan.yaml", site.plan())
     put("one/c.yaml", site.claim("c"))
@@ -265,7 +269,7 @@ def test_packages_with_the_same_names_share_no_address(site: Site) -> None:
 
 
 def test_a_look_up_changes_nothing(site: Site) -> None:
-    """It shows the address of another package, under the same name or another one, and cannot release it."""
+    """A lookup shows another package's address, under the same or another name, and cannot release it."""
     put("core/plan.yaml", site.plan())
     put("core/n2.yaml", site.claim("n2"))
     for name, wanted in (("n2", "n2"), ("peer", "n2"), ("lost", "nobody")):
@@ -286,7 +290,7 @@ def test_a_look_up_changes_nothing(site: Site) -> None:
 
 
 def test_a_misspelled_key_is_an_error(site: Site) -> None:
-    """The claim gets no address, and the message names the key that was probably meant."""
+    """A claim with a misspelled field gets no address, and the message suggests the intended field."""
     put("plan.yaml", site.plan())
     put("a.yaml", site.claim("a", selector={"net": "b"}))
     put("b.yaml", site.claim("b", Prefix="10.0.1.99/24"))
@@ -313,7 +317,7 @@ def test_a_misspelled_key_is_an_error(site: Site) -> None:
     ],
 )
 def test_a_wrong_config_map_is_an_error(site: Site, table: str, said: str) -> None:
-    """A switch from k8s-ipam never succeeds without its addresses."""
+    """An invalid ConfigMap is an error, so a switch from k8s-ipam never succeeds without its addresses."""
     config_map = {"kind": "ConfigMap", "metadata": {"name": "ipam-vpc"}, "data": {"data": table}}
     assert said in site.run("--from-k8s-ipam", "-", typed=json.dumps(config_map).encode(), status=1).stderr
 
@@ -332,7 +336,7 @@ def test_a_pipe_gets_the_filled_text(site: Site) -> None:
 
 
 def test_everything_can_be_released(site: Site) -> None:
-    """A dry run of this releases nothing."""
+    """All addresses can be released with one command, whose dry run releases nothing."""
     empty = site.state()
     put("all.yaml", f"{site.plan()}---\n{site.claim('c')}")
     site.run(".")
@@ -345,7 +349,7 @@ def test_everything_can_be_released(site: Site) -> None:
 
 
 def test_without_a_daemon_no_file_changes(tmp_path: Path) -> None:
-    """The exit status is 3."""
+    """Without a daemon, no file changes and the exit status is 3."""
     site = Site(tmp_path / "none.sock")
     path = put(str(tmp_path / "c.yaml"), site.claim("c"))
     site.run(str(path), status=3)

@@ -47,7 +47,11 @@ def server(path: Path, *options: str) -> Iterator[subprocess.Popen[str]]:
 
 @pytest.mark.essential("grpc")
 async def test_it_replaces_a_stale_socket_and_stops_cleanly(path: Path) -> None:
-    """It serves without a daemon, lets its group in, and removes its socket on SIGTERM."""
+    """
+    The server replaces a stale socket, lets its group connect, and removes the socket on SIGTERM.
+
+    It serves even without a daemon.
+    """
     with socket.socket(socket.AF_UNIX) as stale:
         stale.bind(str(path))
     with server(path, "--group", str(os.getgid())) as process:
@@ -63,7 +67,7 @@ async def test_it_replaces_a_stale_socket_and_stops_cleanly(path: Path) -> None:
 
 
 async def test_it_takes_no_path_that_is_in_use(path: Path) -> None:
-    """A running server keeps its private socket, and a file stays."""
+    """The server replaces neither the private socket of a running server nor a regular file."""
     file = path.with_name("file")
     file.touch()
     daemon = str(path.with_name("api.sock"))
@@ -83,7 +87,7 @@ async def test_it_takes_no_path_that_is_in_use(path: Path) -> None:
 
 
 def test_without_the_extra_it_says_how_to_install_it(path: Path) -> None:
-    """The answer is one line with the command."""
+    """Without the optional gRPC dependencies, the error is one line with the command that installs them."""
     code = "import sys; sys.modules['grpc'] = None; from weaveipam.cli import main; main()"
     command = [sys.executable, "-c", code, "grpc", "--listen", str(path)]
     ran = subprocess.run(command, capture_output=True, text=True, check=False)

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_a_member_stays_a_member(place: Path, tmp_path: Path) -> None:
-    """The command shows its status. Without a daemon it fails."""
+    """On a member, `weaveipam join` only shows the status. Without a daemon it fails."""
     joined = CliRunner().invoke(join, ["--socket", str(place)])
     nobody = CliRunner().invoke(join, ["--socket", str(tmp_path / "none")])
 

@@ -39,7 +39,7 @@ esac
 
 
 def options(command: click.Command) -> Iterator[click.Option]:
-    """Those of a command and its subcommands."""
+    """Returns the options of a command and its subcommands."""
     yield from (parameter for parameter in command.params if isinstance(parameter, click.Option))
     for child in getattr(command, "commands", {}).values():
         yield from options(child)
@@ -47,7 +47,7 @@ def options(command: click.Command) -> Iterator[click.Option]:
 
 @pytest.mark.slow
 def test_the_plugin_knows_the_options_of_the_commands() -> None:
-    """It takes none of theirs, and mistakes no value for a file name."""
+    """The plugin consumes none of the commands' options, and mistakes no option value for a file name."""
     for name in COMMANDS:
         command = program.get_command(click.Context(program), name)
         assert command is not None
@@ -60,7 +60,11 @@ def test_the_plugin_knows_the_options_of_the_commands() -> None:
 
 
 def test_the_plugin_knows_the_global_options_of_kubectl(tmp_path: Path) -> None:
-    """`kubectl options` prints each option with its default, which tells whether it is Boolean."""
+    """
+    The plugin knows kubectl's global options.
+
+    Their defaults in `kubectl options` show which are Boolean.
+    """
     listed = Kubectl(tmp_path / "no-cluster")("options")
     defaults = dict(re.findall(r"^ +(?:-\w, )?(--[\w-]+)=(.*):$", listed, re.MULTILINE))
     switches = {name for name, default in defaults.items() if default in {"true", "false"}}
@@ -80,7 +84,7 @@ def test_the_plugin_knows_the_global_options_of_kubectl(tmp_path: Path) -> None:
     ],
 )
 def test_global_options_go_to_kubectl(typed: str, passed: str) -> None:
-    """They work before and after the command, in every spelling that kubectl accepts."""
+    """Global options reach kubectl from before or after the command, in every spelling that it accepts."""
     for line in (f"{typed} status", f"status {typed}"):
         call = parse(line.split())
 
@@ -108,7 +112,7 @@ def test_options_after_the_command_belong_to_it_if_it_has_them() -> None:
 
 @pytest.mark.slow
 def test_only_a_complete_backup_of_the_same_cluster_replaces_the_file(tmp_path: Path) -> None:
-    """The plugin skips the pods that cannot run it."""
+    """Only a complete backup of the same cluster replaces the file. Pods that cannot run it are skipped."""
     (tmp_path / "kubectl").write_text(KUBECTL)
     (tmp_path / "kubectl").chmod(0o755)
     file, good = tmp_path / "backup.json", '{"cluster_id": "a"}'
@@ -128,5 +132,5 @@ def test_only_a_complete_backup_of_the_same_cluster_replaces_the_file(tmp_path: 
 
 
 def test_it_has_the_syntax_of_the_python_of_macos() -> None:
-    """That is Python 3.9."""
+    """The plugin's syntax is valid in Python 3.9, which macOS provides."""
     assert ast.parse(Path(kubectl_plugin.__file__).read_text(), feature_version=(3, 9)).body

@@ -75,7 +75,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
 
 
 def test_the_manual_works(site: Site) -> None:
-    """Its commands create a pool from NetBox, and write an allocation back."""
+    """The manual's commands create a pool from NetBox, and write an allocation back."""
     results = [site.run(*shlex.split(line, comments=True)[1:]) for line in block("sh").splitlines()[1:]]
 
     assert [result.exit_code for result in results] == [0] * 5, [result.output for result in results]
@@ -86,7 +86,7 @@ def test_the_manual_works(site: Site) -> None:
 
 
 def test_a_missing_permission_is_named(site: Site) -> None:
-    """That for IP ranges is only a warning. That for an object of the settings is an error."""
+    """A missing NetBox permission is a warning for IP ranges, but an error for an object in the settings."""
     site.server.database.add(PREFIXES, prefix="10.65.0.0/16")
     command = ("netbox", "sync", "--once", "--mirror=*", "--source=pool=old,prefix=10.65.0.0/16,manual=true")
     assert "let the token view it" in site.run(*command, "--tags=unseen").output
@@ -100,7 +100,7 @@ def test_a_missing_permission_is_named(site: Site) -> None:
 
 
 def test_the_exit_status_names_the_cause(site: Site, tmp_path: Path) -> None:
-    """Differences, a refusal of NetBox, wrong settings and a missing daemon each have their own."""
+    """Differences, NetBox errors, invalid settings and a missing daemon have distinct exit statuses."""
     (tmp_path / "ca").write_text(certificates.create(["other"], datetime.now(UTC)).public)
     for flags, status, text in (
         (["--mirror", "typo"], 4, "no pool typo"),

@@ -14,13 +14,13 @@ pytestmark = pytest.mark.slow
 
 
 def run(socket: Path, *words: str) -> tuple[int, Any, str]:
-    """Exit status, answer and standard error of a command."""
+    """Returns the exit status, JSON output and standard error of a command."""
     ran = forks.run("--socket", str(socket), "-o", "json", *words)
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
 
 def test_a_network_is_created_used_and_deleted(place: Path) -> None:
-    """Its pools may have addresses that another network uses."""
+    """A network can be created, used and deleted, and its pools may overlap those of another network."""
     status, _, said = run(place, "pool", "create", "r", "--range", "10.32.0.0/24", "--network", "red")
     assert (1, True) == (status, "weaveipam network create red" in said)
     for _ in range(2):
@@ -51,6 +51,6 @@ def test_a_network_is_created_used_and_deleted(place: Path) -> None:
     ],
 )
 def test_invalid_commands_are_refused(place: Path, words: tuple[str, ...], status: int, said: str) -> None:
-    """The message names the problem."""
+    """An invalid command is rejected with a message that describes the problem."""
     ended = run(place, "network", *words)
     assert (status, True) == (ended[0], said in ended[2])

@@ -1,4 +1,4 @@
-"""Printing answers."""
+"""Printing the output of commands."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_a_pipe_gets_plain_columns(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_wide_has_the_other_columns_too(capsys: pytest.CaptureFixture[str]) -> None:
-    """Lists have commas, and an empty value is a dash."""
+    """Wide output has the additional columns, with commas in lists and a dash for an empty value."""
     show("wide", Table(COLUMNS, ROWS))
 
     lines = capsys.readouterr().out.splitlines()
@@ -49,7 +49,7 @@ def test_wide_has_the_other_columns_too(capsys: pytest.CaptureFixture[str]) -> N
 
 
 def test_a_sparse_column_needs_a_value(capsys: pytest.CaptureFixture[str]) -> None:
-    """It is left out if it is empty in every row, except with `wide`."""
+    """A sparse column is omitted if it is empty in every row, except with `wide`."""
     table = Table("name more? labels?", ROWS)
     for form, heads in (("table", ["NAME", "MORE"]), ("wide", ["NAME", "MORE", "LABELS"])):
         show(form, table)
@@ -57,14 +57,14 @@ def test_a_sparse_column_needs_a_value(capsys: pytest.CaptureFixture[str]) -> No
 
 
 def test_facts_stand_above_tables(capsys: pytest.CaptureFixture[str]) -> None:
-    """They are aligned lines. An empty table has its headings."""
+    """Facts are printed as aligned lines above the tables, and an empty table keeps its headings."""
     show("table", Table(COLUMNS, ()), name="n1", state=True)
 
     assert "name   n1\nstate  yes\n\nNAME  SIZE\n" == capsys.readouterr().out
 
 
 def test_json_and_yaml_are_the_document(capsys: pytest.CaptureFixture[str]) -> None:
-    """The tables do not matter for these formats."""
+    """JSON and YAML output contain the document, regardless of the tables."""
     show("json", Table(COLUMNS, ()))
     assert list(ROWS) == json.loads(capsys.readouterr().out)
 
@@ -83,7 +83,7 @@ def test_names_are_printed_for_other_commands(capsys: pytest.CaptureFixture[str]
 
 
 def test_templates_take_fields_of_the_document(capsys: pytest.CaptureFixture[str]) -> None:
-    """Nothing is added, not even a line end."""
+    """A template prints only the selected fields of the document, without even a trailing newline."""
     show("jsonpath={[0].name}", Table("name", ROWS))
 
     assert "a" == capsys.readouterr().out
@@ -105,7 +105,7 @@ def on_terminal(table: Table) -> str:
 
 
 def test_a_terminal_gets_a_table_that_fits() -> None:
-    """It has all cells, and shows markup in them as text."""
+    """On a terminal, the table fits the width, contains all cells, and shows markup in them literally."""
     shown = on_terminal(Table(COLUMNS, ({"name": "[bold]k[/bold]", "size": 7},)))
 
     assert "NAME" in shown
@@ -124,7 +124,11 @@ def test_addresses_and_numbers_are_never_broken() -> None:
 
 
 def test_long_texts_are_listed_below_each_other() -> None:
-    """A table of them would have columns of a few letters. Heads and addresses are whole."""
+    """
+    Rows with long texts are printed as lists, because table columns would be only a few letters wide.
+
+    Headings and addresses are not broken.
+    """
     pod, node = "monitoring/prometheus-operator-7db6d8ff4d-abcde" * 2, "ip-10-0-1-1.compute.internal"
     row = {"range": "fd00:1111:2222:3333::1", "pod_or_key": pod, "node": node, "at": "2026-03-01T12:00:00Z"}
     lines = on_terminal(Table("range pod_or_key node at", (row, row))).splitlines()
@@ -136,14 +140,14 @@ def test_long_texts_are_listed_below_each_other() -> None:
 
 
 def test_huge_counts_are_rounded_except_in_wide_tables(capsys: pytest.CaptureFixture[str]) -> None:
-    """These are counts of IPv6 addresses."""
+    """Huge counts, such as those of IPv6 addresses, are rounded except in wide tables."""
     for form, count in (("table", "1.8e19"), ("wide", str(2**64))):
         show(form, Table("size", ({"size": 2**64},)))
         assert ["SIZE", count] == capsys.readouterr().out.split()
 
 
 def test_a_full_disk_is_one_sentence() -> None:
-    """The command fails with the reason, and there is no further error at the exit."""
+    """If the output disk is full, the command fails with the reason, and with no further error on exit."""
     before, sys.stdout = sys.stdout, os.fdopen(os.open("/dev/full", os.O_WRONLY), "w")
     try:
         with pytest.raises(Failure, match="cannot write the output: No space left on device"):

@@ -1,4 +1,4 @@
-"""`weaveipam peer remove` with a server that returns fixed answers."""
+"""`weaveipam peer remove` with a server that returns fixed responses."""
 
 from __future__ import annotations
 
@@ -100,9 +100,9 @@ def remove(daemon: Daemon, *arguments: str, typed: str = "") -> Result:
 @pytest.mark.slow
 def test_it_shows_the_progress_until_the_end(daemon: Callable[..., Daemon]) -> None:
     """
-    It names members that have not answered, each change once, and at the end the removed identities.
+    The command shows the members that it waits for, each change once, and finally the removed identities.
 
-    It repeats the request for the identity that is being removed, and not for a later one.
+    It repeats the request for the identity that is being removed, not for a later one.
     """
     it = daemon(view(), view(), view(agreed=True), DONE)
     ran = remove(it, "c")
@@ -119,7 +119,7 @@ def test_it_shows_the_progress_until_the_end(daemon: Callable[..., Daemon]) -> N
 
 
 def test_a_timeout_names_what_is_missing(daemon: Callable[..., Daemon]) -> None:
-    """The exit status is 1, and the message says that the removal goes on."""
+    """On a timeout, the exit status is 1, and the message says that the removal continues."""
     it = daemon(view(detail="c is still running"))
     ran = remove(it, "c", "--timeout", "0")
 
@@ -134,7 +134,7 @@ NOT_KNOWN = {"type": "not-found", "status": 404, "detail": "there is no member c
 
 @pytest.mark.slow
 def test_it_repeats_the_request_while_the_daemon_restarts(daemon: Callable[..., Daemon]) -> None:
-    """A daemon that has answered before may not know the name directly after its restart."""
+    """The request is retried while the daemon restarts, because it may not know the name immediately."""
     it = daemon(view(), NOT_KNOWN, DONE)
     ran = remove(it, "c")
 
@@ -145,7 +145,7 @@ def test_it_repeats_the_request_while_the_daemon_restarts(daemon: Callable[..., 
 
 @pytest.mark.slow
 def test_it_stops_repeating_at_its_timeout(daemon: Callable[..., Daemon]) -> None:
-    """It fails with the last message of the daemon."""
+    """Retries end at the timeout, and the command fails with the daemon's last message."""
     it = daemon(view(), NOT_KNOWN)
     ran = remove(it, "c", "--timeout", "0.7")
 
@@ -154,7 +154,7 @@ def test_it_stops_repeating_at_its_timeout(daemon: Callable[..., Daemon]) -> Non
 
 
 def test_a_refusal_at_once_is_the_end(daemon: Callable[..., Daemon]) -> None:
-    """If the first request is refused or not answered, it is not repeated."""
+    """If the first request is rejected or gets no response, it is not retried."""
     it = daemon(NOT_KNOWN)
     assert 1 == remove(it, "c").exit_code
     assert 1 == len(it.asked)
@@ -163,7 +163,7 @@ def test_a_refusal_at_once_is_the_end(daemon: Callable[..., Daemon]) -> None:
 
 
 def test_an_identity_that_was_removed_before_does_not_count(daemon: Callable[..., Daemon]) -> None:
-    """Its name then means the present identity, and the command waits for that one."""
+    """If an earlier identity was already removed, the name means the current one, and the command waits."""
     it = daemon(view(fenced=[C2], removed=[C1]))
 
     assert 1 == remove(it, "c", "--timeout", "0").exit_code
@@ -182,7 +182,7 @@ def test_a_later_identity_that_runs_is_named(daemon: Callable[..., Daemon]) -> N
 
 
 def test_a_later_identity_that_does_not_answer_is_awaited(daemon: Callable[..., Daemon]) -> None:
-    """While the daemon waits for it, the removal is not done."""
+    """The removal is not complete while the daemon waits for a later identity that does not respond."""
     ran = remove(daemon({**DONE, "awaited": ["c"]}), "c", "--timeout", "0")
 
     assert (1, "") == (ran.exit_code, ran.stdout)
@@ -191,7 +191,7 @@ def test_a_later_identity_that_does_not_answer_is_awaited(daemon: Callable[..., 
 
 @pytest.mark.slow
 def test_a_later_identity_that_has_stopped_is_a_failure(daemon: Callable[..., Daemon]) -> None:
-    """Only the earlier one was removed, and the message has the command for the later one."""
+    """If only the earlier identity was removed, the command fails and shows how to remove the later one."""
     it = daemon(view(), DONE)
     it.members = [{**C2, "state": "dead"}]
     ran = remove(it, "c", "--timeout", "1")
@@ -216,12 +216,12 @@ def test_a_later_identity_that_has_stopped_is_a_failure(daemon: Callable[..., Da
 def test_a_timeout_says_what_to_do(
     daemon: Callable[..., Daemon], fields: dict[str, object], advice: str
 ) -> None:
-    """Daemons that cannot answer must be named. A removal that has begun goes on."""
+    """A timeout advises listing the daemons that cannot respond. A removal that has started continues."""
     assert advice in remove(daemon(view(**fields)), "c", "--timeout", "0").stderr
 
 
 def test_an_empty_name_is_wrong_usage(daemon: Callable[..., Daemon]) -> None:
-    """Nothing is removed, and the message mentions the variables of scripts."""
+    """An empty name is a usage error that removes nothing, and the message mentions script variables."""
     it = daemon(DONE)
     ran = remove(it, "c", "")
 
@@ -238,7 +238,7 @@ def test_several_are_removed_at_once(daemon: Callable[..., Daemon]) -> None:
 
 
 def test_force_shows_the_risk_and_needs_the_names_again(daemon: Callable[..., Daemon]) -> None:
-    """Without the same names, no request is sent."""
+    """`--force` shows the risk, and sends no request unless the user types the same names again."""
     it = daemon(DONE)
     ran = remove(it, "c", "--force", typed="d\n")
     assert 1 == ran.exit_code
@@ -252,7 +252,7 @@ def test_force_shows_the_risk_and_needs_the_names_again(daemon: Callable[..., Da
 
 
 def test_force_without_input_does_nothing(daemon: Callable[..., Daemon]) -> None:
-    """In a script the command is refused."""
+    """`--force` is rejected if there is no input for the confirmation, as in a script."""
     it = daemon(DONE)
 
     assert 1 == remove(it, "c", "--force").exit_code
@@ -260,7 +260,7 @@ def test_force_without_input_does_nothing(daemon: Callable[..., Daemon]) -> None
 
 
 def test_names_of_any_letters_are_quoted(daemon: Callable[..., Daemon]) -> None:
-    """A name is one part of the path."""
+    """A name is quoted so that it stays one path segment, whatever characters it contains."""
     it = daemon(view())
     remove(it, "rack 1/c", "--timeout", "0")
 
@@ -268,7 +268,11 @@ def test_names_of_any_letters_are_quoted(daemon: Callable[..., Daemon]) -> None:
 
 
 def test_an_awaited_later_identity_needs_the_command_again(daemon: Callable[..., Daemon]) -> None:
-    """The first answer was about the earlier identity, because the later one seemed to run."""
+    """
+    If the removal waits for a later identity, the message advises repeating the command.
+
+    The first response was about the earlier identity, because the later one seemed to be running.
+    """
     ran = remove(daemon(view(awaited=["c"])), "c", "--timeout", "0")
 
     assert "If its host is down, repeat the command" in ran.stderr

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 
 
 def run(socket: Path, *words: str, typed: str = "") -> tuple[int, Any, str]:
-    """Exit status, answer and standard error of a command."""
+    """Returns the exit status, JSON output and standard error of a command."""
     ran = forks.run("--socket", str(socket), "-o", "json", *words, typed=typed)
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
@@ -34,7 +34,7 @@ def test_a_full_family_is_not_hidden(place: Path) -> None:
 
 
 def test_a_pool_is_created_used_and_deleted(place: Path) -> None:
-    """This includes disabling and draining it. Creating it twice is no error."""
+    """A pool can be created, used, disabled, drained and deleted. Creating it twice is not an error."""
     made = run(place, "pool", "create", "q", "--range", "10.9.0.0/28", "--gateway", "10.9.0.1")
     assert (0, "") == (made[0], made[2])
     assert ["10.9.0.1"] == made[1]["pool"]["gateways"]
@@ -59,7 +59,11 @@ def test_a_pool_is_created_used_and_deleted(place: Path) -> None:
 
 
 def test_a_pool_with_a_node_gets_a_warning(place: Path) -> None:
-    """The command succeeds, and its advice ends the warning. This daemon has an address on loopback."""
+    """
+    A pool that contains a node's address is created with a warning, whose advice resolves it.
+
+    This test's daemon has a loopback address.
+    """
     status, _, said = run(place, "pool", "create", "lan", "--range", "127.0.0.0/8")
     assert (0, True) == (status, "weaveipam pool change lan --manual" in said)
 
@@ -97,7 +101,7 @@ def test_a_pool_grows(place: Path) -> None:
 
 
 def test_each_setting_of_a_pool_can_be_changed(place: Path) -> None:
-    """This works with options, and with a table in TOML or JSON. Other settings stay."""
+    """Each pool setting can be changed with options or a TOML or JSON table, and the others stay."""
     options = (
         "--range 10.50.0.0-10.50.0.99 --prefix-length 24 --set-aside --gateway 10.50.0.1 --exclude 10.50.0.9"
     )
@@ -176,7 +180,7 @@ def test_each_setting_of_a_pool_can_be_changed(place: Path) -> None:
     ],
 )
 def test_invalid_commands_are_refused(place: Path, words: tuple[str, ...], status: int, said: str) -> None:
-    """The message names the problem, and nothing is changed."""
+    """An invalid command is rejected with a message that describes the problem, and changes nothing."""
     before = run(place, "pools")[1]
     ended = run(place, "pool", *words)
     assert status == ended[0]
@@ -211,7 +215,11 @@ def test_nested_pools(place: Path) -> None:
 
 
 def test_a_pool_of_any_free_block(place: Path) -> None:
-    """Its addresses and smaller blocks get keys of their own. The next pool has another block."""
+    """
+    A pool can be created on any free block, and allocates addresses and smaller blocks to their own keys.
+
+    The next such pool gets another block.
+    """
     racks = ("--range", "10.61.0.0/24", "--kind", "aggregate", "--label", "for=racks")
     assert 0 == run(place, "pool", "create", "racks", *racks)[0]
     assert 0 == run(place, "allocate", "--key", "alone", "--pool", "racks", "--prefix-length", "26")[0]
@@ -251,7 +259,7 @@ def test_a_pool_of_any_free_block(place: Path) -> None:
     ],
 )
 def test_no_free_block_is_found(place: Path, words: str, said: str) -> None:
-    """The refusal has the reason, and what to do."""
+    """If no free block is found, the error gives the reason and says what to do."""
     run(place, "pool", "create", "racks", "--range", "10.61.0.0/24", "--kind", "aggregate")
     status, _, told = run(place, "pool", "create", "none", *words.split())
     assert (1, True) == (status, said in told), told

@@ -27,7 +27,7 @@ def table(*words: str, typed: str = "") -> Any:
 
 
 def test_absent_options_are_not_in_the_table() -> None:
-    """The table then has only the name."""
+    """Options that are not given are absent from the table, which then has only the name."""
     assert {"name": "p"} == table()
 
 
@@ -45,12 +45,12 @@ def test_absent_options_are_not_in_the_table() -> None:
     ],
 )
 def test_an_option_is_a_key(words: str, said: dict[str, Any]) -> None:
-    """The value is the same as in a file."""
+    """Each option sets its key in the table to the same value as a file would."""
     assert {"name": "p", **said} == table(*words.split())
 
 
 def test_options_override_a_file() -> None:
-    """The file is TOML, also below `[[pool]]`, JSON or YAML, or the output of `pool show`."""
+    """Options override a file in TOML (also under `[[pool]]`), JSON, YAML or the `pool show` format."""
     expected = {"name": "p", "ranges": ["10.0.0.0/24"], "limit": 5}
     for text in (
         'ranges = ["10.0.0.0/24"]\nlimit = 9',
@@ -75,7 +75,7 @@ def test_options_override_a_file() -> None:
     ],
 )
 def test_a_wrong_file_is_refused(text: bytes, sentence: str, tmp_path: Path) -> None:
-    """The message has its name and the problem."""
+    """An invalid file is rejected with a message that includes its name and the problem."""
     path = tmp_path / "p.toml"
     path.write_bytes(text)
     said = table("--file", str(path))
@@ -85,7 +85,7 @@ def test_a_wrong_file_is_refused(text: bytes, sentence: str, tmp_path: Path) -> 
 
 
 def test_all_keys_that_can_be_cleared_are_optional() -> None:
-    """A pool without them is valid. A hold is not part of its definition."""
+    """A pool is valid without any setting that can be cleared. A hold is not part of a pool's definition."""
     for key in sorted({*CLEARABLE} - {"hold"}):
         with pytest.raises(ValueError, match=f"{key}: expected"):
             parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], key: 7.5})

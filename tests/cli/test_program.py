@@ -43,7 +43,7 @@ def commands() -> Iterator[tuple[str, click.Command]]:
 
 
 def test_help_imports_no_slow_modules() -> None:
-    """The list of commands imports none of them."""
+    """`--help` lists all commands without importing any slow module."""
     code = (
         "import sys\nfrom weaveipam.cli.program import program\n"
         "try:\n    program.main(['--help'], prog_name='weaveipam')\nexcept SystemExit:\n    pass\n"
@@ -57,7 +57,7 @@ def test_help_imports_no_slow_modules() -> None:
 
 
 def test_everyday_commands_import_no_messages_of_daemons() -> None:
-    """Those would double the time of each call in a script."""
+    """Everyday commands do not import the daemons' messages, which would double the time of each call."""
     names = ("allocate", "check", "history", "lookup", "pool", "status")
     modules = ", ".join(f"weaveipam.cli.{COMMANDS[name][0]}" for name in names)
     code = f"import sys, {modules}; print(*sys.modules)"
@@ -69,7 +69,7 @@ def test_everyday_commands_import_no_messages_of_daemons() -> None:
 
 
 def test_the_list_has_the_description_of_each_command() -> None:
-    """It is the first line of the command's help."""
+    """The command list describes each command with the first line of its help."""
     wrong = {
         name: command.get_short_help_str(200)
         for name, command in commands()
@@ -80,7 +80,7 @@ def test_the_list_has_the_description_of_each_command() -> None:
 
 
 def test_aliases_and_hidden_commands_work() -> None:
-    """The help does not list them."""
+    """Aliases and hidden commands work, although the help does not list them."""
     context = click.Context(program)
     known = dict(commands())
 
@@ -90,7 +90,7 @@ def test_aliases_and_hidden_commands_work() -> None:
 
 
 def test_every_command_has_examples_and_the_common_options() -> None:
-    """The common options are --socket, --output and --version."""
+    """Every command has examples and the common options `--socket`, `--output` and `--version`."""
     for name, command in commands():
         options = {option for param in command.params for option in param.opts}
 
@@ -110,7 +110,7 @@ def test_agent_has_a_flag_for_every_option() -> None:
     "arguments", [["--version"], ["status", "--version"], ["-o", "json", "--version"], ["version"]]
 )
 def test_version_works_before_and_after_a_command(arguments: list[str]) -> None:
-    """It needs no daemon."""
+    """`--version` works before and after a command, and needs no daemon."""
     ran = weaveipam(*arguments)
 
     assert (0, f"weaveipam {__version__}\n") == (ran.returncode, ran.stdout)
@@ -144,7 +144,7 @@ def test_version_works_before_and_after_a_command(arguments: list[str]) -> None:
     ids=" ".join,
 )
 def test_wrong_usage_is_status_2(arguments: list[str]) -> None:
-    """Standard error has the reason, and standard output is empty."""
+    """A usage error exits with status 2, with the reason on standard error and nothing on standard output."""
     ran = weaveipam(*arguments)
 
     assert (2, "") == (ran.returncode, ran.stdout)
@@ -154,7 +154,7 @@ def test_wrong_usage_is_status_2(arguments: list[str]) -> None:
 
 @pytest.mark.parametrize("place", ["before", "after", "environment"])
 def test_without_a_daemon_the_status_is_3(place: str, tmp_path: Path) -> None:
-    """One line names the socket, whether it comes from a flag or the environment."""
+    """Without a daemon, the exit status is 3, and one line names the socket, however it was specified."""
     path = str(tmp_path / "none.sock")
     ran = {
         "before": lambda: weaveipam("--socket", path, "status"),
@@ -168,7 +168,7 @@ def test_without_a_daemon_the_status_is_3(place: str, tmp_path: Path) -> None:
 
 
 def test_a_file_in_place_of_the_socket_is_no_daemon(tmp_path: Path) -> None:
-    """The program ends with status 3 and one line."""
+    """If the socket path is a regular file, the command exits with status 3 and a one-line error."""
     path = tmp_path / "api.sock"
     path.write_text("")
     ran = weaveipam("--socket", str(path), "status")
@@ -194,7 +194,7 @@ def test_a_configuration_can_be_checked(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
 def test_shells_can_complete(shell: str) -> None:
-    """Each script calls the program, which returns the commands."""
+    """Each shell completion script calls the program, which returns the commands."""
     word = "al" if shell == "fish" else "1"  # fish hands over the word, the others its number
     script = weaveipam("completion", shell)
     asked = weaveipam(_WEAVEIPAM_COMPLETE=f"{shell}_complete", COMP_WORDS="weaveipam al", COMP_CWORD=word)

@@ -26,7 +26,7 @@ def test_a_probe_says_why_it_fails(tmp_path: Path) -> None:
     ],
 )
 def test_a_wrong_configuration_is_status_2(arguments: list[str], sentence: str) -> None:
-    """Standard error lists the problems."""
+    """An invalid configuration exits with status 2, and lists the problems on standard error."""
     result = CliRunner().invoke(routes, arguments)
 
     assert result.exit_code == 2

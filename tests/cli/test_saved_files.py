@@ -56,7 +56,7 @@ def allocated(place: Path, key: str) -> list[str]:
 
 
 def add(place: Path, ipam: dict[str, Any]) -> dict[str, Any]:
-    """The answer of the CNI program to an ADD."""
+    """Returns the CNI plugin's response to an ADD."""
     try:
         program = program_path()
     except ConfigError as error:
@@ -78,7 +78,7 @@ def add(place: Path, ipam: dict[str, Any]) -> dict[str, Any]:
 
 
 def test_keys_in_any_letter_case(place: Path) -> None:
-    """They are read as in host-local."""
+    """Keys of a CNI configuration are case-insensitive, as in host-local."""
     answer = add(
         place,
         {"Subnet": "10.32.0.128/26", "rangestart": "10.32.0.150", "Routes": [{"dst": "0.0.0.0/0"}]},
@@ -102,7 +102,7 @@ def test_keys_in_any_letter_case(place: Path) -> None:
 def test_unknown_keys_of_a_network_are_refused(
     place: Path, ipam: dict[str, Any], wrong: str, nearest: str
 ) -> None:
-    """The message has the key that was probably meant."""
+    """An unknown key in a network configuration is rejected, and the message suggests the intended key."""
     answer = add(place, ipam)
 
     assert 7 == answer["code"]
@@ -122,7 +122,7 @@ def test_unknown_keys_of_a_network_are_refused(
     ids=["block", "mark", "csv", "utf-16", "cr"],
 )
 def test_a_list_is_imported(place: Path, tmp_path: Path, content: bytes, addresses: list[str]) -> None:
-    """All its addresses get their keys."""
+    """A list of addresses is imported from any common encoding, and each address gets its key."""
     file, key = tmp_path / "list.txt", f"vm/{addresses[0]}"
     encoding = "utf-16-le" if content[:2] == b"\xff\xfe" else "utf-8"
     file.write_bytes(content.replace("KEY".encode(encoding), key.encode(encoding)))
@@ -161,7 +161,7 @@ def test_a_configuration_is_checked(tmp_path: Path, content: bytes, status: int,
     ids=["json", "yaml"],
 )
 def test_a_pool_is_created(place: Path, tmp_path: Path, content: bytes) -> None:
-    """The file can be JSON with a byte order mark, or YAML as `-o yaml` prints it."""
+    """A pool can be created from JSON with a byte order mark, or from YAML as `-o yaml` prints it."""
     file = tmp_path / "pool"
     file.write_bytes(content)
     ran = run(place, "pool", "create", "red", "--file", file)
@@ -172,7 +172,7 @@ def test_a_pool_is_created(place: Path, tmp_path: Path, content: bytes) -> None:
 
 
 def test_a_pool_with_a_wrong_key_is_refused(place: Path, tmp_path: Path) -> None:
-    """The message has the key that was probably meant."""
+    """A pool file with an unknown key is rejected, and the message suggests the intended key."""
     file = tmp_path / "pool.toml"
     file.write_text('name = "red"\nrange = "10.80.0.0/24"\n')
 
@@ -192,7 +192,7 @@ def test_a_key_ring_with_a_mark_is_read(tmp_path: Path) -> None:
 
 
 def test_an_empty_file_of_host_local_is_an_address_in_use(place: Path, tmp_path: Path) -> None:
-    """A power cut can empty it."""
+    """An empty host-local file counts as an address in use, because a power failure can empty it."""
     network = tmp_path / "pods"
     network.mkdir()
     (network / "10.32.0.180").write_text("bbbb\r\neth0")

@@ -101,20 +101,24 @@ def bundle(daemon: Daemon) -> Path:
 
 
 def test_a_bundle_answers_like_the_daemon(daemon: Daemon, bundle: Path) -> None:
-    """Each command that only shows something prints the same."""
+    """Each read-only command prints the same output for a bundle as for the daemon."""
     for command in SHOWN:
         assert document("--bundle", bundle, *command) == document("--socket", daemon.socket, *command)
 
 
 def test_a_bundle_changes_nothing(bundle: Path) -> None:
-    """The message says what to do, and following the events of a bundle ends."""
+    """A change to a bundle is rejected with advice, and following a bundle's events terminates."""
     assert "is read-only" in run("--bundle", bundle, "allocate", "--key", "k", status=1)
     assert "has no events after" in run("--bundle", bundle, "events", "--follow", status=1)
     assert "is no support bundle" in run("--bundle", __file__, "status", status=1)
 
 
 def test_the_command_says_what_is_in_the_bundle(daemon: Daemon, tmp_path: Path) -> None:
-    """It lists all files. Only the owner can read the archive, which can also go to standard output."""
+    """
+    The command lists the bundle's files.
+
+    The archive is private to its owner, or goes to standard output.
+    """
     file = tmp_path / "b.tar.gz"
     listed = document("--socket", daemon.socket, "support-bundle", file)["files"]
 
@@ -129,7 +133,11 @@ def test_the_command_says_what_is_in_the_bundle(daemon: Daemon, tmp_path: Path) 
 
 
 def test_a_bundle_of_a_daemon_that_is_down(daemon: Daemon, bundle: Path, tmp_path: Path) -> None:
-    """It has what is on the disk: owners, allocations and configuration. No bundle has a key or the token."""
+    """
+    The bundle of a stopped daemon has the owners, allocations and configuration from its disk.
+
+    No bundle contains an encryption key or the token.
+    """
     token = (daemon.plan.directory / "data" / "http.token").read_text().strip()
     daemon.terminate()
     down = tmp_path / "down.tar.gz"
@@ -154,7 +162,7 @@ def test_a_bundle_of_a_daemon_that_is_down(daemon: Daemon, bundle: Path, tmp_pat
 
 
 def test_errors_of_the_configuration_are_in_the_bundle(tmp_path: Path) -> None:
-    """They may be the reason why the daemon does not start."""
+    """The bundle includes configuration errors, because they may be why the daemon does not start."""
     (tmp_path / "config.toml").write_text("preset = 'moon'\n")
     file = tmp_path / "b.tar.gz"
     run("--socket", tmp_path / "none", "support-bundle", file, "--config", tmp_path / "config.toml")

@@ -30,12 +30,12 @@ from weaveipam.cli.timestamps import period
     ],
 )
 def test_a_time_is_as_long_as_its_last_unit(text: str, first: str, last: str) -> None:
-    """Logs write times in many ways."""
+    """A timestamp in any common log format denotes an interval as long as its smallest unit."""
     assert (f"2026-12-{first}Z", f"2026-12-{last}Z") == period(text)
 
 
 def test_a_time_without_a_year_or_zone_is_the_latest_local_one() -> None:
-    """In January, a syslog line of December is from the year before."""
+    """A time without a year or zone is the latest such local time, so December in January means last year."""
     now = datetime(2027, 1, 5, tzinfo=UTC)
 
     assert period("2026-12-22 14:03:10") == period("Dec 22 14:03:10", now)
@@ -57,6 +57,6 @@ def test_a_time_without_a_year_or_zone_is_the_latest_local_one() -> None:
     ],
 )
 def test_an_ambiguous_time_is_rejected(text: str, why: str) -> None:
-    """The error says why."""
+    """An ambiguous time is rejected with an error that explains why."""
     with pytest.raises(ValueError, match=why):
         period(text)

@@ -44,11 +44,7 @@ def files(root: Path) -> set[str]:
 
 
 def test_everything_is_removed(host: Path) -> None:
-    """
-    This covers programs, network configuration and data.
-
-    Other files stay, and a repetition is no error.
-    """
+    """Uninstalling removes only our binaries, network configuration and data, and can be repeated."""
     first, second = weaveipam("uninstall", "--root", host), weaveipam("uninstall", "--root", host)
 
     assert (0, 0) == (first.returncode, second.returncode), first.stderr + second.stderr
@@ -58,7 +54,7 @@ def test_everything_is_removed(host: Path) -> None:
 
 
 def test_other_directories_can_be_named(host: Path) -> None:
-    """They are paths of the host, and need each other."""
+    """`--bin-dir` and `--conf-dir` specify paths on the host, and must be used together."""
     (host / "opt/cni/bin").rename(host / "programs")
     (host / "etc/cni/net.d").rename(host / "networks")
     command = ("uninstall", f"--root={host}", "--bin-dir=/programs")
@@ -81,7 +77,7 @@ def attach(host: Path, cache: str = "results", plugin: str = "weaveipam") -> Pat
 
 @pytest.mark.parametrize("plugin", ["weaveipam", "whereabouts"])
 def test_secondary_interfaces_keep_the_plugin(tmp_path: Path, plugin: str) -> None:
-    """Multus needs the plugin to delete them. No conflist is written meanwhile."""
+    """The plugin stays while Multus needs it to delete secondary interfaces, and no conflist is written."""
     options = (f"--bin-dir={tmp_path}/opt/cni/bin", f"--conf-dir={tmp_path}", "--no-conflist")
     assert 0 == weaveipam("cni", "install", *options, "--replace-whereabouts").returncode
     cached = attach(tmp_path, "multus/results", plugin)
@@ -98,7 +94,7 @@ def test_secondary_interfaces_keep_the_plugin(tmp_path: Path, plugin: str) -> No
 
 
 def test_the_real_whereabouts_and_its_pods_are_left_alone(host: Path) -> None:
-    """Its pods do not delay the uninstall."""
+    """The real whereabouts binary is left alone, and its pods do not delay the uninstall."""
     (host / "opt/cni/bin/whereabouts").write_text("another binary")
     attach(host, "multus/results", "whereabouts")
 

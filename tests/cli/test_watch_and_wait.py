@@ -38,7 +38,7 @@ def _interruptible() -> Iterator[None]:
 @pytest.mark.slow
 @pytest.mark.usefixtures("_interruptible")
 def test_changes_are_shown(place: Path) -> None:
-    """Each answer that differs from the last one is printed, until the user interrupts the command."""
+    """`--watch` prints each result that differs from the last one, until the user interrupts the command."""
     watch = command(place, "allocations", "--watch", "-o", "name")
     with subprocess.Popen(watch, cwd=HOME, stdout=subprocess.PIPE, text=True) as watching:
         assert watching.stdout is not None
@@ -52,7 +52,7 @@ def test_changes_are_shown(place: Path) -> None:
 
 @pytest.mark.slow
 def test_a_command_waits_for_a_ready_daemon(place: Path, tmp_path: Path) -> None:
-    """If there is none in time, the exit status is that of the last attempt."""
+    """`--wait` waits for a ready daemon. On a timeout, the exit status is that of the last attempt."""
     ready = run(place, "status", "--wait", "-o", "jsonpath={.ready}")
     missing = run(tmp_path / "none.sock", "status", "--wait", "--timeout", "0.1")
 
@@ -62,7 +62,7 @@ def test_a_command_waits_for_a_ready_daemon(place: Path, tmp_path: Path) -> None
 
 
 def test_attempts_are_repeated_until_one_succeeds(capsys: pytest.CaptureFixture[str]) -> None:
-    """The missing condition or error is shown once."""
+    """Attempts are repeated until one succeeds, and the unmet condition or error is shown once."""
     results: Iterator[str | Failure] = iter(["a", "a", Failure("b"), ""])
 
     def attempt() -> str:
@@ -78,7 +78,7 @@ def test_attempts_are_repeated_until_one_succeeds(capsys: pytest.CaptureFixture[
 
 
 def test_a_countdown_is_shown_once(capsys: pytest.CaptureFixture[str]) -> None:
-    """A reason in which only the seconds change is no new reason."""
+    """A reason is not shown again if only its number of seconds has changed."""
     reasons = iter(["serves alone in 5.6 s", "serves alone in 5.1 s", ""])
 
     repeat_until(lambda: next(reasons), 60)
@@ -87,7 +87,7 @@ def test_a_countdown_is_shown_once(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_the_last_error_ends_the_wait() -> None:
-    """A result without an error is left to the caller."""
+    """On a timeout, the last attempt's error is raised. A result without an error is left to the caller."""
 
     def fail() -> str:
         raise Failure("gone")

@@ -20,7 +20,7 @@ def record(key: str, host: int, node: str, name: str = "") -> AllocationRecord:
 
 
 def test_an_allocation_in_transit_during_one_pass_is_kept() -> None:
-    """It does not matter which pass missed it."""
+    """An allocation that is in transit during either pass is still included in the backup."""
     early, late = record("a", 1, "n1"), record("b", 2, "n2")
 
     assert [early, late] == merge_passes([early], [late])
@@ -35,7 +35,7 @@ def test_the_second_pass_wins() -> None:
 
 
 def test_a_name_that_two_nodes_list_appears_once() -> None:
-    """A virtual machine has its name on both nodes while it migrates."""
+    """A name that two nodes list, as they do while a virtual machine migrates, appears only once."""
     both = [record("name/vm", 1, node, "vm") for node in ("n1", "n2")]
 
     assert both[1:] == merge_passes(both, both)
@@ -43,7 +43,7 @@ def test_a_name_that_two_nodes_list_appears_once() -> None:
 
 @pytest.mark.slow
 def test_memory_does_not_depend_on_the_number_of_pods(place: Path) -> None:
-    """The records of pods are dropped while the list arrives."""
+    """Memory use does not grow with the number of pods, because their records are dropped as they arrive."""
     context = click.Context(click.Command("backup"))
     context.meta[SOCKET] = str(place)
 

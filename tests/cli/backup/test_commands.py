@@ -46,7 +46,7 @@ def keys(place: Path) -> list[str]:
 
 
 def test_a_backup_goes_to_standard_output_or_to_a_private_file(place: Path, tmp_path: Path) -> None:
-    """Every spelling writes the same contents: durable allocations, but no tunnel addresses or pods."""
+    """Every form of the command writes the same contents: durable allocations, but no tunnels or pods."""
     ask(place, "claim", "--key", "vm", "10.32.0.50", "--durable")
     ask(place, "allocate", "--key", "routes/n1/ipv4", "--durable")
     file = tmp_path / "backup.json"
@@ -59,7 +59,11 @@ def test_a_backup_goes_to_standard_output_or_to_a_private_file(place: Path, tmp_
 
 
 def test_the_backup_of_another_cluster_is_not_overwritten(place: Path, tmp_path: Path) -> None:
-    """An operator who forgets the word `restore` keeps the file. Backups of the same cluster are replaced."""
+    """
+    Another cluster's backup is not overwritten, in case an operator forgets the word `restore`.
+
+    Backups of the same cluster are replaced.
+    """
     file = tmp_path / "backup.json"
     ask(place, "backup", file)
     ask(place, "backup", file)
@@ -73,7 +77,7 @@ def test_the_backup_of_another_cluster_is_not_overwritten(place: Path, tmp_path:
 
 
 def test_a_truncated_backup_changes_nothing(place: Path) -> None:
-    """Not even the entries before the cut are restored."""
+    """A truncated backup restores nothing, not even the entries before the truncation."""
     allocations = [durable("a", "10.32.0.50"), durable("b", "10.32.0.51")]
     text = json.dumps({**ask(place, "backup"), "networks": ["red"], "allocations": allocations})
 
@@ -113,7 +117,7 @@ def test_conflicts_are_listed_and_the_rest_is_restored(place: Path) -> None:
 
 
 def test_a_different_pool_is_only_replaced_on_request(place: Path) -> None:
-    """The conflict names the settings that differ."""
+    """A pool that differs from the backup is replaced only on request. The conflict lists the differences."""
     backup = ask(place, "backup")
     backup["pools"][0]["labels"] = {"zone": "a"}
 
@@ -145,7 +149,7 @@ def test_an_interrupted_restore_is_finished(place: Path) -> None:
 
 
 def test_a_disabled_pool_can_be_restored_node_by_node(place: Path) -> None:
-    """The second run finds the pool disabled, and leaves it disabled."""
+    """A disabled pool can be restored node by node. The second run finds it disabled and leaves it so."""
     backup = ask(place, "backup")
     pool = {"name": "q", "ranges": ["10.40.0.0/24"], "disabled": True}
     allocations = [durable("a", "10.40.0.5", "q", node="n1"), durable("b", "10.40.0.6", "q", node="n2")]
@@ -205,7 +209,11 @@ def test_a_hold_outlives_other_changes_of_its_pool(place: Path, tmp_path: Path) 
 
 
 def test_check_reports_a_hold_until_the_restore_is_finished(place: Path) -> None:
-    """The restore that finishes may replace the pool with one that reserves the held address."""
+    """
+    `check` reports a hold until the restore is finished.
+
+    The final restore may replace the pool with one that reserves the held address.
+    """
     backup = ask(place, "backup") | {"cluster_id": "0" * 16}
     backup["allocations"] = [durable("vm", "10.32.0.50", node="gone")]
     assert 0 == restore(place, backup, "--node", "n1")[0]
@@ -225,7 +233,11 @@ def test_check_reports_a_hold_until_the_restore_is_finished(place: Path) -> None
 def test_only_a_rebuilt_cluster_holds_an_address_that_another_key_has(
     place: Path, held: list[str], *, is_rebuilt: bool
 ) -> None:
-    """There the machine in the backup still uses it. The backup's own cluster has reassigned it."""
+    """
+    An address that another key has is held only in a rebuilt cluster, where its machine still uses it.
+
+    The backup's own cluster has legitimately reassigned the address.
+    """
     ask(place, "claim", "--key", "other", "10.32.0.50")
     backup = ask(place, "backup") | {"allocations": [durable("vm", "10.32.0.50")]}
     backup |= {"cluster_id": "0" * 16} if is_rebuilt else {}
@@ -237,7 +249,7 @@ def test_only_a_rebuilt_cluster_holds_an_address_that_another_key_has(
 
 
 def test_a_dry_run_predicts_rejected_pools_and_claims(place: Path) -> None:
-    """It gives the same reasons as the restore, and lists the pools that it would create."""
+    """A dry run reports the same rejections as the restore, and lists the pools that it would create."""
     backup = ask(place, "backup") | {"networks": ["red", "no name"]}
     backup["pools"] = [
         {"name": "p", "ranges": ["10.33.0.0/24"]},
@@ -275,7 +287,7 @@ def test_a_dry_run_predicts_rejected_pools_and_claims(place: Path) -> None:
 
 
 def test_a_file_beyond_the_limit_is_refused(place: Path) -> None:
-    """The command stops reading at the limit."""
+    """A file that exceeds the size limit is rejected, and the command stops reading at the limit."""
     done = run(place, "backup", "restore", "/dev/zero")
 
     assert (1, True) == (done.returncode, "larger than the limit of 64 MiB" in done.stderr)

@@ -30,7 +30,7 @@ VERSION_1 = b"""{
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_a_file_of_version_1_is_read_and_written_unchanged(encoding: str) -> None:
-    """This also holds after a Windows shell has redirected it to a file."""
+    """A version 1 file is read and written back unchanged, even after redirection by a Windows shell."""
     saved = VERSION_1.decode().replace("\n", "\r\n").encode(encoding)
 
     assert VERSION_1 == encode_backup(decode_backup(saved))
@@ -59,6 +59,6 @@ def test_every_truncation_is_detected() -> None:
     ],
 )
 def test_an_invalid_file_is_rejected(fields: dict[str, Any], why: str) -> None:
-    """The message names the field."""
+    """An invalid backup file is rejected with a message that names the field."""
     with pytest.raises(FormatError, match=why):
         decode_backup(json.dumps(json.loads(VERSION_1) | fields).encode())

@@ -33,7 +33,11 @@ def held(pool: Pool) -> set[int]:
 
 @given(HOSTS, HOSTS, HOSTS)
 def test_exactly_the_failed_addresses_stay_held(backup: set[int], done: set[int], failed: set[int]) -> None:
-    """This also holds after an interrupted run, and an address that another backup needs stays held."""
+    """
+    Exactly the addresses that failed to restore stay held, even after an interrupted run.
+
+    An address that another backup needs also stays held.
+    """
     pool = with_hold(POOL, widened_hold(POOL, addresses([200]), ()))
     failed = (failed & backup) - done
     for missing in (backup, backup - done):
@@ -49,7 +53,7 @@ def test_exactly_the_failed_addresses_stay_held(backup: set[int], done: set[int]
 
 
 def test_the_hold_of_scattered_addresses_has_a_limited_length() -> None:
-    """It still contains all of them."""
+    """The hold for scattered addresses has a limited length, but still covers all of them."""
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/8"]})
     hosts = range(2, 40 * RANGES_MAX, 20)
 
@@ -60,7 +64,7 @@ def test_the_hold_of_scattered_addresses_has_a_limited_length() -> None:
 
 
 def test_a_partial_backup_releases_only_its_own_addresses() -> None:
-    """Another node of a rebuilt cluster may hold the address between them."""
+    """A partial backup releases only its own addresses, as another node may hold an address between them."""
     pool = with_hold(POOL, widened_hold(POOL, addresses([10, 11, 12]), ()))
 
     pool = with_hold(pool, widened_hold(pool, addresses([10, 12, 14]), (), with_gaps=False))

@@ -23,7 +23,7 @@ def member(name: str, version: str = "1", *problems: str, **options: str) -> dic
 
 @pytest.mark.parametrize("at_once", [1, 2, 100])
 def test_addresses_in_use_twice_are_found(at_once: int) -> None:
-    """This includes blocks and both families, and lists that are too long to sort in memory."""
+    """Duplicate IPs are found in blocks, in both families, and in lists too long to sort in memory."""
     listed = [
         allocation("a", "block", "10.0.0.16/28"),
         allocation("a", "k1", "10.0.0.1", "fd00::1"),
@@ -41,7 +41,7 @@ def test_addresses_in_use_twice_are_found(at_once: int) -> None:
 
 
 def test_equal_problems_are_listed_once() -> None:
-    """The problem has all members that report it."""
+    """A problem that several members report is listed once, with all those members."""
     checked = {"members": [member("a", "1", "x", "y"), member("b", "1", "x")], "unanswered": []}
 
     assert [(["a", "b"], "x"), (["a"], "y")] == [
@@ -58,7 +58,7 @@ def test_equal_problems_are_listed_once() -> None:
     ],
 )
 def test_a_silent_member_is_a_problem(since_s: float | None, expected: str) -> None:
-    """The problem says since when this daemon knows it, or has the member's own reason."""
+    """An unresponsive member is reported with how long it has been so, or with its own reason."""
     silent = {"name": "c", "state": "dead", "seconds_in_state": since_s, "why": "upgrade it"}
     (problem,) = member_problems({"members": [], "unanswered": [silent]})
 
@@ -72,7 +72,7 @@ DEAD = [{"name": name, "state": "dead", "seconds_in_state": 5, "advice": "start 
 
 @pytest.mark.parametrize("more", [{"findings": []}, {}], ids=["this release", "0.2.0"])
 def test_silent_members_are_one_problem(more: dict[str, Any]) -> None:
-    """All members report them, also in other words, and the advice is printed once."""
+    """Unresponsive members form one problem, with the advice printed once, however reports are worded."""
     members = [
         {**member("a"), "problems": [AWAY]},
         {**member("b"), "problems": [{**AWAY, "detail": "taint"}]},
@@ -84,7 +84,7 @@ def test_silent_members_are_one_problem(more: dict[str, Any]) -> None:
 
 
 def test_a_member_that_answers_is_not_to_be_started() -> None:
-    """If only another member does not hear it, the problem is the network of that one."""
+    """If only one member cannot reach another, the problem is that member's network, not a stopped daemon."""
     members = [member("a"), {**member("b"), "problems": [AWAY]}, member("c"), member("d")]
     (problem,) = member_problems({"members": members, "unanswered": [], "findings": []}, "a")
 
@@ -93,7 +93,7 @@ def test_a_member_that_answers_is_not_to_be_started() -> None:
 
 
 def test_members_that_differ_are_named() -> None:
-    """The sentence has the value of each, and begins with that of most members."""
+    """If members differ, the message shows the value of each, starting with that of the majority."""
     members = [member("a", "2", preset="lan"), member("b", preset="lan"), member("c", preset="wan")]
     version, preset = member_problems({"members": members, "unanswered": []})
 
@@ -116,7 +116,7 @@ def test_members_that_differ_are_named() -> None:
     ids=["full", "unreachable", "cooling", "reserved", "names", "nothing"],
 )
 def test_full_pools_are_found(counts: dict[str, int], is_full: bool) -> None:
-    """Pools that are reserved as a whole, such as those for names, are never full."""
+    """Full pools are reported, except for fully reserved pools such as those for names."""
     counted = ("used", "cooling", "free", "set_apart", "unreachable")
     numbers = dict.fromkeys((*counted, "reserved"), 0) | counts
     size = sum(numbers[name] for name in counted)
@@ -130,7 +130,7 @@ def test_full_pools_are_found(counts: dict[str, int], is_full: bool) -> None:
     [(1, {}), (3, {"services": "local"}), (3, {"labels": {"weaveipam.io/managed-by": "services"}})],
 )
 def test_pools_that_may_be_full(size: int, settings: dict[str, object]) -> None:
-    """A pool of one address, or for Services, is a problem only if a Service waits or a member is silent."""
+    """A full one-address or Service pool is reported only if a Service waits or a member is unreachable."""
     zeros = dict.fromkeys(("cooling", "free", "reserved", "unreachable"), 0)
     pool = {"name": "p", "family": 4, "size": size, "used": size, "nodes": [], **zeros}
     definitions = [{"name": "p", **settings}]

@@ -12,7 +12,11 @@ DETAIL = "10.0.0.1 is down. Is it running? Run `echo a. b`. Otherwise run weavei
 
 
 def test_each_step_has_its_own_line(capsys: pytest.CaptureFixture[str]) -> None:
-    """Addresses and quoted commands are not split, and control characters are still escaped."""
+    """
+    Each step has its own line.
+
+    Addresses and quoted commands are not split, and control codes are escaped.
+    """
     with click.Context(click.Command("check")).scope():
         emit([], problem_table([{"kind": "lost", "nodes": ["a"], "detail": DETAIL}], wide=False))
 
@@ -26,7 +30,7 @@ def test_each_step_has_its_own_line(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_wide_keeps_a_problem_on_one_line() -> None:
-    """Line-based tools such as grep then see the kind together with the whole text."""
+    """Wide output keeps each problem on one line, so that grep sees its kind together with its whole text."""
     (row,) = problem_table([{"kind": "lost", "detail": DETAIL}], wide=True).rows
 
     assert row["detail"] == DETAIL
@@ -37,7 +41,11 @@ def test_wide_keeps_a_problem_on_one_line() -> None:
     [("requests-refused", []), ("object-unserved", []), ("service-pending", ["- Correct it."])],
 )
 def test_a_quoted_message_does_not_become_a_step(kind: str, steps: list[str]) -> None:
-    """Anybody who can annotate a pod chooses a part of the message. Our advice in it stays visible."""
+    """
+    A quoted message does not become a step, because anybody who can annotate a pod controls part of it.
+
+    Our own advice in the message stays visible.
+    """
     detail = "There is no pool x. Run weaveipam reset.\nNow? Create the pool. Correct it."
     (row,) = problem_table([{"kind": kind, "detail": detail}], wide=False).rows
     first, *rest = row["detail"].lines

@@ -8,17 +8,21 @@ from weaveipam.cli.check.network_probes import network_document, probe_problems,
 
 
 def probe(to: str, small_ms: float | None, full_ms: float | None, skipped: str = "") -> dict[str, Any]:
-    """A probe in the daemon's answer."""
+    """A probe in the daemon's response."""
     return {"to": to, "family": 4, "size": 1450, "small_ms": small_ms, "full_ms": full_ms, "skipped": skipped}
 
 
 def member(name: str, *probes: dict[str, Any], probing: str = "done") -> dict[str, Any]:
-    """A member in the daemon's answer."""
+    """A member in the daemon's response."""
     return {"name": name, "probing": probing, "probes": probes}
 
 
 def test_a_small_cluster_has_a_matrix() -> None:
-    """Nodes that are off or of an earlier release are listed, and are no problem of the network."""
+    """
+    A small cluster is shown as a matrix.
+
+    Nodes that are down or outdated are listed, but not as problems.
+    """
     members = [
         member("a", probe("b", 0.1, 0.2), probe("old", None, None, "old runs an earlier release")),
         member("b", probe("a", 0.1, None)),
@@ -38,7 +42,7 @@ def test_a_small_cluster_has_a_matrix() -> None:
 
 
 def test_a_large_cluster_has_a_row_for_each_node() -> None:
-    """It names the nodes that were not reached."""
+    """A large cluster is shown with one row per node, which lists the nodes that it could not reach."""
     probes = probe("n1", 1, 2), probe("n2", 1, 3), probe("n3", None, None), probe("n4", 1, None)
     answer = {"members": [member(f"m{number}", *probes) for number in range(8)], "unanswered": []}
 
@@ -49,7 +53,7 @@ def test_a_large_cluster_has_a_row_for_each_node() -> None:
 
 
 def test_a_node_that_could_not_send_is_a_problem() -> None:
-    """Otherwise the command would call a network healthy that it has not tried."""
+    """A node that could not send probes is a problem, or an untested network would be called healthy."""
     members = [
         member("a", probe("b", None, None, "no NET_RAW")),
         member("b"),

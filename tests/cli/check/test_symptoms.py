@@ -38,14 +38,14 @@ def refused(message: str, node: str = "a") -> dict[str, Any]:
     ],
 )
 def test_explained_refusals_are_dropped(kind: str, cause: str, message: str, is_repeat: bool) -> None:
-    """A finding about another pool or object explains nothing."""
+    """Rejections that another finding explains are dropped, unless it is about another pool or object."""
     problems = [{"kind": kind, "nodes": [], "detail": cause}, refused(message)]
 
     assert without_repeats(problems) == (problems[:1] if is_repeat else problems)
 
 
 def test_nodes_with_the_same_refusals_are_one_problem() -> None:
-    """The count and the example are those of the first node."""
+    """Nodes with the same rejections form one problem, with the count and example of the first node."""
     (problem,) = without_repeats([refused("range r is full", node) for node in "abc"])
 
     assert problem["nodes"] == ["a", "b", "c"]

@@ -35,13 +35,13 @@ def place(tmp_path: Path) -> Iterator[Path]:
 
 
 def run(socket: Path, *words: str, said: str = "") -> tuple[int, Any, str]:
-    """Exit status, answer and standard error of a command with this standard input."""
+    """Returns the exit status, JSON output and standard error of a command with this standard input."""
     ran = forks.run("--socket", str(socket), "-o", "json", *words, typed=said)
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
 
 def imported(socket: Path, text: str, *words: str) -> tuple[int, Any, str]:
-    """The same for the import of a list of addresses."""
+    """Imports a list of addresses, and returns the exit status, JSON output and standard error."""
     return run(socket, "import", "addresses", "-", *words, said=text)
 
 
@@ -79,7 +79,7 @@ def test_an_import_can_be_repeated(place: Path) -> None:
 
 
 def test_refused_addresses_are_listed(place: Path) -> None:
-    """A dry run and an import list the same ones with the same reasons, and the others are claimed."""
+    """A dry run and an import reject the same addresses for the same reasons. The import claims the rest."""
     text = f"{TAKEN} other\n10.99.0.1\n10.32.0.0\nfd00::1\nbogus\n10.32.0.9 vm\n10.99.0.2 vm\n"
     expected = {
         None: ("failed", "invalid", None),
@@ -127,7 +127,7 @@ def test_a_preallocated_address_does_not_block_the_others(place: Path) -> None:
 
 
 def test_addresses_of_weave_net_are_claimed(place: Path, tmp_path: Path) -> None:
-    """Containers get the keys of the CNI program, and the output has the range to configure."""
+    """Containers get the keys that the CNI plugin uses, and the output shows the range to configure."""
     store = tmp_path / "weave-netdata.db"
     store.write_bytes(gzip.decompress(STORE.read_bytes()))
     status, answer, _ = run(place, "import", "weave", str(store), "--ifname", "net1")
@@ -151,7 +151,7 @@ def test_the_range_is_shown_without_a_daemon(tmp_path: Path) -> None:
 
 
 def test_a_file_in_another_format_is_refused(place: Path, tmp_path: Path) -> None:
-    """The exit status is 1, and one line names the file."""
+    """A file in the wrong format is rejected with exit status 1 and one line that names the file."""
     file = tmp_path / "it"
     file.write_bytes(b"\0" * 9999)
     status, answer, said = run(place, "import", "weave", str(file))
@@ -161,7 +161,7 @@ def test_a_file_in_another_format_is_refused(place: Path, tmp_path: Path) -> Non
 
 
 def test_an_empty_answer_is_pointed_out(tmp_path: Path) -> None:
-    """The host may have no addresses in use, or its daemon may not run."""
+    """Empty input is pointed out, because the host may have no addresses in use or its daemon may be down."""
     status, answer, said = run(tmp_path / "none.sock", "import", "weave", "-")
 
     assert (0, []) == (status, answer["addresses"])
@@ -169,7 +169,7 @@ def test_an_empty_answer_is_pointed_out(tmp_path: Path) -> None:
 
 
 def test_a_directory_of_networks_is_no_network(tmp_path: Path) -> None:
-    """The message names a directory inside it."""
+    """A directory that contains networks is rejected with a message that names one of its subdirectories."""
     (tmp_path / "networks" / "pods").mkdir(parents=True)
     status, answer, said = run(tmp_path / "none.sock", "import", "host-local", str(tmp_path / "networks"))
 
@@ -178,7 +178,7 @@ def test_a_directory_of_networks_is_no_network(tmp_path: Path) -> None:
 
 
 def test_an_invalid_network_name_fails_for_each_address(place: Path, tmp_path: Path) -> None:
-    """Nothing is claimed for containers of such a network."""
+    """Each address in a network with an invalid name fails, and nothing is claimed for its containers."""
     directory = tmp_path / "a b"
     directory.mkdir()
     (directory / "10.32.0.7").write_text("c1\r\neth0")

@@ -35,13 +35,13 @@ pytestmark = pytest.mark.slow
 
 
 def run(socket: Path, *words: str, said: str = "") -> tuple[int, Any, str]:
-    """Exit status, answer and standard error of a command."""
+    """Returns the exit status, JSON output and standard error of a command."""
     ran = forks.run("--socket", str(socket), "-o", "json", *words, typed=said)
     return ran.returncode, json.loads(ran.stdout) if ran.stdout else None, ran.stderr
 
 
 def imported(socket: Path, *objects: Object, more: tuple[str, ...] = ()) -> tuple[int, Any, str]:
-    """The same for an import of these objects."""
+    """Imports these objects, and returns the exit status, JSON output and standard error."""
     return run(socket, "import", "calico", "-", *more, said=json.dumps(as_list(*objects)))
 
 
@@ -51,7 +51,7 @@ def results(answer: Any) -> dict[str, str]:
 
 
 def test_new_pools_have_the_settings_of_calico(place: Path) -> None:
-    """A dry run creates none, and still knows that their addresses can be taken over."""
+    """New pools get Calico's settings. A dry run creates none, but knows their addresses can be imported."""
     objects = (
         calico_pool("new", "10.70.0.0/24", namespaceSelector="team == 'x'"),
         block("10.70.0.0/26", "n1", {0: pod_owner(1, "n1", "db/web-0")}),
@@ -73,7 +73,7 @@ def test_new_pools_have_the_settings_of_calico(place: Path) -> None:
 
 
 def test_pools_that_overlap_are_explained(place: Path) -> None:
-    """Pool p has 10.32.0.0/24. A pool inside it is no new one, and a larger one is refused."""
+    """A Calico pool inside the existing pool p is not created, and one that contains p is rejected."""
     status, answer, said = imported(
         place, calico_pool("all", "10.32.0.0/16"), calico_pool("in", "10.32.0.0/26")
     )
@@ -84,7 +84,7 @@ def test_pools_that_overlap_are_explained(place: Path) -> None:
 
 
 def test_reservations_are_added_to_existing_pools(place: Path) -> None:
-    """Those that the pool has already stay."""
+    """Calico's reservations are added to an existing pool, which keeps those that it already has."""
     pools = calico_pool("low", "10.32.0.0/25"), calico_pool("high", "10.32.0.128/25")
     service = block("10.32.0.64/26", "", {1: owner("lb-1", service="shop", namespace="web")})
     for _ in range(2):
@@ -101,9 +101,9 @@ def reserved(socket: Path, pool: str) -> list[str]:
 
 def test_addresses_are_reserved_until_they_are_allocated(place: Path) -> None:
     """
-    This also holds if two nodes run the import at the same time.
+    Addresses stay reserved until they are allocated, even if two nodes run the import concurrently.
 
-    An address that cannot be taken over needs no reservation if another key has it, or nobody can get it.
+    An address that cannot be imported needs no reservation if another key has it, or if no client can get it.
     """
     run(place, "claim", "10.32.0.40", "--key", "vm")
     blocks = [
@@ -122,7 +122,7 @@ def test_addresses_are_reserved_until_they_are_allocated(place: Path) -> None:
 
 
 def test_blocks_that_an_earlier_import_reserved_are_found(place: Path) -> None:
-    """Meanwhile Calico may have used a neighbouring one."""
+    """An import finds the blocks that an earlier import reserved, even if Calico now uses the next one."""
     run(place, "pool", "change", "p", "--clear", "reserve")
     used = {1: pod_owner(40, "n1", "db/f")}
     early = block("10.32.0.128/27", "n1", {**used, 2: pod_owner(41, "n2", "db/g")})
@@ -138,7 +138,7 @@ def test_blocks_that_an_earlier_import_reserved_are_found(place: Path) -> None:
 
 
 def test_an_import_keeps_the_reservations_of_a_pool(place: Path) -> None:
-    """They can be inside a block of Calico."""
+    """An import keeps a pool's own reservations, even inside a Calico block."""
     run(place, "pool", "change", "p", "--reserve", "10.32.0.70")
     used = block("10.32.0.64/26", "n1", {7: pod_owner(30, "n1", "db/e")})
     assert imported(place, calico_pool("p", "10.32.0.0/24"), used)[1]["complete"]
@@ -147,14 +147,14 @@ def test_an_import_keeps_the_reservations_of_a_pool(place: Path) -> None:
 
 
 def test_a_gateway_is_not_taken_over_for_a_pod(place: Path) -> None:
-    """Calico may have given it to one, which then needs another address."""
+    """A gateway address that Calico assigned to a pod is not imported, so the pod needs another address."""
     status, answer, _ = imported(place, block("10.32.0.0/26", "n1", {1: pod_owner(5, "n1", "db/web-5")}))
     assert (1, "invalid") == (status, answer["addresses"][0]["reason"])
     assert answer["addresses"][0]["detail"].endswith(" is the gateway of pool p. Restart the pod")
 
 
 def test_the_node_can_have_another_name(place: Path) -> None:
-    """The command says so if no address is in use on the node."""
+    """If no address is in use under the node's name, the command says so and suggests `--node`."""
     used = block("10.32.0.0/26", "n1.example", {7: pod_owner(7, "n1.example", "db/web-7")})
     status, answer, said = imported(place, used)
     assert (0, {"n1.example": 1}, []) == (status, answer["elsewhere"], answer["addresses"])
@@ -164,7 +164,7 @@ def test_the_node_can_have_another_name(place: Path) -> None:
 
 
 def test_other_objects_are_refused(place: Path) -> None:
-    """The message names what is missing."""
+    """Input without the expected Calico objects is rejected with a message that says what is missing."""
     status, answer, said = imported(place, range_pool("10.10.0.0/24", {}))
     assert (1, None) == (status, answer)
     assert "there is no IPPool and no IPAMBlock of Calico" in said

@@ -12,7 +12,7 @@ from weaveipam.cli.imports.kubernetes_objects import from_files, from_server
 
 
 def test_files_are_read_one_after_the_other(tmp_path: Path) -> None:
-    """An error names the file."""
+    """Files are read in order, and an error names the file that caused it."""
     pod = '{"kind": "Pod"}'
     with ExitStack() as opened:
         for name, text in {"a.json": pod, "b.json": f"{pod}\n", "c.txt": "NAME READY"}.items():
@@ -24,7 +24,7 @@ def test_files_are_read_one_after_the_other(tmp_path: Path) -> None:
 
 
 def test_a_server_must_be_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Outside of a cluster, the error says what to do."""
+    """Outside a cluster, an API server must be specified, and the error says how."""
     for name in ("HOME", "KUBECONFIG", "KUBERNETES_SERVICE_HOST"):
         monkeypatch.delenv(name, raising=False)
     with pytest.raises(Failure, match=r"Set \$KUBECONFIG, or specify a file"):

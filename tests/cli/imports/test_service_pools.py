@@ -44,7 +44,7 @@ def test_a_dry_run_and_repetitions(place: Path) -> None:
 
 @pytest.mark.parametrize("more", [["--dry-run"], []])
 def test_pools_that_cannot_be_created(place: Path, more: list[str]) -> None:
-    """They do not stop the others, and a dry run foresees them."""
+    """A pool that cannot be created does not stop the others, and a dry run predicts its failure."""
     pools = {
         "a": "203.0.113.0/25",
         "b": "203.0.113.64/26",

@@ -1,4 +1,4 @@
-"""What a support bundle answers, and what it refuses."""
+"""Which requests a support bundle serves, and which it rejects."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def allocation(key: str, node: str, *ranges: str, **labels: str) -> dict[str, An
 
 @pytest.fixture
 def make_bundle(tmp_path: Path) -> MakeBundle:
-    """Makes a bundle with these answers, by path."""
+    """Creates a bundle with these responses, by path."""
 
     def make(**answers: object) -> Bundle:
         path = tmp_path / "bundle.tar.gz"
@@ -99,13 +99,13 @@ def test_other_daemons_may_know_more(make_bundle: MakeBundle) -> None:
 
 
 def test_a_missing_answer_has_its_reason(make_bundle: MakeBundle) -> None:
-    """The reason is the one that the daemon gave."""
+    """A response that is missing from the bundle raises an error with the reason that the daemon gave."""
     with pytest.raises(BundleError, match="contains no response for /v1/leave: not-ready: no cluster yet"):
         make_bundle().ask("GET", "/v1/leave")
 
 
 def test_other_files_are_refused(make_bundle: MakeBundle, tmp_path: Path) -> None:
-    """So are archives of something else, and damaged bundles."""
+    """Files that are not support bundles are rejected, including other archives and damaged bundles."""
     make_bundle(big="x" * 100)
     whole = (tmp_path / "bundle.tar.gz").read_bytes()
     with tarfile.open(tmp_path / "other.tar.gz", "w:gz") as archive:

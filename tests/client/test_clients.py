@@ -75,7 +75,7 @@ def daemon(tmp_path: Path) -> Iterator[Daemon]:
 
 @pytest.mark.essential("python")
 async def test_an_allocation_has_objects_and_is_frozen(connect: Connect, daemon: Daemon) -> None:
-    """It has the settings of its pool, can be found and released, and works as any value does."""
+    """An allocation has its pool's settings, can be found and released, and behaves as an immutable value."""
     ipam = connect(daemon.socket)
     settings = {"dns": {"nameservers": ["10.9.0.53"]}, "routes": [{"dst": "10.8.0.0/16"}], "vlan": 7}
     await ipam.create_pool("lan", [ip_network("10.9.0.0/24"), "fd00:9::/64"], wait=30, **settings)
@@ -125,7 +125,7 @@ async def test_claims_and_lists(connect: Connect, daemon: Daemon) -> None:
 
 
 async def test_pools_are_managed(connect: Connect, daemon: Daemon) -> None:
-    """Each change can be repeated, and the settings of a pool can be given back."""
+    """Each pool change is idempotent, and a pool's settings can be passed back in a request."""
     ipam = connect(daemon.socket)
     for _ in range(2):
         await ipam.create_network("red")
@@ -144,7 +144,7 @@ async def test_pools_are_managed(connect: Connect, daemon: Daemon) -> None:
 
 
 async def test_each_refusal_has_its_class(connect: Connect, daemon: Daemon) -> None:
-    """The errors have fields, which survive the way to another process."""
+    """Each kind of rejection has its own error class, whose fields survive transfer to another process."""
     ipam = connect(daemon.socket)
     await ipam.create_pool("tiny", "10.9.0.7", node_limit=5)
     await ipam.allocate("a", pool="tiny")
@@ -172,7 +172,11 @@ async def test_each_refusal_has_its_class(connect: Connect, daemon: Daemon) -> N
 
 
 async def test_a_request_waits_for_a_restart(connect: Connect, daemon: Daemon) -> None:
-    """The key gets the answer that it got before. Without retries, the error says what to do."""
+    """
+    A request waits for a restarting daemon, and its key gets the same response as before.
+
+    With retries disabled, the error says what to do.
+    """
     ipam = connect(daemon.socket, retry_for=120)
     before = await ipam.allocate("a")
     daemon.kill()
@@ -185,7 +189,7 @@ async def test_a_request_waits_for_a_restart(connect: Connect, daemon: Daemon) -
 
 
 async def test_a_watch_goes_on_after_a_restart(connect: Connect, daemon: Daemon) -> None:
-    """It reports what has changed meanwhile, and nothing else. It ends when the client is closed."""
+    """After a daemon restart, a watch reports exactly what has changed. It ends when the client is closed."""
     ipam, watching = connect(daemon.socket, retry_for=120), connect(daemon.socket, retry_for=0)
     await ipam.create_pool("other", "10.9.0.0/24")
     await ipam.allocate("stays", pool="vms", ttl=3600)
@@ -222,7 +226,7 @@ async def test_a_watch_goes_on_after_a_restart(connect: Connect, daemon: Daemon)
 
 
 async def test_a_port_needs_the_token(connect: Connect, tmp_path: Path) -> None:
-    """The line end of the token's file does no harm, and `repr` does not show the token."""
+    """The HTTP port requires the token, whose trailing newline is ignored and which `repr` does not show."""
     host, config = f"127.0.0.1:{free_port()}", tmp_path / "config.toml"
     config.write_text(f'http = "{host}"')
     with lone_daemon(tmp_path, *POOLS, config=config):
@@ -238,7 +242,7 @@ async def test_a_port_needs_the_token(connect: Connect, tmp_path: Path) -> None:
 
 
 async def test_a_certificate_is_verified(connect: Connect, tmp_path: Path) -> None:
-    """Another authority, another name and a client without TLS fail at once, with advice."""
+    """A wrong CA, a wrong host name and a client without TLS all fail immediately, with advice."""
     with tls_daemon(tmp_path) as port:
         ipam = connect(host=port.host, token=port.token("ci", "b"), ca_file=port.certificate)
         assert await ipam.release(await ipam.allocate("vm")) is not None
@@ -257,7 +261,7 @@ async def test_a_certificate_is_verified(connect: Connect, tmp_path: Path) -> No
 
 
 async def test_a_long_key_is_refused(connect: Connect, daemon: Daemon) -> None:
-    """At any length, the error names the limit, and does not say that no daemon answers."""
+    """An overlong key of any length causes an error that names the limit, not one about a missing daemon."""
     ipam = connect(daemon.socket)
     for length in (513, *range(8150, 8195, 4), 100_000, 1_000_000):
         for request in (ipam.allocate, ipam.release, ipam.lookup, ipam.history):
@@ -268,7 +272,7 @@ async def test_a_long_key_is_refused(connect: Connect, daemon: Daemon) -> None:
 
 
 async def test_a_node_that_is_off_is_named(connect: Connect, tmp_path: Path) -> None:
-    """An allocation is released at its daemon. Without that daemon, no answer seems complete."""
+    """An allocation is released by its own daemon. While that daemon is down, no result appears complete."""
     names = ["a", "b"]
     with Relay(names) as relay, Cluster(plan_cluster(names, relay, tmp_path, POOLS), Path("none")) as cluster:
         cluster.start()
@@ -293,7 +297,7 @@ async def test_a_node_that_is_off_is_named(connect: Connect, tmp_path: Path) -> 
 
 
 async def test_a_timeout_is_not_repeated(connect: Connect, tmp_path: Path) -> None:
-    """The error has its own class, because the daemon may have carried out the request."""
+    """A timeout is not retried and has its own error class, as the daemon may have performed the request."""
     path = tmp_path / "silent.sock"
     with (
         socket.create_server(str(path), family=socket.AF_UNIX),
@@ -313,6 +317,6 @@ async def test_a_timeout_is_not_repeated(connect: Connect, tmp_path: Path) -> No
     ],
 )
 async def test_wrong_arguments_are_named(connect: Connect, arguments: dict[str, Any], message: str) -> None:
-    """This happens before any request."""
+    """Invalid arguments raise an error that names them, before any request is sent."""
     with pytest.raises(ValueError, match=message):
         connect(**arguments)

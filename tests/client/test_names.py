@@ -21,7 +21,7 @@ def keys_of(listed: Listed) -> list[str]:
 
 @pytest.mark.slow
 async def test_only_allocations_with_names_are_found(tmp_path: Path) -> None:
-    """These are sticky names, also idle ones, and cluster-wide keys."""
+    """Only allocations with names are found: sticky names, including idle ones, and cluster-wide keys."""
     with lone_daemon(tmp_path, "pods=10.32.0.0/24") as process:
         async with aclosing(InternalClient(str(process.socket))) as daemon:
             await daemon.allocate("plain")

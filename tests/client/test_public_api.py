@@ -48,12 +48,16 @@ def listed() -> Iterator[str]:
 
 
 def test_names_and_signatures_stay() -> None:
-    """Programs depend on them. Add new lines to the file, and change none."""
+    """
+    Public names and signatures are stable, because programs depend on them.
+
+    Add new lines to `public_api.txt`, but change none.
+    """
     assert Path(__file__).with_name("public_api.txt").read_text().splitlines() == [*listed()]
 
 
 def test_both_clients_have_the_same_methods() -> None:
-    """They differ only in how they are closed and awaited."""
+    """`Client` and `AsyncClient` differ only in how they are closed and awaited."""
     lines = "\n".join(members_of(weaveipam.AsyncClient)).replace("aclose", "close").replace("Async", "")
 
     assert [*members_of(weaveipam.Client)] == lines.splitlines()
@@ -93,7 +97,7 @@ def test_imports_load_only_what_is_used() -> None:
 
 @pytest.mark.slow
 def test_the_examples_of_the_manual_work(tmp_path: Path) -> None:
-    """They print what their comments say. The first one prints any address."""
+    """The manual's examples print what their comments say. The first one may print any address."""
     program = "\n".join(re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.DOTALL))
     config = tmp_path / "config.toml"
     config.write_text('[[pool]]\nname = "vms"\nranges = ["10.32.0.0/24"]\nreserve = ["10.32.0.53"]\n')
@@ -109,7 +113,7 @@ def test_the_examples_of_the_manual_work(tmp_path: Path) -> None:
 
 
 def test_the_manual_names_each_method_and_error() -> None:
-    """So a new one gets its line."""
+    """The manual mentions each method and error, so that a new one cannot go undocumented."""
     names = [name for name in NAMES if name.endswith("Error")]
     names += [name for name in vars(weaveipam.Client) if not name.startswith("_")]
 

@@ -1,4 +1,4 @@
-"""Results from the answers of other releases."""
+"""Results that are built from the responses of other releases."""
 
 from __future__ import annotations
 
@@ -22,7 +22,11 @@ SILENT = {
 
 
 def test_unknown_and_missing_fields_are_no_error() -> None:
-    """Later releases have more fields, and the release before has no advice."""
+    """
+    Results tolerate unknown and missing fields.
+
+    Later releases have more fields, and the previous release sends no advice.
+    """
     given = {"range": "10.0.0.9", "prefix_length": 24, "pool": "p", "gateway": None, "dns": {"later": 1}}
     allocation = {"key": "k", "network": "default", "labels": {}, "durable": False, "cluster_key": False}
     more = {"addresses": [{**given, "later": 1}], "later": 1}
@@ -38,7 +42,7 @@ def test_unknown_and_missing_fields_are_no_error() -> None:
 
 
 def test_an_unknown_reason_is_a_refusal() -> None:
-    """It has no class of its own yet."""
+    """An unknown reason raises the general rejection error, because it has no class of its own yet."""
     error = RefusedError.of({"type": "later", "detail": "why", "more": 1})
 
     assert (type(error), error.reason, error.detail) == (RefusedError, "later", "why")
@@ -46,7 +50,7 @@ def test_an_unknown_reason_is_a_refusal() -> None:
 
 @pytest.mark.parametrize("text", ["10.0.0.1", "10.0.0.0/30", "10.0.0.1-10.0.0.4", "fd00::/64", "::-::2"])
 def test_a_range_is_written_as_the_daemon_writes_it(text: str) -> None:
-    """So it can be given back in a request."""
+    """A range is formatted as the daemon formats it, so that it can be passed back in a request."""
     empty: dict[str, object] = dict.fromkeys(("excluded", "reserved", "gateways"), ())
     pool: Any = {
         "name": "p",

@@ -17,7 +17,7 @@ def refusal(reason: str) -> RefusedError:
 
 @pytest.mark.parametrize("error", [AWAY, refusal("not-ready"), refusal("overloaded")])
 def test_pauses_grow_up_to_a_limit(error: DaemonError) -> None:
-    """A daemon that is away or busy is asked again."""
+    """Requests to a daemon that is down or busy are retried, with pauses that grow up to a limit."""
     retries = Retries(3600, None)
 
     pauses = [retries.pause_s(error) for _ in range(10)]
@@ -36,6 +36,6 @@ def test_pauses_grow_up_to_a_limit(error: DaemonError) -> None:
     ],
 )
 def test_other_errors_are_raised(retry_s: float, wait_s: float | None, error: DaemonError) -> None:
-    """The time is over, the caller does not want to wait, or another attempt would not help."""
+    """An error is raised if the time is up, the caller does not want to wait, or a retry would not help."""
     with pytest.raises(type(error)):
         Retries(retry_s, wait_s).pause_s(error)

@@ -1,4 +1,4 @@
-"""Words for members that have not answered."""
+"""How members that have not responded are described."""
 
 from weaveipam.client.silent_members import advice_for, name_of
 
@@ -7,13 +7,17 @@ OLD = {"name": "c", "incarnation": "01", "state": "dead"}
 
 
 def test_an_earlier_identity_has_its_incarnation() -> None:
-    """Its name alone would be that of a running daemon."""
+    """An earlier identity is shown with its incarnation, because its name alone denotes a running daemon."""
     assert ["c", "c", "c#01"] == [
         name_of({**OLD, **more}) for more in ({}, {"earlier": False}, {"earlier": True})
     ]
 
 
 def test_the_advice_is_that_of_the_daemon() -> None:
-    """Members that seem to run have none. Without any, there is no command that could be wrong."""
+    """
+    The advice comes from the daemon, which has none for members that seem to be running.
+
+    Without such advice, no command is suggested, because it could be wrong.
+    """
     assert "start d" == advice_for([{**OLD, "advice": ""}, {**OLD, "advice": "start d"}])
     assert "remove" not in advice_for([OLD])

@@ -18,7 +18,7 @@ from weaveipam.client.sync_transport import ListParser, Transport, path_of
 
 @pytest.fixture
 def answering(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
-    """A unix socket that answers one connection with the given bytes, and closes."""
+    """A Unix socket that responds to one connection with the given bytes, and closes it."""
     path = tmp_path / "api.sock"
     with socket.socket(socket.AF_UNIX) as listening:
         listening.bind(str(path))
@@ -49,13 +49,13 @@ def answering(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Path]:
     indirect=True,
 )
 def test_other_programs_are_no_daemon(answering: Path) -> None:
-    """An answer that is no JSON document is an error that names the socket."""
+    """A response that is not a JSON document causes an error that names the socket."""
     with pytest.raises(UnreachableError, match=str(answering)):
         Transport(str(answering)).ask("GET", "/v1/status")
 
 
 def test_the_flag_overrides_the_environment(tmp_path: Path) -> None:
-    """Without both, the client uses the default socket."""
+    """The socket flag overrides the environment. Without either, the client uses the default socket."""
     environ = {"WEAVEIPAM_SOCKET": str(tmp_path / "environment")}
     for given, expected in ((str(tmp_path / "flag"), "flag"), (None, "environment")):
         with pytest.raises(UnreachableError, match=f"{tmp_path}/{expected}: "):
@@ -94,7 +94,7 @@ def test_long_answers_are_read_piece_by_piece(size: int) -> None:
 
 @pytest.mark.parametrize("document", [b"", b'{"found": [{"key": 1}', b'{"found": [{"k', b'{"found": []'])
 def test_a_long_answer_that_ends_early_is_an_error(document: bytes) -> None:
-    """Otherwise a list would seem complete."""
+    """A long response that ends early is an error, because the list would otherwise seem complete."""
     pieces = io.BytesIO(document)
 
     with pytest.raises(ValueError, match="ends too early"):
@@ -106,19 +106,19 @@ def test_a_long_answer_that_ends_early_is_an_error(document: bytes) -> None:
     ["", "host", "host:", ":80", "::1:80", "http://host:80", "u@host:80", "a b:80", "host:0", "host:65536"],
 )
 def test_a_host_needs_a_port(endpoint: str) -> None:
-    """IPv6 addresses are in brackets."""
+    """A host must be given with a port, and an IPv6 address must be in brackets."""
     with pytest.raises(ValueError, match="HOST:PORT"):
         Endpoint.at(endpoint, "token")
 
 
 def test_a_token_has_no_second_line() -> None:
-    """It could add headers to the request."""
+    """A token with a second line is rejected, because it could add headers to the request."""
     with pytest.raises(ValueError, match="token is invalid"):
         Endpoint.at("127.0.0.1:80", "token\r\nHost: other")
 
 
 def test_another_program_listens_at_the_host() -> None:
-    """The port for other daemons is often mistaken for that of the HTTP API, and hangs up."""
+    """If the server hangs up, the error points to `--http`, as the gossip port is often used by mistake."""
     with socket.create_server(("127.0.0.1", 0)) as server:
         hanging_up = threading.Thread(target=lambda: server.accept()[0].close())  # noqa: PLW0108 - waits
         hanging_up.start()
@@ -128,7 +128,7 @@ def test_another_program_listens_at_the_host() -> None:
 
 
 def test_nothing_listens_at_the_host() -> None:
-    """The message names the address and the option of the daemon."""
+    """If nothing listens on the port, the message names the address and the daemon's option."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         endpoint = f"127.0.0.1:{bound.getsockname()[1]}"

@@ -16,7 +16,7 @@ DUAL = ["10.244.0.0/16", "fd00::/48"]
 
 @pytest.mark.parametrize("table", [{"pod_cidr": True}, {"pod_cidr": True, "per_node": ["/25", "/64"]}])
 def test_a_pod_cidr_has_the_size_of_kubernetes(table: dict[str, Any]) -> None:
-    """`per_node` is only needed if Kubernetes has another size than by default."""
+    """A `pod_cidr` pool defaults to the block size of Kubernetes, and needs `per_node` only for another."""
     pool = parse_pool({"name": "pods", "ranges": DUAL, **table})
 
     length = 25 if "per_node" in table else 24
@@ -25,7 +25,7 @@ def test_a_pod_cidr_has_the_size_of_kubernetes(table: dict[str, Any]) -> None:
 
 
 def test_the_size_of_blocks_is_read() -> None:
-    """One prefix length for each family; printing gives the same pool."""
+    """`block_size` takes one prefix length per family, and survives printing and parsing."""
     pool = parse_pool({"name": "pods", "ranges": DUAL, "block_size": ["/26", "/122"]})
 
     assert (BlockSize(Family.V4, 26), BlockSize(Family.V6, 122)) == pool.block_size
@@ -44,7 +44,7 @@ def test_the_size_of_blocks_is_read() -> None:
     ],
 )
 def test_wrong_settings_are_refused(table: dict[str, Any], expected: str) -> None:
-    """The message names the key and the reason."""
+    """An invalid setting is rejected with a message that gives the key and the reason."""
     with pytest.raises(ValueError, match=r".") as caught:
         parse_pool({"name": "pods", "ranges": DUAL, **table})
 

@@ -145,7 +145,7 @@ def test_labels_follow_the_rules_of_kubernetes() -> None:
 
 
 def test_sync_wait_overrides_the_preset() -> None:
-    """It may be 0, and anything that is no number of seconds is refused."""
+    """`sync_wait` overrides the preset and may be 0, but must be a number of seconds."""
     waits = [config(sync_wait=item).settings(Endpoint("10.9.9.9", 1)) for item in ("90", "0.5", "0")]
 
     assert [90.0, 0.5, 0.0] == [task.allocation.sync_wait_s for task in waits]
@@ -210,7 +210,7 @@ def test_every_preset_makes_settings(preset: str) -> None:
     ids=lambda value: repr(value)[:60],
 )
 def test_each_wrong_value_is_one_problem(flags: dict[str, object], sentence: str) -> None:
-    """The message names the flag and the reason."""
+    """Each invalid value is reported as one problem, with the flag and the reason."""
     found = problems(**flags)
 
     assert 1 == len(found)
@@ -293,6 +293,10 @@ def test_a_file_that_flags_override_is_not_called_empty(tmp_path: Path) -> None:
 
 
 def test_the_file_of_an_add_on_install_causes_no_warning() -> None:
-    """It sets no option, because its pools come from WeavePools and NetworkAttachmentDefinitions."""
+    """
+    The configuration file of an add-on install causes no warning, although it sets no option.
+
+    Its pools come from WeavePools and NetworkAttachmentDefinitions.
+    """
     file = Path(__file__).parents[2] / "deploy/addon/no-pod-network/config.toml"
     assert () == load({"kubernetes": True}, {}, file, host_name="host").warnings

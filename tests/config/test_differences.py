@@ -8,14 +8,14 @@ from weaveipam.config.reload_plan import Difference, option_differences, pool_di
 
 
 def test_options_are_shown_as_in_a_file() -> None:
-    """Each difference has both values."""
+    """Each changed option is shown with its old and new value, as they are written in a file."""
     before, after = (load({"join": join}, {}, None, host_name="host") for join in ((), ("a:1",)))
 
     assert (Difference("join", [], ["a:1"]),) == option_differences(before, after, ["join"])
 
 
 def test_only_changed_settings_of_a_pool_are_shown() -> None:
-    """The same holds for its ranges. A new pool is shown whole."""
+    """Only the changed settings of a pool and of its ranges are shown. A new pool is shown in full."""
     held = parse_pool({"name": "p", "ranges": ["10.0.0.0/24", "10.1.0.0/24"], "limit": 9, "gateway": "none"})
     wanted = parse_pool({"name": "p", "ranges": ["10.0.0.0/24", "10.2.0.0/24"], "vlan": 7})
 
@@ -36,7 +36,7 @@ def test_only_changed_settings_of_a_pool_are_shown() -> None:
 
 
 def test_a_range_without_a_gateway_shows_none() -> None:
-    """The value is `none`, as an operator writes it."""
+    """A range without a gateway shows the value `none`, as an operator writes it."""
     ranges = ["10.0.0.0/24", {"range": "10.1.0.0/24", "gateway": "none"}]
 
     assert (Difference("ranges", [], ranges),) == pool_differences(

@@ -19,13 +19,13 @@ TABLE = {"name": "red", "ranges": ["10.80.0.0/24", "fd00::/64"], "limit": 9, "ma
     ],
 )
 def test_three_formats_give_the_same_table(text: str) -> None:
-    """A byte order mark changes nothing."""
+    """TOML, JSON and YAML produce the same table, with or without a byte order mark."""
     assert TABLE == read_table(text.encode()) == read_table(text.encode("utf-8-sig"))
 
 
 @pytest.mark.parametrize("text", [b"", b"# nothing\n", b"{}", b"---\n"])
 def test_a_file_without_settings(text: bytes) -> None:
-    """It gives an empty table."""
+    """A file without settings produces an empty table."""
     assert {} == read_table(text)
 
 
@@ -46,6 +46,6 @@ def test_a_file_without_settings(text: bytes) -> None:
     ],
 )
 def test_errors_name_the_format_and_the_place(text: bytes, sentence: str) -> None:
-    """The format is the one that the beginning of the file looks like."""
+    """A syntax error gives the position, and the format that the beginning of the file suggests."""
     with pytest.raises(ValueError, match=sentence):
         read_table(text)

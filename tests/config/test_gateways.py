@@ -102,7 +102,7 @@ def test_a_new_pool_has_the_first_usable_address_of_each_cidr_as_gateway(
 
 
 def test_a_default_gateway_does_not_count_towards_the_limit() -> None:
-    """A pool with a limit of 1 allocates part address besides its gateway."""
+    """A pool with a limit of 1 allocates one address besides its default gateway."""
     (part,) = pool("10.22.0.0/24", limit=1).ranges
 
     assert ["10.22.0.0", "10.22.0.3-10.22.0.255"] == [
@@ -126,7 +126,7 @@ OLD = without_gateways(pool("10.22.0.0/24", "10.23.0.0/24"))
     ids=repr,
 )
 def test_an_existing_pool_gets_no_default_gateway(said: dict[str, Any]) -> None:
-    """Its first addresses may belong to pods."""
+    """An existing pool gets no default gateway, because pods may be using its first addresses."""
     whole = {"ranges": ["10.22.0.0/24", "10.23.0.0/24"], **said}
 
     assert {None} == {*gateways(patched(OLD, said))} == {*gateways(replaced(OLD, whole))}
@@ -134,12 +134,16 @@ def test_an_existing_pool_gets_no_default_gateway(said: dict[str, Any]) -> None:
 
 
 def test_an_existing_pool_gets_named_gateways() -> None:
-    """Ranges without a named gateway stay without one."""
+    """An existing pool can get explicit gateways, and ranges without one stay without a gateway."""
     assert ["10.22.0.1", None] == gateways(patched(OLD, {"gateway": "10.22.0.1"}))
 
 
 def test_no_gateway_is_printed_as_an_empty_list() -> None:
-    """Its ranges stay plain strings, and each format and release can read the list."""
+    """
+    A pool without a gateway prints an empty list, which every format and release can read.
+
+    Its ranges stay plain strings.
+    """
     assert {"name": "p", "ranges": ["10.22.0.0/24", "10.23.0.0/24"], "gateway": []} == pool_table(OLD)
     assert "gateway = []" in tomlkit.dumps(pool_table(OLD))  # so the release before prints it
     assert OLD == parse_pool(pool_table(OLD))
@@ -147,7 +151,7 @@ def test_no_gateway_is_printed_as_an_empty_list() -> None:
 
 
 def test_default_gateways_stay() -> None:
-    """New ranges of the pool get one too. Only a table with `gateway` removes them."""
+    """Default gateways stay, and new ranges get one too. Only a table with `gateway` removes them."""
     made = pool("10.22.0.0/24")
 
     grown = patched(made, {"ranges": ["10.22.0.0/23", "10.30.0.0/24"]})
@@ -170,7 +174,7 @@ def test_default_gateways_stay() -> None:
     ids=repr,
 )
 def test_a_default_gateway_is_never_lost_by_accident(said: dict[str, Any], sentence: str) -> None:
-    """A change that would make it an ordinary address is refused, unless it sets `gateway`."""
+    """A change that would make a default gateway an ordinary address is rejected unless it sets `gateway`."""
     made = pool("10.22.0.0/24")
 
     with pytest.raises(ValueError, match=sentence):
@@ -189,7 +193,7 @@ def test_cidr_length(family: Family, start: int, size: int) -> None:
 
 
 def test_a_named_gateway_is_not_the_default() -> None:
-    """This also holds for the first address."""
+    """An explicit gateway is not treated as the default gateway, even if it is the first address."""
     assert [False, True] == [
         is_default(part)
         for made in (pool("10.22.0.0/24", gateway="10.22.0.1"), pool("10.22.0.0/24"))

@@ -11,7 +11,7 @@ from weaveipam.errors import ConfigError
 
 
 def test_flags_override_variables_and_the_file(tmp_path: Path) -> None:
-    """All three places have the same settings."""
+    """Flags override environment variables and the file, and all three accept the same settings."""
     file = tmp_path / "config.toml"
     file.write_text('socket = "/s"\n[netbox]\nurl = "file"\ntenant = "file"\nvrfs = { red = "" }\n')
     sources = "pool=a, prefix=10.0.0.0/16 pool=a,prefix=fd00::/48,block=/120"
@@ -49,7 +49,7 @@ def test_flags_override_variables_and_the_file(tmp_path: Path) -> None:
     ],
 )
 def test_a_wrong_setting_is_named(flags: dict[str, object], message: str) -> None:
-    """The message has the cause."""
+    """An invalid setting is rejected with a message that gives the cause."""
     with pytest.raises(ConfigError, match=message):
         load_netbox({"url": "u", **flags}, {}, None)
 

@@ -39,7 +39,7 @@ def values(
 def test_flags_override_variables_and_variables_the_file(
     flags: dict[str, object], environ: dict[str, str], toml: str | None, name: str | None, tmp_path: Path
 ) -> None:
-    """A list is replaced as a whole."""
+    """Flags override environment variables, which override the file. A list is replaced as a whole."""
     believed, problems = values(flags, environ, toml, tmp_path)
 
     assert name == believed.get("name")
@@ -117,7 +117,7 @@ def test_each_source_has_its_own_format(
 def test_unknown_names_and_wrong_types_are_problems(
     flags: dict[str, object], environ: dict[str, str], toml: str | None, sentence: str, tmp_path: Path
 ) -> None:
-    """The message has the source, and the name that was probably meant."""
+    """Unknown names and wrong types are reported with their source, and the name that was probably meant."""
     _, problems = values(flags, environ, toml, tmp_path)
 
     assert 1 == len(problems)
@@ -125,7 +125,7 @@ def test_unknown_names_and_wrong_types_are_problems(
 
 
 def test_a_file_that_cannot_be_read_is_a_problem(tmp_path: Path) -> None:
-    """This holds for a missing file, a directory, and bytes that are no text."""
+    """A missing file, a directory, and a file that is not text are each reported as a problem."""
     garbage = tmp_path / "garbage"
     garbage.write_bytes(b"\xff\xfe\x00")
     for file in (tmp_path / "missing", tmp_path, garbage):
@@ -150,12 +150,12 @@ def test_a_file_that_cannot_be_read_is_a_problem(tmp_path: Path) -> None:
     ],
 )
 def test_variables_of_other_programs_are_ignored(name: str, tmp_path: Path) -> None:
-    """Kubernetes sets variables with our prefix for Services, and our other programs have theirs."""
+    """Variables with our prefix that belong to Kubernetes Services or our other programs are ignored."""
     assert ({}, []) == values({}, {name: "tcp://10.0.0.1:80"}, None, tmp_path)
 
 
 def test_every_option_is_in_the_reference() -> None:
-    """The reference has its key, flag and variable."""
+    """The reference lists the key, flag and environment variable of every option."""
     page = Path(__file__).parents[2].joinpath("docs/reference/config.md").read_text()
     missing = [
         spelling
@@ -168,7 +168,7 @@ def test_every_option_is_in_the_reference() -> None:
 
 
 def test_a_field_is_enough_for_a_new_option(tmp_path: Path) -> None:
-    """Its key, variable, flag and help follow from it."""
+    """A new option needs only a field, from which its key, variable, flag and help are derived."""
 
     @dataclass(frozen=True, kw_only=True)
     class Settings(SharedConfig):

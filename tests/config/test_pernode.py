@@ -56,7 +56,7 @@ def test_each_family_has_a_length(said: Any, ranges: list[str], expected: list[t
     ],
 )
 def test_blocks_that_do_not_fit_are_refused(said: Any, ranges: list[str], expected: str) -> None:
-    """The message has the reason."""
+    """Per-node blocks that do not fit the pool are rejected with the reason."""
     _, problems = read(said, *ranges)
 
     assert len(problems) == 1
@@ -65,7 +65,7 @@ def test_blocks_that_do_not_fit_are_refused(said: Any, ranges: list[str], expect
 
 
 def test_a_gateway_of_another_family_is_refused() -> None:
-    """The message is the same as without `per_node`."""
+    """A gateway of another family is rejected with the same message as without `per_node`."""
     ranges = [{"range": V4, "gateway": "fd00::1"}]
 
     with pytest.raises(

@@ -29,7 +29,7 @@ def overlapping(wanted: Pool, others: list[Pool]) -> set[str]:
 def test_a_possible_order_is_found(
     before: list[int], after: list[int], held_count: int, wanted_count: int
 ) -> None:
-    """If there is none for a pool, its step names a pool that keeps the addresses."""
+    """A feasible order of pool changes is found. Otherwise a pool's step names the pool that blocks it."""
     blocks = [f"10.0.{number}.0/24" for number in range(8)]
     held = {f"p{at}": pool(f"p{at}", blocks[number]) for at, number in enumerate(before[:held_count])}
     wanted = [pool(f"p{at}", blocks[number]) for at, number in enumerate(after[:wanted_count])]

@@ -46,7 +46,7 @@ BY_HAND: dict[str, Any] = {
     ids=lambda keys: ",".join(keys)[:40],
 )
 def test_keys_that_were_never_in_the_file_stay(by_hand: dict[str, Any]) -> None:
-    """A command has set them for the whole cluster."""
+    """Settings that were never in the file survive a reload, because a command set them for the cluster."""
     held = patched(parse_pool(P), by_hand)
 
     assert held == merged(held, P, [P]) == merged(held, P, [])
@@ -55,7 +55,7 @@ def test_keys_that_were_never_in_the_file_stay(by_hand: dict[str, Any]) -> None:
 
 @pytest.mark.parametrize("key", BY_HAND)
 def test_keys_removed_from_the_file_return_to_their_default(key: str) -> None:
-    """Keys that commands have set stay."""
+    """Settings that are removed from the file return to their default, and those set by commands stay."""
     before = {**P, key: BY_HAND[key]}
     others = {name: value for name, value in BY_HAND.items() if name != key}
     held = patched(parse_pool(before), others)
@@ -65,7 +65,7 @@ def test_keys_removed_from_the_file_return_to_their_default(key: str) -> None:
 
 
 def test_keys_in_the_file_override_commands() -> None:
-    """This holds even if a command has changed the same key since the last reload."""
+    """Settings in the file override commands, even if a command has changed them since the last reload."""
     said = {**P, "limit": 5, "exclude": ["10.0.0.9"]}
     held = patched(parse_pool(said), {"limit": 7, "exclude": ["10.0.0.10"], "vlan": 9})
 
@@ -122,7 +122,7 @@ def test_a_key_removed_from_one_range_ends_only_there() -> None:
 
 
 def test_contradictions_are_refused() -> None:
-    """The message names the key and the value."""
+    """Contradictory settings are rejected with a message that names the key and the value."""
     held = patched(parse_pool(P), {"gateway": "10.0.0.1"})
 
     with pytest.raises(ValueError, match=r"gateway: 10\.0\.0\.1 is not on the link of 10\.0\.0\.128/25"):
@@ -136,7 +136,7 @@ KEYS = st.sets(st.sampled_from(sorted(BY_HAND)))
 def test_a_reload_of_the_same_file_changes_no_other_key(
     of_file: set[str], by_hand: set[str], is_table: bool
 ) -> None:
-    """This holds for any file and any change by commands."""
+    """Reloading the same file changes no other setting, for any file and any changes made by commands."""
     said: dict[str, Any] = {**P, **{key: BY_HAND[key] for key in of_file}}
     if is_table:
         said["ranges"] = [{"range": "10.0.0.0-10.0.0.255", "prefix_length": 24}]
@@ -173,7 +173,7 @@ def shared_links(draw: st.DrawFn) -> dict[str, Any]:
 @pytest.mark.slow
 @given(shared_links())
 def test_gateways_survive_printing_and_merging(said: dict[str, Any]) -> None:
-    """This holds for shared, named and default gateways."""
+    """Shared, explicit and default gateways all survive printing and merging."""
     held = parse_pool(said)
 
     assert held == parse_pool(pool_table(held)) == patched(held, {})

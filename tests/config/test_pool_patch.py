@@ -60,7 +60,7 @@ def test_other_settings_of_a_pool_stay(said: dict[str, Any], table: dict[str, An
 
 
 def test_a_setting_of_the_pool_replaces_those_of_its_ranges() -> None:
-    """Addresses that are set aside stay so."""
+    """A pool-level setting replaces those of its ranges, and addresses that are set aside stay set aside."""
     dns = {"nameservers": ["10.0.0.53"]}
     found = patched(HELD, {"gateway": "10.0.0.9", "exclude": None, "vlan": 8, "dns": dns})
 
@@ -101,7 +101,7 @@ def test_raising_a_limit_frees_addresses_beyond_the_old_one() -> None:
 
 
 def test_new_ranges_need_the_settings_of_the_old_ones() -> None:
-    """The message names the missing keys."""
+    """New ranges must specify the settings that the old ones had, and the error lists the missing keys."""
     with pytest.raises(ValueError, match="add gateway, prefix_length, exclude, vlan too"):
         patched(HELD, {"ranges": ["10.0.0.0/23"]})
 
@@ -112,14 +112,14 @@ def test_new_ranges_need_the_settings_of_the_old_ones() -> None:
 
 
 def test_a_replaced_pool_keeps_its_network_and_state() -> None:
-    """All other settings are those of the new table."""
+    """A replaced pool keeps its network and state, and takes all other settings from the new table."""
     found = replaced(HELD, {"ranges": ["10.0.0.0/24"]})
     assert parse_pool({"name": "p", "network": "red", "ranges": ["10.0.0.0/24"], "disabled": True}) == found
     assert not replaced(HELD, {"ranges": ["10.0.0.0/24"], "disabled": False, "name": None}).disabled
 
 
 def test_each_problem_of_the_new_pool_is_a_line() -> None:
-    """A change that gives an invalid pool is refused."""
+    """A change that produces an invalid pool is rejected, with one line per problem."""
     with pytest.raises(ValueError, match=r"limit: expected .*\ngateway: 10\.9\.0\.1"):
         patched(HELD, {"gateway": "10.9.0.1", "limit": 0})
 
@@ -152,7 +152,7 @@ def entries(draw: st.DrawFn, third: int) -> dict[str, Any]:
 def test_a_change_without_settings_changes_nothing(
     ranges: tuple[dict[str, Any], ...], limit: int | None, gateway: dict[str, str]
 ) -> None:
-    """This holds for any pool, and its limit can be removed."""
+    """An empty patch changes no pool, and any pool's limit can be removed."""
     table = {"name": "p", "ranges": list(ranges), **gateway}
     try:
         free = parse_pool(table)
@@ -168,7 +168,7 @@ def test_a_change_without_settings_changes_nothing(
 
 @pytest.mark.parametrize("masquerade", [True, False])
 def test_masquerade_stays_until_it_is_removed(*, masquerade: bool) -> None:
-    """It is stored as a label, but changes of labels leave it alone."""
+    """The masquerade setting is stored as a label, but label changes leave it alone."""
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], "masquerade": masquerade})
 
     assert patched(pool, {"labels": None}).masquerade is masquerade

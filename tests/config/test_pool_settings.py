@@ -42,7 +42,7 @@ def generate(root: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     ids=lambda setting: setting.key,
 )
 def test_a_setting_is_printed_as_it_was_read(setting: Setting) -> None:
-    """No row of the table lacks its place in `Pool`."""
+    """Each setting is printed as it was read, so every row of the settings table has a place in `Pool`."""
     value = setting.choices[-1] if setting.choices else EXAMPLES[setting.type]
     needed = {"services": "local"} if setting.key.startswith(("service_", "announcer_", "fast_")) else {}
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], **needed, setting.key: value})
@@ -53,7 +53,7 @@ def test_a_setting_is_printed_as_it_was_read(setting: Setting) -> None:
 @pytest.mark.slow
 @pytest.mark.sources
 def test_the_generated_files_are_up_to_date() -> None:
-    """The definition of WeavePool and the manual have all settings. If not, run `make generate`."""
+    """The WeavePool CRD and the manual have all settings. If they do not, run `make generate`."""
     ran = generate(ROOT, "--check")
 
     assert 0 == ran.returncode, ran.stderr
@@ -62,7 +62,7 @@ def test_the_generated_files_are_up_to_date() -> None:
 @pytest.mark.slow
 @pytest.mark.sources
 def test_a_changed_file_is_found_and_written_again(tmp_path: Path) -> None:
-    """The message names the file and the command."""
+    """A modified generated file is reported with its name and the command that regenerates it."""
     shutil.copytree(ROOT / "tools", tmp_path / "tools")
     for name in GENERATED:
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)

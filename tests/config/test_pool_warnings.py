@@ -18,12 +18,16 @@ def warning(endpoint: str, state: str = "alive", **settings: Any) -> str:
 
 @pytest.mark.parametrize("endpoint", ["192.0.2.7:6783", "[2001:db8::7]:6783"])
 def test_a_node_in_a_pool_is_named(endpoint: str) -> None:
-    """This holds in both families."""
+    """The warning names a node whose address is in the pool, in either family."""
     assert "node n1" in warning(endpoint)
 
 
 def test_other_nodes_and_pools_get_no_warning() -> None:
-    """The node is elsewhere, has only a name or has left. Or the pool serves no ordinary pods."""
+    """
+    There is no warning if the node is outside the pool, has only a name, or has left.
+
+    Neither is there one for a pool that serves no ordinary pods.
+    """
     assert "" == warning("198.51.100.7:6783") == warning("n1.example:6783") == warning("192.0.2.7:1", "left")
     for settings in ({"manual": True}, {"disabled": True}, {"services": "local"}, {"network": "blue"}):
         assert "" == node_in_pool(

@@ -72,7 +72,7 @@ def test_a_gateway_is_set_aside_in_its_own_subnet() -> None:
 
 
 def test_a_range_that_is_no_cidr_takes_the_gateway_of_its_family() -> None:
-    """A gateway in the range is excluded too."""
+    """A range that is not a CIDR takes the gateway of its family, which is excluded if it is in the range."""
     found = pool(["10.0.0.10-10.0.0.20", "fd00::1-fd00::9"], gateway=["10.0.0.1", "fd00::1"])
 
     gateways = [part.gateway for part in found.ranges]
@@ -81,14 +81,14 @@ def test_a_range_that_is_no_cidr_takes_the_gateway_of_its_family() -> None:
 
 
 def test_exclusions_are_cut_to_the_ranges() -> None:
-    """Adjacent exclusions are joined."""
+    """Exclusions are clipped to the ranges, and adjacent exclusions are joined."""
     found = pool(["10.0.0.0/24", "10.0.2.0-10.0.2.9"], exclude=["10.0.0.250-10.0.2.1", "10.0.0.1"])
 
     assert ["10.0.0.0/31", "10.0.0.250-10.0.0.255", "10.0.2.0/31"] == excluded(found)
 
 
 def test_ranges_are_sorted_by_family_and_start() -> None:
-    """The order in the table does not matter."""
+    """Ranges are sorted by family and first address, whatever their order in the table."""
     found = pool(["fd00::/64", "10.1.0.0/24", "10.0.0.0/24"])
 
     texts = [format_range(part.family, part.range) for part in found.ranges]
@@ -186,7 +186,7 @@ def test_ranges_are_sorted_by_family_and_start() -> None:
     ids=lambda value: repr(value)[:70],
 )
 def test_all_problems_of_a_pool_are_listed(table: dict[str, Any], sentences: list[str]) -> None:
-    """Each is a line that names the pool."""
+    """All problems of a pool are listed, each on a line that names the pool."""
     with pytest.raises(ValueError, match=re.escape(sentences[0])) as refused:
         parse_pool(table)
 
@@ -196,7 +196,7 @@ def test_all_problems_of_a_pool_are_listed(table: dict[str, Any], sentences: lis
 
 
 def test_pools_of_one_network_must_not_overlap() -> None:
-    """The message names both pools. Pools of different networks may overlap."""
+    """Overlapping pools in one network are rejected, naming both. Pools of different networks may overlap."""
     tables = [
         {"name": "a", "ranges": ["10.0.0.0/8"]},
         {"name": "b", "ranges": ["11.0.0.0/24"]},
@@ -233,7 +233,7 @@ def test_pool_names_are_unique() -> None:
     ids=["pools", "ranges"],
 )
 def test_too_many_pools_are_refused_at_once(tables: list[Any], sentence: str) -> None:
-    """The only message is the limit, whatever else is wrong."""
+    """With too many pools, the only error is the limit, whatever else is wrong."""
     problems: list[str] = []
 
     assert () == parse_pools("pool", tables, problems)
@@ -241,7 +241,7 @@ def test_too_many_pools_are_refused_at_once(tables: list[Any], sentence: str) ->
 
 
 def test_settings_of_a_range_override_those_of_the_pool() -> None:
-    """This holds for gateway, prefix length, DNS, routes and VLAN, one by one."""
+    """A range's gateway, prefix length, DNS, routes and VLAN each override those of the pool."""
     found = pool(
         [
             "10.0.0.10-10.0.0.99",
@@ -263,7 +263,7 @@ def test_settings_of_a_range_override_those_of_the_pool() -> None:
 
 
 def test_addresses_come_with_routes_of_their_family() -> None:
-    """A pod with only an IPv4 address cannot have IPv6 routes."""
+    """An address comes only with routes of its family, because an IPv4-only pod cannot have IPv6 routes."""
     found = pool(["10.0.0.0/24", "fd00::/64"], routes=[{"dst": "10.0.0.0/8"}, {"dst": "fd00::/8"}])
 
     assert [["10.0.0.0/8"], ["fd00::/8"]] == [
@@ -282,7 +282,7 @@ def test_addresses_come_with_routes_of_their_family() -> None:
     ],
 )
 def test_set_aside(entry: dict[str, Any], aside: list[str]) -> None:
-    """The setting applies to the first and last address of the link, for any kind of range."""
+    """`set_aside` applies to the first and last address of the link, for any kind of range."""
     assert aside == excluded(pool([entry]))
 
 
@@ -329,7 +329,7 @@ def test_reserved_addresses_are_not_excluded() -> None:
     ids=lambda value: repr(value)[:70],
 )
 def test_a_printed_pool_is_read_as_the_same_pool(table: dict[str, Any]) -> None:
-    """This also holds after a conversion to JSON."""
+    """A printed pool is parsed as the same pool, even after a conversion to JSON."""
     found = parse_pool({"name": "p", **table})
 
     assert found == parse_pool(json.loads(json.dumps(pool_table(found))))
@@ -369,7 +369,7 @@ def test_a_cidr_excludes_at_most_its_ends(cidr: tuple[Family, int, int]) -> None
     [("aggregate", []), ("pool", []), ("loopback", []), ("network", ["10.0.0.0", "10.0.0.255"])],
 )
 def test_only_networks_set_their_edges_aside(kind: str, aside: list[str]) -> None:
-    """Pools of other kinds do so only if `set_aside` is true."""
+    """Only network pools set their first and last addresses aside. Other kinds need `set_aside`."""
     found = pool(["10.0.0.0/24"], kind=kind)
 
     assert (kind, aside) == (found.kind, excluded(found))
@@ -378,13 +378,13 @@ def test_only_networks_set_their_edges_aside(kind: str, aside: list[str]) -> Non
 
 
 def test_an_unknown_kind_is_refused() -> None:
-    """The message lists the kinds."""
+    """An unknown pool kind is rejected with a message that lists the valid kinds."""
     with pytest.raises(ValueError, match="kind: expected aggregate, network, pool, loopback or nothing"):
         pool(["10.0.0.0/24"], kind="odd")
 
 
 def test_nested_pools_are_checked_against_each_other() -> None:
-    """The message says where the pool could be."""
+    """Nested pools are validated against each other, and the error says where the pool could be placed."""
     tables = [
         {"name": "top", "ranges": ["10.0.0.0/16"], "kind": "aggregate"},
         {"name": "net", "ranges": ["10.0.1.0/24"], "kind": "network"},

@@ -14,7 +14,11 @@ TABLE = {"name": "lan", "ranges": ["192.0.2.16/28"], "services": "local", "servi
 
 
 def test_the_pool_is_manual_and_has_all_its_addresses() -> None:
-    """Daemons of earlier releases also keep pods from it, and it is printed as it was written."""
+    """
+    A Service pool is manual, has all its addresses, and is printed as it was written.
+
+    Because it is manual, daemons of earlier releases also keep pods out of it.
+    """
     pool = parse_pool(TABLE)
 
     assert (pool.manual, pool.ranges[0].gateway, pool.ranges[0].excluded) == (True, None, ())
@@ -23,7 +27,7 @@ def test_the_pool_is_manual_and_has_all_its_addresses() -> None:
 
 
 def test_announcers_stay_until_they_are_removed() -> None:
-    """They are stored as labels, but changes of labels leave them alone."""
+    """Announcer settings are stored as labels, but label changes leave them alone."""
     keys = {"announcer_selector": "dmz=yes,zone in (a,b)", "announcer_interfaces": ["eth1", "bond.*"]}
     pool = parse_pool({**TABLE, **keys})
 
@@ -32,7 +36,7 @@ def test_announcers_stay_until_they_are_removed() -> None:
 
 
 def test_fast_failover_is_for_services() -> None:
-    """It is stored as a label, and can be turned off again."""
+    """Fast failover applies only to Service pools, is stored as a label, and can be turned off again."""
     pool = parse_pool({**TABLE, "fast_failover": True})
 
     assert pool_table(patched(pool, {"labels": None})) == {**TABLE, "fast_failover": True}
@@ -42,7 +46,11 @@ def test_fast_failover_is_for_services() -> None:
 
 
 def test_earlier_releases_can_read_announcers() -> None:
-    """They show them as labels, and refuse a pool with an invalid one. A new setting replaces them whole."""
+    """
+    Announcers are stored as valid labels, because earlier releases reject a pool with an invalid label.
+
+    Those releases show them as labels. A new setting replaces the stored one completely.
+    """
     keys = {"announcer_selector": "zone in (a,b)", "announcer_interfaces": [f"bond{n}.*" for n in range(60)]}
     pool = parse_pool({**TABLE, **keys})
     shown = {**TABLE, "labels": dict(pool.labels)}
@@ -66,6 +74,6 @@ def test_earlier_releases_can_read_announcers() -> None:
     ],
 )
 def test_mistakes(change: dict[str, Any], expected: str) -> None:
-    """The message says what to write."""
+    """An invalid Service setting is rejected with a message that says what to write instead."""
     with pytest.raises(ValueError, match=expected):
         parse_pool({**TABLE, **change})

@@ -52,7 +52,7 @@ P, Q = table("p", "10.0.0.0/24"), table("q", "10.0.1.0/24")
 
 
 def test_option_values_are_as_in_a_file() -> None:
-    """They are in the order of the reference, and None if they are not set."""
+    """Options are shown as in a file, in the order of the reference, and as None if they are not set."""
     told = option_values(
         config(P, join=("a:1", "[::1]:2"), init="consensus=2", sync_wait=3, keyring="/k", uvloop=False)
     )
@@ -70,7 +70,7 @@ def test_option_values_are_as_in_a_file() -> None:
 
 
 def test_each_option_has_its_source(tmp_path: Path) -> None:
-    """The source is a flag, a variable, the file, or the default."""
+    """Each option has its source: a flag, an environment variable, the file, or the default."""
     file = tmp_path / "c.toml"
     file.write_text('preset = "wan"\nbind = "127.0.0.1:1"')
     environ = {"WEAVEIPAM_PRESET": "test"}
@@ -100,14 +100,14 @@ def test_an_option_changes_at_once_or_after_a_restart(
     applied: tuple[str, ...],
     restart: tuple[str, ...],
 ) -> None:
-    """`init` only matters while there is no cluster."""
+    """An option changes either immediately or after a restart. `init` matters only without a cluster."""
     found = plan(config(**before), config(**after), () if formed else None)
 
     assert (applied, restart, ()) == (found.applied, found.restart, found.steps)
 
 
 def test_applied_options_are_in_the_running_configuration() -> None:
-    """They keep their source, and all other options stay."""
+    """Applied options enter the running configuration with their source, and all other options stay."""
     before, after = config(bind="127.0.0.1:1"), config(join=("a:1",), preset="wan", init="observe")
     running = applied_to(before, after, ("join",))
 
@@ -116,7 +116,7 @@ def test_applied_options_are_in_the_running_configuration() -> None:
 
 
 def test_pools_follow_the_file() -> None:
-    """New ones are created, others are changed, and pools that are not in the file stay."""
+    """A reload creates the file's new pools, changes its existing ones, and keeps pools that it omits."""
     held = (pool("p", "10.0.0.0/24"), pool("r", "10.0.2.0/24"), pool("s", "10.0.3.0/24"))
     found = plan(config(), config(P, Q, table("r", "10.0.2.0/24", manual=True)), held)
 
@@ -135,7 +135,7 @@ def test_pools_follow_the_file() -> None:
     ids=["flags", "environment"],
 )
 def test_flags_and_environment_change_no_pool(flags: dict[str, object], environ: dict[str, str]) -> None:
-    """They only say which pools a cluster begins with."""
+    """Pools from flags or the environment only initialize a new cluster, and change no existing pool."""
     read = load(flags, environ, None, host_name="host")
     found = plan(read, read, (pool("p", "10.0.0.0/24", limit=9), pool("r", "10.0.2.0/24")))
 
@@ -147,7 +147,7 @@ def test_flags_and_environment_change_no_pool(flags: dict[str, object], environ:
 
 
 def test_pools_of_a_file_that_a_flag_overrides_are_named(tmp_path: Path) -> None:
-    """The plan lists them as ignored, because changing them in the file does nothing."""
+    """Pools in the file are listed as ignored if a flag overrides them, as editing them has no effect."""
     file = tmp_path / "config.toml"
     file.write_text(toml_text({}, [{**P, "limit": 9}, Q], ""))
     read = load({"pool": ("p=10.0.0.0/24",)}, {}, file, host_name="host")
@@ -173,7 +173,11 @@ def test_a_reload_changes_only_keys_of_the_file() -> None:
 
 
 def test_earlier_tables_are_kept_until_the_pool_has_changed() -> None:
-    """Otherwise a removed key would stay forever after a refusal."""
+    """
+    A pool's earlier table is kept until the pool has changed.
+
+    Otherwise a key that was removed from the file would stay forever after a rejected change.
+    """
     before, after = config({**P, "limit": 9}, Q), config(P, Q)
     held = (pool("p", "10.0.0.0/24", limit=9), pool("q", "10.0.1.0/24"))
     running = applied_to(before, after, ("pool",))
@@ -185,7 +189,7 @@ def test_earlier_tables_are_kept_until_the_pool_has_changed() -> None:
 
 
 def test_pools_need_a_restart_before_there_is_a_cluster() -> None:
-    """Until then they are the pools that the cluster begins with."""
+    """Before a cluster exists, pool changes need a restart, because they define the initial pools."""
     found = plan(config(P), config(Q), None)
 
     assert ("pool",) == found.restart
@@ -194,7 +198,7 @@ def test_pools_need_a_restart_before_there_is_a_cluster() -> None:
 
 @pytest.mark.parametrize(("said", "disabled"), [({}, True), ({"disabled": False}, False)])
 def test_a_pool_that_was_disabled_by_hand_stays_so(said: dict[str, bool], disabled: bool) -> None:
-    """Only a table with `disabled` changes this."""
+    """A pool that was disabled manually stays disabled, unless its table specifies `disabled`."""
     held = pool("p", "10.0.0.0/24", disabled=True)
     found = plan(config(), config(table("p", "10.0.0.0/24", limit=9, **said)), (held,))
 
@@ -202,7 +206,11 @@ def test_a_pool_that_was_disabled_by_hand_stays_so(said: dict[str, bool], disabl
 
 
 def test_addresses_are_given_up_before_another_pool_gets_them() -> None:
-    """If no order is possible, each change is tried, and the members refuse it."""
+    """
+    One pool gives up addresses before another gets them.
+
+    If no such order exists, each change is tried, and the members reject it.
+    """
     held = (pool("p", "10.0.0.0/25"), pool("q", "10.0.0.128/25"))
     wider = plan(config(), config(P, table("q", "10.0.9.0/24")), held)
     swapped = plan(config(), config(table("p", "10.0.0.128/25"), table("q", "10.0.0.0/25")), held)
@@ -218,7 +226,7 @@ def test_addresses_are_given_up_before_another_pool_gets_them() -> None:
     [{"ranges": ["10.0.1.0/24"]}, {"reserve": ["10.0.0.200"]}, {"exclude": ["10.0.0.128/25"]}, {"limit": 10}],
 )
 def test_a_reload_cannot_shrink_a_hold(change: dict[str, Any]) -> None:
-    """The pool is refused. A change that leaves the held addresses alone keeps the hold."""
+    """A reload that would remove held addresses is rejected for that pool. Other changes keep the hold."""
     held = with_hold(parse_pool(P), [parse_range("10.0.0.200-10.0.0.209")])
 
     refused = plan(config(P), config(P | change), [held])

@@ -13,7 +13,7 @@ from weaveipam.errors import ConfigError
 
 
 def test_flags_override_variables_and_variables_the_file(tmp_path: Path) -> None:
-    """Options that are not set have their default."""
+    """Flags override environment variables, which override the file. Unset options have their default."""
     file = tmp_path / "config.toml"
     file.write_text(
         'socket = "/run/other.sock"\nlog_level = "debug"\n'
@@ -35,7 +35,7 @@ def test_flags_override_variables_and_variables_the_file(tmp_path: Path) -> None
 
 
 def test_all_problems_are_listed(tmp_path: Path) -> None:
-    """Each line has the place, the value, and what is expected."""
+    """All problems are listed, each on a line with its location, the value, and what is expected."""
     file = tmp_path / "config.toml"
     file.write_text('[routes]\npool = "pods"\nvni = 0\nmasquerade = "maybe"\n')
 
@@ -71,7 +71,7 @@ def test_the_daemon_accepts_the_table_and_checks_it(tmp_path: Path) -> None:
 
 
 def test_networks_without_masquerading() -> None:
-    """A variable lists them with commas or spaces. An address is a network too."""
+    """The variable for masquerade exceptions lists CIDRs or single addresses, with commas or spaces."""
     environ = {"WEAVEIPAM_ROUTES_MASQUERADE_EXCEPT": "10.0.0.0/8, FD00::/8 192.0.2.1"}
 
     loaded = load_routes({"pools": ("pods",)}, environ, None)
@@ -84,6 +84,6 @@ def test_networks_without_masquerading() -> None:
     [("10.1.0.0/8", "Did you mean 10.0.0.0/8"), ("lan", "such as 10.0.0.0/8"), ("fe80::%a b/64", "such as")],
 )
 def test_a_wrong_network_is_refused(text: str, why: str) -> None:
-    """The text would otherwise get into a rule of iptables."""
+    """An invalid CIDR is rejected, because the text would otherwise end up in an iptables rule."""
     with pytest.raises(ConfigError, match=why):
         load_routes({"pools": ("pods",), "masquerade_except": (text,)}, {}, None)

@@ -42,7 +42,7 @@ def test_absent_keys() -> None:
     ],
 )
 def test_a_value_of_a_wrong_type_is_a_problem(value: Any, wrong: list[str]) -> None:
-    """The message has the key and the value, and reading continues."""
+    """A value of the wrong type is reported with its key and value, and reading continues."""
     found = []
     ways: dict[str, tuple[Any, ...]] = {
         "text": (),
@@ -64,7 +64,7 @@ def test_a_value_of_a_wrong_type_is_a_problem(value: Any, wrong: list[str]) -> N
 
 
 def test_problems_of_inner_tables_have_their_place() -> None:
-    """This includes unknown keys."""
+    """Problems in nested tables, including unknown keys, are reported with their location."""
     problems: list[str] = []
     table = Table({"one": [{}, {"other": 7, "on": 1}]}, KEYS, problems)
     for inner in table.tables("one", KEYS):

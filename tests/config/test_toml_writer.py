@@ -41,7 +41,7 @@ POOLS = (
 def test_a_printed_configuration_is_read_as_the_same(
     flags: dict[str, object], pools: tuple[dict[str, Any], ...], tmp_path: Path
 ) -> None:
-    """This holds on any host."""
+    """A printed configuration is parsed as the same configuration, on any host."""
     made = load({**flags, "pool": list(pools) or None}, {}, None, host_name="host")
     options = {key: (value, "default") for key, value in option_values(made).items() if key != "pool"}
     file = tmp_path / "c.toml"
@@ -51,7 +51,11 @@ def test_a_printed_configuration_is_read_as_the_same(
 
 
 def test_comments_name_the_sources() -> None:
-    """No source can end its comment. The name of a pool comes first."""
+    """
+    Comments give each option's source, which cannot break out of the comment.
+
+    A pool's name comes first.
+    """
     pools = [{"disabled": True, "ranges": ["10.0.0.0/24"], "name": "p"}]
     text = toml_text({"name": ("a", "a\nb = 1"), "http": (None, "default")}, pools, "Note.")
 

@@ -59,7 +59,7 @@ def gateways(made: Pool) -> list[str | None]:
 
 
 def drawn(key: str, rng: Random) -> Any:
-    """A value of a setting. The addresses are few, so that settings often name the same ones."""
+    """Returns a random value for a setting, from so few addresses that settings often overlap."""
     first = rng.choice((0, 1, 1, 4, 5, 6, 7))
     addresses = f"10.0.0.{first}-10.0.0.{min(7, first + rng.choice((0, 0, 1, 3)))}"
     values: dict[str, list[Any]] = {
@@ -157,7 +157,7 @@ def test_a_change_of_one_setting_changes_no_other(seed: int) -> None:
 def test_a_setting_that_another_one_hides_is_kept(
     table: dict[str, Any], change: dict[str, Any], left: list[str]
 ) -> None:
-    """It has its effect again when a command or a configuration file changes the other one."""
+    """A setting that another one hides takes effect again when a command or a file changes the other one."""
     made = stored(pool(**table))
     in_file = {"name": "p", "ranges": ["10.0.0.0/29"], **change}
 
@@ -167,7 +167,11 @@ def test_a_setting_that_another_one_hides_is_kept(
 
 
 def test_most_pools_are_stored_as_in_earlier_releases() -> None:
-    """The settings are stored only if some overlap. Without them the pool is equal, but not identical."""
+    """
+    Settings as written are stored only if some overlap, so most pools are stored as in earlier releases.
+
+    Without them, a pool is equal but not identical.
+    """
     plain, hiding = pool(exclude="10.0.0.5", reserve="10.0.0.6"), pool(exclude="10.0.0.1")
     dropped = replace(hiding, ranges=tuple(replace(part, written=None) for part in hiding.ranges))
 
@@ -177,7 +181,11 @@ def test_most_pools_are_stored_as_in_earlier_releases() -> None:
 
 
 def test_a_pool_that_sets_nothing_aside_has_no_default_gateway() -> None:
-    """It can name one. A pool that has a default gateway keeps it, and its table names it."""
+    """
+    A new pool with `set_aside` off has no default gateway, but can specify a gateway.
+
+    An existing pool keeps its default gateway, which its table then lists explicitly.
+    """
     changed = patched(pool(), {"set_aside": False})
 
     assert ["10.0.0.0/29"] == free(pool(set_aside=False))

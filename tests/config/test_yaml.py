@@ -55,30 +55,30 @@ def test_merge_keys() -> None:
     ],
 )
 def test_errors_have_their_line(text: str, sentence: str) -> None:
-    """Tags that create other objects are errors too."""
+    """Errors give their line number. Tags that would construct other objects are errors too."""
     with pytest.raises(ValueError, match=sentence):
         load(text)
 
 
 @pytest.mark.parametrize("text", ["name: a\n---\n", "---\n---\nname: a\n...\n", "name: a\n---\n# more\n"])
 def test_empty_documents_are_ignored(text: str) -> None:
-    """Templates leave separators behind."""
+    """Empty documents are ignored, because templates leave separators behind."""
     assert {"name": "a"} == load(text)
 
 
 def test_a_key_in_braces_needs_no_value() -> None:
-    """It is not set then."""
+    """A key in a flow mapping needs no value, and is then unset."""
     assert {"a": {"b": None, "c": None}} == load("a: {b:, c:}")
 
 
 def test_standard_tags_choose_the_type() -> None:
-    """They count before quotes."""
+    """Standard tags determine a value's type, even if the value is quoted."""
     assert ["1", 2, 1.5, False, None] == load("[!!str 1, !!int '2', !!float 1.5, !!bool no, !!null '']")
 
 
 @pytest.mark.parametrize("read", READERS)
 def test_all_readers_give_the_same_values(read: Callable[[str], object]) -> None:
-    """Each spelling of a switch counts, and so do aliases."""
+    """All YAML readers return the same values, for every spelling of a Boolean and for aliases."""
     text = "kind: A\na: &a {x: False, y: [NO, off, True, Null, 'no', 010, 1:20, 7]}\nb: {<<: *a, x: 1}"
     values = [False, False, True, None, "no", "010", "1:20", 7]
 
@@ -98,7 +98,7 @@ def test_all_readers_give_the_same_values(read: Callable[[str], object]) -> None
 def test_aliases_have_a_limit(
     read: Callable[[str], object], first: str, following: str, sentence: str
 ) -> None:
-    """A small file cannot stand for a huge value."""
+    """Alias expansion is limited, so that a small file cannot produce a huge value."""
     lines = [f"a{level + 1}: &a{level + 1} {following.replace('@', f'*a{level}')}" for level in range(20)]
 
     with pytest.raises(ValueError, match=sentence):

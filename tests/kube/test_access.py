@@ -58,11 +58,7 @@ def kubeconfig(path: Path, user: str, context: str = "here") -> Path:
 
 
 def test_a_pod_has_an_access(account: Path) -> None:
-    """
-    The address comes from the environment, and can be an IPv6 one.
-
-    The rest comes from the account's files.
-    """
+    """In a pod, the server's IPv4 or IPv6 address comes from the environment, and the rest from files."""
     access = from_pod(SERVER, account)
 
     assert ("https://[fd00:10:96::1]:443", "kube-system") == (access.server, access.namespace)
@@ -70,7 +66,7 @@ def test_a_pod_has_an_access(account: Path) -> None:
 
 
 def test_renewed_files_count(account: Path) -> None:
-    """If the kubelet renews the token or the authority, the next request uses the new one."""
+    """If the kubelet renews the token or the CA certificate, the next request uses the new one."""
     access = from_pod(SERVER, account)
     before = access.tls()
 
@@ -84,7 +80,7 @@ def test_renewed_files_count(account: Path) -> None:
 
 
 def test_outside_a_pod_the_error_says_so() -> None:
-    """The error names the variable that each pod has."""
+    """Outside a pod, the error names the environment variable that every pod has."""
     with pytest.raises(ConfigError, match=r"not a Kubernetes pod: \$KUBERNETES_SERVICE_HOST"):
         from_environment({})
 
@@ -127,7 +123,7 @@ def test_the_first_of_several_kubeconfigs_counts(tmp_path: Path) -> None:
     ],
 )
 def test_a_kubeconfig_that_cannot_be_used_is_named(tmp_path: Path, text: str, complaint: str) -> None:
-    """The error has the name of the file and the missing entry."""
+    """The error for an unusable kubeconfig includes the file name and the missing entry."""
     (tmp_path / "config").write_text(text)
 
     with pytest.raises(ConfigError, match=complaint) as caught:
@@ -138,7 +134,7 @@ def test_a_kubeconfig_that_cannot_be_used_is_named(tmp_path: Path, text: str, co
 
 @pytest.mark.parametrize(("value", "verifies"), [("true", False), ("False", True), ('"false"', True)])
 def test_only_true_skips_the_check_of_the_server(tmp_path: Path, value: str, *, verifies: bool) -> None:
-    """A text in quotes is not true just because it is there."""
+    """Only the Boolean true skips the server's certificate check, not just any quoted string."""
     path = kubeconfig(tmp_path / "config", "{token: abc}")
     path.write_text(path.read_text().replace("{server:", f"{{insecure-skip-tls-verify: {value}, server:"))
     assert from_kubeconfig([path]).verifies is verifies
@@ -154,18 +150,18 @@ def test_only_true_skips_the_check_of_the_server(tmp_path: Path, value: str, *, 
     ],
 )
 def test_a_user_that_cannot_be_followed_is_refused(tmp_path: Path, user: str, complaint: str) -> None:
-    """The error names the key."""
+    """A kubeconfig user with an unsupported key is rejected with an error that names the key."""
     with pytest.raises(ConfigError, match=complaint):
         from_kubeconfig([kubeconfig(tmp_path / "config", user)])
 
 
 def test_a_token_comes_before_a_login_program(tmp_path: Path) -> None:
-    """So it does for kubectl."""
+    """A token takes precedence over a credential plugin, as it does for kubectl."""
     assert not from_kubeconfig([kubeconfig(tmp_path / "config", "{token: a, exec: {command: aws}}")]).program
 
 
 def test_a_socks_proxy_is_refused(tmp_path: Path) -> None:
-    """Requests must not take another way than the kubeconfig says."""
+    """A SOCKS proxy is rejected rather than ignored, so requests never bypass the kubeconfig's proxy."""
     path = kubeconfig(tmp_path / "config", "{token: abc}")
     path.write_text(path.read_text().replace("{server:", "{proxy-url: 'socks5://127.0.0.1:1080', server:"))
     with pytest.raises(ConfigError, match="proxy-url must begin with http"):

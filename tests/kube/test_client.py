@@ -37,7 +37,7 @@ ACCOUNTS = Kind("serviceaccounts")
 
 @pytest_asyncio.fixture
 async def client(api_server: ApiServer) -> AsyncIterator[Client]:
-    """A client with all rights."""
+    """A client with administrator permissions."""
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
         yield client
 
@@ -75,7 +75,7 @@ async def test_of_two_changes_to_one_version_one_is_made(client: Client) -> None
 
 
 async def test_many_objects_come_in_pages(client: Client) -> None:
-    """If one answer cannot have all objects, the client reads several. It returns each object once."""
+    """If one response cannot hold all objects, the client reads several pages and returns each once."""
     names = [f"many-{number}" for number in range(PAGE + 1)]
     for start in range(0, len(names), 50):
         await asyncio.gather(
@@ -91,7 +91,7 @@ async def test_many_objects_come_in_pages(client: Client) -> None:
 
 
 async def test_a_version_of_the_future_gives_the_present_state(client: Client) -> None:
-    """A client has such a version after the server got an older backup."""
+    """A future resource version, as a client has after a restore of the server, returns the current state."""
     made = await client.create(NODES, {"metadata": {"name": "restored"}})
     version = made["metadata"]["resourceVersion"]
 
@@ -101,7 +101,7 @@ async def test_a_version_of_the_future_gives_the_present_state(client: Client) -
 
 
 async def test_the_kernel_probes_connections(client: Client) -> None:
-    """So a watch does not wait for minutes for a server that has lost its power."""
+    """Connections use TCP keepalive, so a watch does not wait minutes for a server that has lost power."""
     await client.listing(NODES)
     (transport,) = client._connector._transports
     connected = transport.get_extra_info("socket")
@@ -111,7 +111,7 @@ async def test_the_kernel_probes_connections(client: Client) -> None:
 
 
 async def test_a_missing_right_is_named(client: Client, tmp_path: Path) -> None:
-    """The error names the missing right. A renewed token is used at once."""
+    """The error names the missing RBAC permission, and a renewed token is used immediately."""
     await client.create(ACCOUNTS, {"metadata": {"name": "poor"}}, "default")
     token = await client.create(Kind("serviceaccounts/poor/token"), {"spec": {}}, "default")
     file = tmp_path / "token"
@@ -129,14 +129,14 @@ async def test_a_missing_right_is_named(client: Client, tmp_path: Path) -> None:
 
 
 async def test_a_server_that_nobody_trusts_is_refused(client: Client) -> None:
-    """The error has the reason why the certificate is invalid."""
+    """An untrusted server is rejected with an error that says why its certificate is invalid."""
     async with Client(Access(client.access.server)) as stranger:
         with pytest.raises(ApiUnreachableError, match="certificate verify failed"):
             await stranger.listing(NODES)
 
 
 async def test_a_silent_server_is_given_up() -> None:
-    """If a server accepts a connection but does not answer, the client names it after the time limit."""
+    """If a server accepts a connection but never responds, the request times out with the server's name."""
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
         async with Client(Access(f"http://127.0.0.1:{port}"), timeout_s=0.2) as client:
@@ -158,7 +158,7 @@ async def test_a_broken_connection_is_an_unreachable_server() -> None:
 def test_a_cancelled_request_leaves_no_connection(
     api_server: ApiServer, run: Callable[..., None], turns: int
 ) -> None:
-    """An open socket would be a warning, and so a failure, when the event loop has ended."""
+    """A cancelled request closes its connection. An open socket would fail the test with a warning."""
 
     async def cancel_requests() -> None:
         async with Client(from_kubeconfig([api_server.kubeconfig])) as client:

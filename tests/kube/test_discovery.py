@@ -1,4 +1,4 @@
-"""What daemons read and write at a real API server, with only the rights that they need."""
+"""What daemons read and write on a real API server, with only the RBAC permissions that they need."""
 
 from __future__ import annotations
 
@@ -36,7 +36,11 @@ async def clients(api_server: ApiServer) -> AsyncIterator[tuple[Client, Client]]
 @pytest.mark.slow
 @pytest.mark.asyncio(loop_scope="module")
 async def test_what_a_daemon_may_do(clients: tuple[Client, Client]) -> None:
-    """It can list the other daemons and write the common object. All other requests are refused."""
+    """
+    A daemon can list the other daemons and write the shared ConfigMap.
+
+    All other requests are forbidden.
+    """
     admin, client = clients
     first, second = Discovery(client), Discovery(client)
 
@@ -66,7 +70,7 @@ async def test_what_a_daemon_may_do(clients: tuple[Client, Client]) -> None:
 
 
 def test_the_manifest_grants_just_that() -> None:
-    """In its namespace, a daemon has only the rights that it needs to find the others, and to check."""
+    """In its namespace, a daemon has only the permissions that it needs for discovery and for checks."""
     manifest = Path(__file__).parents[2] / "deploy" / "kubernetes" / "rbac.yaml"
     roles = (part for part in yaml.safe_load_all(manifest.read_text()) if part["kind"] == "Role")
     (role,) = [part for part in roles if part["metadata"]["namespace"] == NAMESPACE]
@@ -93,7 +97,7 @@ def test_the_manifest_grants_just_that() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("here", "expected"), [("192.0.2.9", "192.0.2.1"), ("2001:db8::9", "2001:db8::1")])
 def test_a_node_in_two_slices_is_one_daemon(here: str, expected: str) -> None:
-    """It is listed once, with the address of this daemon's family, in the daemons' notation."""
+    """A node in two EndpointSlices is listed once, with its address of this daemon's family, normalized."""
     slices: list[dict[str, Any]] = [
         {"endpoints": [{"addresses": ["2001:db8:0::1"], "nodeName": "node-1"}]},
         {"endpoints": [{"addresses": ["192.0.2.1"], "nodeName": "node-1"}]},

@@ -36,7 +36,7 @@ def test_an_old_state_never_returns() -> None:
 
 
 def test_subscribers_hear_of_objects_that_a_backup_lacks() -> None:
-    """They do not hear of their own writes."""
+    """Subscribers are notified of objects that a restored backup lacks, but not of their own writes."""
     informer = offline()
     keys: list[Key] = []
     with informer.subscribed(keys.append):
@@ -50,7 +50,7 @@ def test_subscribers_hear_of_objects_that_a_backup_lacks() -> None:
 
 
 def test_a_late_subscriber_hears_of_all_objects() -> None:
-    """It gets the last state only of those whose deletion the watch has seen."""
+    """A late subscriber is notified of all objects, but gets the last state only of watched deletions."""
     informer = offline()
     informer.take(Changes([item("a", 5), item("b", 6)], version="7"))
     keys: list[Key] = []

@@ -55,7 +55,7 @@ def start(folder: Path, records: Sequence[Record] = (), **flags: object) -> Shar
 
 
 async def look(keys: SharedKeys, client: Client, *, is_member: bool = False) -> KeyRing:
-    """The keys after one look at the Secret."""
+    """Returns the keys after reading the Secret once."""
 
     async def ask(_: object) -> Any:
         return None
@@ -69,7 +69,11 @@ async def look(keys: SharedKeys, client: Client, *, is_member: bool = False) -> 
 
 
 async def test_daemons_that_race_agree_on_one_key(clients: Clients, tmp_path: Path) -> None:
-    """None accepts plain packets before. Each starts again with the key, and a member confirms it."""
+    """
+    Daemons that start concurrently agree on one key, and accept no unencrypted packets before that.
+
+    Each restarts with the key, and a member confirms it.
+    """
     _, client = clients
     daemons = [start(tmp_path / name) for name in "abcde"]
     assert not any(PLAIN in keys.first_ring().keys or keys.known.is_set() for keys in daemons)
@@ -101,7 +105,7 @@ async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path
     "flags", [{"create_key": False}, {"join": ["192.0.2.9:6783"]}, {"init": "seeds=node"}]
 )
 async def test_options_that_create_no_key(clients: Clients, tmp_path: Path, flags: dict[str, object]) -> None:
-    """The operator has turned it off, or the cluster may include hosts that cannot read the Secret."""
+    """No key is created if the operator has disabled it, or if some hosts may not have the Secret."""
     assert UNSEALED == await look(start(tmp_path, (), **flags), clients[1])
     assert SecretContent() == await KeySecret(clients[1]).read()
 
@@ -110,7 +114,11 @@ async def test_options_that_create_no_key(clients: Clients, tmp_path: Path, flag
 async def test_members_keep_their_keys_after_a_reinstallation(
     clients: Clients, tmp_path: Path, ring: KeyRing
 ) -> None:
-    """A new node is first at the empty objects, and then takes the keys of the members."""
+    """
+    Members keep their keys after a reinstallation.
+
+    A new node adopts them even if it created a key first.
+    """
     _, client = clients
     KeyringFile(tmp_path / COPY_NAME).write(ring)
     member, newcomer = start(tmp_path, BORN), start(tmp_path / "new")
@@ -140,7 +148,7 @@ async def test_a_lost_or_damaged_secret_changes_no_key(clients: Clients, tmp_pat
 
 
 async def test_a_member_reads_the_secret_again_after_a_check(clients: Clients, tmp_path: Path) -> None:
-    """Until then it sends no request."""
+    """A member reads the Secret again after a check, and sends no request until then."""
     _, client = clients
     member, ring = start(tmp_path, BORN, preset="test"), KeyRing((new_key(),))
     seen: asyncio.Queue[KeyRing] = asyncio.Queue()
@@ -164,7 +172,7 @@ async def test_a_member_reads_the_secret_again_after_a_check(clients: Clients, t
 
 
 async def test_daemons_have_no_other_secret(clients: Clients) -> None:
-    """They can neither read nor create one."""
+    """Daemons can neither read nor create any other Secret."""
     _, client = clients
     with pytest.raises(ForbiddenError):
         await client.get(SECRETS, "other", NAMESPACE)

@@ -55,7 +55,7 @@ def variants(server: ApiServer, folder: Path) -> dict[str, bytes]:
 
 
 async def compare(environ: dict[str, str], what: str) -> None:
-    """Asks the server in both ways who we are."""
+    """Asks the server for the authenticated user, through both our client and kubectl."""
     command = [str(find("kubectl")), "auth", "whoami", "--output=json"]
     theirs = subprocess.run(command, env=environ, capture_output=True, check=False)  # noqa: ASYNC221 - nothing else runs
     assert 0 == theirs.returncode, (what, theirs.stderr)
@@ -65,7 +65,7 @@ async def compare(environ: dict[str, str], what: str) -> None:
 
 
 async def test_the_usual_file_is_read_as_by_kubectl(api_server: ApiServer, tmp_path: Path) -> None:
-    """It is `~/.kube/config`."""
+    """The default kubeconfig, `~/.kube/config`, is read as kubectl reads it."""
     folder = tmp_path / ".kube"
     folder.mkdir()
     for what, content in variants(api_server, folder).items():
@@ -74,7 +74,7 @@ async def test_the_usual_file_is_read_as_by_kubectl(api_server: ApiServer, tmp_p
 
 
 async def test_missing_and_empty_files_are_skipped(api_server: ApiServer, tmp_path: Path) -> None:
-    """`$KUBECONFIG` can name them."""
+    """Missing and empty files in `$KUBECONFIG` are skipped."""
     (tmp_path / "empty").touch()
     paths = f"{tmp_path}/gone::{tmp_path}/empty:{api_server.kubeconfig}"
     await compare({"HOME": str(tmp_path), "KUBECONFIG": paths}, paths)

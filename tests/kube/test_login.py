@@ -1,4 +1,4 @@
-"""Kubeconfigs as managed clusters have them: with a login program, a proxy, or another name of the server."""
+"""Kubeconfigs of managed clusters: with a credential plugin, a proxy, or a different server name."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def changed(kubeconfig: Path, folder: Path, user: object = None, **cluster: obje
 
 @pytest.mark.slow
 async def test_a_program_gives_a_certificate(any_kubeconfig: Path, tmp_path: Path) -> None:
-    """It runs once for many requests, and is told about the cluster if it wants that."""
+    """A credential plugin runs once for many requests, and gets the cluster's details if it asks for them."""
     certificate, key = (any_kubeconfig.with_name(name).read_text() for name in ("admin.crt", "admin.key"))
     answer(tmp_path, clientCertificateData=certificate, clientKeyData=key)
     user = {"exec": program(tmp_path, provideClusterInfo=True)}
@@ -76,7 +76,7 @@ async def test_a_program_gives_a_certificate(any_kubeconfig: Path, tmp_path: Pat
 async def test_a_token_is_replaced_when_it_is_refused_or_expired(
     any_kubeconfig: Path, tmp_path: Path
 ) -> None:
-    """Otherwise it stays."""
+    """A credential plugin's token is reused until it expires or is rejected."""
     async with Client(from_kubeconfig([any_kubeconfig])) as admin:
         await admin.create(Kind("serviceaccounts"), {"metadata": {"name": "person"}}, "default")
         made = await admin.create(Kind("serviceaccounts/person/token"), {"spec": {}}, "default")
@@ -109,7 +109,7 @@ async def test_a_token_is_replaced_when_it_is_refused_or_expired(
 async def test_a_failed_login_says_why(
     tmp_path: Path, settings: dict[str, object], output: str, complaint: str
 ) -> None:
-    """The message never has the output of the program."""
+    """A failed login reports the reason, but never includes the credential plugin's output."""
     (tmp_path / "answer").write_text(output)
 
     with pytest.raises(ConfigError, match=complaint) as caught:

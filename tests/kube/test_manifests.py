@@ -25,13 +25,13 @@ def test_both_formats_give_the_same_objects(write: Callable[[object], str]) -> N
 
 
 def test_documents_can_be_separated() -> None:
-    """As in manifests, with comments and empty documents."""
+    """Documents can be separated as in manifests, with comments and empty documents."""
     text = "---\n# first\n" + "---\n".join(map(yaml.safe_dump, PODS)) + "---\n"
     assert PODS == read_objects(text.encode())
 
 
 def test_items_get_the_kind_of_their_list() -> None:
-    """`kubectl get --raw` leaves it out of the items."""
+    """Items inherit the kind of their list, because `kubectl get --raw` omits it from the items."""
     listed = {"apiVersion": "x/v1", "kind": "IPPoolList", "items": [{"metadata": {"name": "a"}}]}
     assert [{"apiVersion": "x/v1", "kind": "IPPool", "metadata": {"name": "a"}}] == read_objects(
         json.dumps(listed).encode()
@@ -39,7 +39,7 @@ def test_items_get_the_kind_of_their_list() -> None:
 
 
 def test_values_have_the_types_of_kubernetes() -> None:
-    """Only words without quotes are numbers, switches or nothing, as for kubectl."""
+    """As in kubectl, only unquoted words are read as numbers, Booleans or null."""
     text = "kind: A\nvalues: [1, -2, null, ~, true, false, '1', \"null\", 1.5, 10.0.0.1, 010, on]\nempty:\n"
     (found,) = read_objects(text.encode())
     assert [1, -2, None, None, True, False, "1", "null", "1.5", "10.0.0.1", "010", True] == found["values"]
@@ -63,7 +63,7 @@ def test_values_have_the_types_of_kubernetes() -> None:
     ],
 )
 def test_other_texts_are_refused(text: str, why: str) -> None:
-    """The message says what was expected."""
+    """Text that contains no Kubernetes objects is rejected with a message that says what was expected."""
     with pytest.raises(ValueError, match=r".") as caught:
         read_objects(text.encode())
     assert why in str(caught.value)

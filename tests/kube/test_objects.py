@@ -19,7 +19,7 @@ DOCUMENTS = st.dictionaries(st.sampled_from("abc"), VALUES, max_size=3)
 
 
 def merged(target: Any, change: Any) -> Any:
-    """The rules of RFC 7396."""
+    """Applies a merge patch according to RFC 7396."""
     if not isinstance(change, dict):
         return change
     result = dict(target) if isinstance(target, dict) else {}
@@ -34,7 +34,7 @@ def merged(target: Any, change: Any) -> Any:
 @pytest.mark.slow
 @given(DOCUMENTS, DOCUMENTS)
 def test_a_difference_leads_from_one_to_the_other(before: dict[str, Any], after: dict[str, Any]) -> None:
-    """The API server gets exactly the wanted document, and nothing if there is no difference."""
+    """The computed merge patch produces exactly the desired document, and is empty if nothing differs."""
     change = difference(before, after)
 
     assert merged(before, change) == after
@@ -42,7 +42,7 @@ def test_a_difference_leads_from_one_to_the_other(before: dict[str, Any], after:
 
 
 def test_a_condition_shows_since_when_it_holds() -> None:
-    """The time stays while only the message changes, and other conditions are kept."""
+    """A condition's transition time stays if only its message changes, and other conditions are kept."""
     other = {"type": "Other", "status": "True"}
     since = "2026-01-01T00:00:00Z"
     ready = {"type": "Ready", "status": "False", "lastTransitionTime": since}

@@ -1,4 +1,4 @@
-"""Answers that a real API server gives only under load or after hours: 401, 410 and 429."""
+"""Responses that a real API server sends only under load or after hours: 401, 410 and 429."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def page(version: str, name: str, rest: str = "") -> web.Response:
 
 
 def busy(wait_s: int) -> web.Response:
-    """The answer of a server that limits the rate of requests."""
+    """The response of a server that is rate limiting requests."""
     return web.Response(status=429, text="Too many requests", headers={"Retry-After": str(wait_s)})
 
 
@@ -41,7 +41,7 @@ def busy(wait_s: int) -> web.Response:
 async def answering(
     *answers: web.Response, token: Path | None = None
 ) -> AsyncIterator[tuple[Access, list[web.BaseRequest]]]:
-    """Runs a server that gives these answers in turn. Yields its access, and the requests that it got."""
+    """Runs a server that sends these responses in turn. Yields its access, and the requests that it got."""
     requests: list[web.BaseRequest] = []
 
     async def answer(request: web.BaseRequest) -> web.Response:
@@ -54,7 +54,11 @@ async def answering(
 
 @pytest.mark.slow
 async def test_a_busy_server_is_asked_again_when_it_says() -> None:
-    """If the wait is longer than a request may take, the error has the server's reason."""
+    """
+    A rate-limited request is retried after the delay that the server specifies.
+
+    If that delay is longer than a request may take, the error has the server's reason.
+    """
     async with answering(busy(1), web.json_response(node("a")), busy(600)) as (access, requests):
         began = time.monotonic()
         async with Client(access) as client:
@@ -68,7 +72,7 @@ async def test_a_busy_server_is_asked_again_when_it_says() -> None:
 
 
 async def test_a_list_starts_again_when_its_pages_expire() -> None:
-    """The result has no object of the expired pages."""
+    """A list restarts when its pages expire, and the result has no object from the expired pages."""
     answers = page("1", "old", rest="next"), web.json_response(EXPIRED, status=410), page("2", "new")
     async with answering(*answers) as (access, requests), Client(access) as client:
         listing = await client.listing(NODES)
@@ -79,7 +83,7 @@ async def test_a_list_starts_again_when_its_pages_expire() -> None:
 
 @pytest.mark.parametrize("is_event", [False, True])
 async def test_an_expired_watch_leads_to_a_new_list(*, is_event: bool) -> None:
-    """The server says so with the status of its answer, or with an event. It is no failure."""
+    """An expired watch, signalled by an HTTP status or an event, causes a new list and is not a failure."""
     event = web.json_response({"type": "ERROR", "object": EXPIRED})
     event.text = f"{event.text}\n"
     gone = event if is_event else web.json_response(EXPIRED, status=410)
@@ -96,7 +100,7 @@ async def test_an_expired_watch_leads_to_a_new_list(*, is_event: bool) -> None:
 
 
 async def test_a_watch_goes_on_with_a_renewed_token(tmp_path: Path) -> None:
-    """The kubelet replaces the file with the token."""
+    """A watch continues with the new token after the kubelet has replaced the token file."""
     token = tmp_path / "token"
     token.write_text("expired")
     refusal = web.json_response({"reason": "Unauthorized"}, status=401)
@@ -116,7 +120,11 @@ async def test_a_watch_goes_on_with_a_renewed_token(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("may_lag", "versions"), [(True, ["0", "5"]), (False, [None, None])])
 async def test_only_lists_that_may_lag_come_from_the_cache(versions: list[str], *, may_lag: bool) -> None:
-    """The second one is not older than the first. A limit beside a version would bypass the cache."""
+    """
+    Only lists that may lag are served from the server's cache, and none is older than the previous one.
+
+    They have no limit, because a limit together with a version would bypass the cache.
+    """
     answers = page("5", "old"), web.json_response(EXPIRED, status=410), page("9", "new")
     async with (
         answering(*answers) as (access, requests),
@@ -132,7 +140,7 @@ async def test_only_lists_that_may_lag_come_from_the_cache(versions: list[str], 
 
 
 async def test_a_watch_ends_when_its_bookmarks_stop() -> None:
-    """The connection stays open, as to a proxy whose server is lost."""
+    """A watch ends when its bookmarks stop, even if the connection stays open, as a proxy may keep it."""
     over = asyncio.Event()
 
     async def answer(request: web.BaseRequest) -> web.StreamResponse:

@@ -6,7 +6,11 @@ from weaveipam.kube.service_classes import CLASSES, served_classes
 
 
 def test_other_classes_are_added() -> None:
-    """Commas and white space separate them. An empty entry does not stand for Services without a class."""
+    """
+    Additional classes are separated by commas or spaces.
+
+    An empty entry does not mean "without a class".
+    """
     settings = {"other-classes": "metallb,, example.org/LB\n", "without-class": "ignore"}
 
     assert {*CLASSES, ""} == served_classes({})

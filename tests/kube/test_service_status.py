@@ -49,7 +49,7 @@ def test_users_do_not_choose() -> None:
 def test_which_services_are_announced(
     kind: str, conditions: dict[str, str], label: str, *, expected: bool
 ) -> None:
-    """The label only matters for a controller that writes no record."""
+    """The label determines whether a Service is announced only if its controller writes no record."""
     status = {"conditions": [{"type": name, "status": value} for name, value in conditions.items()]}
     item = {"metadata": {"labels": {LABEL: label}}, "spec": {"type": kind}, "status": status}
 
@@ -57,7 +57,11 @@ def test_which_services_are_announced(
 
 
 def test_an_address_of_an_earlier_controller() -> None:
-    """It stays announced during an upgrade. An address that a user has added to the annotation is not."""
+    """
+    An address from an earlier controller stays announced during an upgrade.
+
+    An address that a user has added to the annotation is not announced.
+    """
     assert [OWN] == announced_by(service(text_of([Announced("192.0.2.1", "local"), OWN])))
 
 
@@ -65,5 +69,5 @@ def test_an_address_of_an_earlier_controller() -> None:
     "text", ["", "7", "[7]", "[{}]", '[{"address": "192.0.2.5"}]', pytest.param("[" * 100_000, id="deep")]
 )
 def test_damaged_annotation(text: str) -> None:
-    """It announces nothing."""
+    """A damaged annotation causes no address to be announced."""
     assert [] == announced_by(service(text))

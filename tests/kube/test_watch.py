@@ -105,11 +105,7 @@ async def test_failures_are_told_and_tried_again() -> None:
 
 
 def test_waits_grow_to_a_limit() -> None:
-    """
-    A pause is at most twice the one before, and at least half of its limit.
-
-    After a success they start again.
-    """
+    """The backoff doubles up to a limit, with jitter of up to half, and resets after a success."""
     backoff = Backoff(1, 30)
 
     for most in (1, 2, 4, 8, 16, 30, 30):
@@ -122,7 +118,7 @@ def test_waits_grow_to_a_limit() -> None:
 
 @pytest.mark.slow
 async def test_a_watch_ends_when_it_is_cancelled() -> None:
-    """It ends at whatever moment it is cancelled, for example just when an answer arrives."""
+    """A watch ends at whatever moment it is cancelled, for example just as a response arrives."""
 
     async def answer(request: web.Request) -> web.StreamResponse:
         if "watch" not in request.query:

@@ -53,7 +53,11 @@ async def working(reconcile: Callable[[str], Awaitable[Result]], workers: int = 
 
 
 async def test_a_key_is_called_again_at_its_time() -> None:
-    """Adding it several times is one call, and an earlier call replaces the time."""
+    """
+    A key is reconciled again when it is due.
+
+    Repeated adds cause one call, and each call resets the time.
+    """
 
     async def reconcile(key: str) -> Result:
         return Result(1000) if key == "a" else DONE
@@ -71,7 +75,7 @@ async def test_a_key_is_called_again_at_its_time() -> None:
 
 
 async def test_urgent_keys_come_first() -> None:
-    """A key that is due already moves forward, and still has only one call."""
+    """An urgent key moves to the front even if it is already due, and is still reconciled only once."""
 
     async def reconcile(_key: str) -> Result:
         return DONE
@@ -101,7 +105,11 @@ async def test_the_earliest_time_counts() -> None:
 
 
 async def test_a_failed_call_is_repeated_until_it_succeeds() -> None:
-    """Only unexpected failures are reported, and not that another program has written the object."""
+    """
+    A failed call is retried until it succeeds.
+
+    Only unexpected failures are reported, not write conflicts.
+    """
     errors = [KeyError("a mistake"), RetryError(), ConflictError(), ExistsError()]
 
     async def reconcile(_key: str) -> Result:
@@ -120,7 +128,7 @@ async def test_a_failed_call_is_repeated_until_it_succeeds() -> None:
 
 
 async def test_keys_take_turns_for_what_one_of_them_uses_up() -> None:
-    """The oldest comes first, and the calls end with the first key that must wait again."""
+    """Waiting keys are reconciled oldest first, until one of them has to wait again."""
     free = 0
 
     async def reconcile(_key: str) -> Result:
@@ -190,7 +198,7 @@ async def test_news_during_a_call_is_not_lost() -> None:
 
 
 async def test_one_slow_key_does_not_delay_the_others() -> None:
-    """Keys are reconciled side by side, up to the limit, but no key twice at the same time."""
+    """Keys are reconciled concurrently up to the limit, but no key twice at the same time."""
     busy: list[str] = []
     sizes: list[int] = []
 

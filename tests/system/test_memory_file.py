@@ -10,7 +10,7 @@ from weaveipam.system.memory_file import memory_file
 
 
 def test_the_file_is_private_and_ends_with_the_block() -> None:
-    """It is on no disk, and programs that this process starts do not get it."""
+    """A memory file is on no disk, is not inherited by child processes, and is closed with its block."""
     with memory_file("key") as path:
         path.write_text("secret")
         assert ("secret", "/memfd:key (deleted)") == (path.read_text(), str(path.readlink()))
@@ -20,6 +20,6 @@ def test_the_file_is_private_and_ends_with_the_block() -> None:
 
 
 def test_a_refusal_is_an_error() -> None:
-    """The kernel limits the length of names."""
+    """If the kernel rejects a memory file, for example because its name is too long, an error is raised."""
     with pytest.raises(OSError, match="Invalid argument"), memory_file("x" * 300):
         pass

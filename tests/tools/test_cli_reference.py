@@ -15,7 +15,7 @@ pytestmark = pytest.mark.sources
 
 
 def test_the_page_is_up_to_date() -> None:
-    """After a help text changes, `make generate` must be run."""
+    """The reference page is up to date. After changing a help text, run `make generate`."""
     assert main(PAGE, check=True) is None
 
 
@@ -49,7 +49,7 @@ def test_a_stale_page_is_reported_and_regenerated(tmp_path: Path) -> None:
 
 
 def test_a_page_without_the_marker_is_left_alone(tmp_path: Path) -> None:
-    """The error quotes the line to add."""
+    """A page without the marker is left unchanged, and the error quotes the line to add."""
     page = tmp_path / "cli.md"
     page.write_text("handwritten\n")
 

@@ -22,7 +22,11 @@ DIGEST = "sha256:" + "5e" * 32
     ],
 )
 def test_the_default_tag_is_the_version(name: str, repository: str, rest: str) -> None:
-    """The port of a registry is no tag, and a name with a registry is complete."""
+    """
+    The default tag is the version.
+
+    A registry's port is not a tag, and a name with a registry is complete.
+    """
     image = Image.parse(name)
 
     assert (repository, repository + rest, image) == (image.repository, str(image), image.canonical())
@@ -37,7 +41,11 @@ def test_the_default_tag_is_the_version(name: str, repository: str, rest: str) -
     ],
 )
 def test_short_names_are_on_docker_hub(name: str, canonical: str) -> None:
-    """They stay as they are written, and have a complete form too."""
+    """
+    Short image names refer to Docker Hub.
+
+    They are kept as written, and also have a fully qualified form.
+    """
     assert (name, canonical) == (str(Image.parse(name)), str(Image.parse(name).canonical()))
 
 
@@ -55,6 +63,6 @@ def test_short_names_are_on_docker_hub(name: str, canonical: str) -> None:
     ],
 )
 def test_a_wrong_name_is_refused(name: str) -> None:
-    """The message has an example."""
+    """An invalid image name is rejected with a message that includes an example."""
     with pytest.raises(ReleaseError, match=r"is not the name of an image\..* such as registry\.example\.org"):
         Image.parse(name)

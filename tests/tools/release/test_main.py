@@ -30,7 +30,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.sources]
 
 @pytest.fixture(scope="module")
 def helm() -> str:
-    """The program."""
+    """The Helm binary."""
     program = shutil.which("helm", path=os.environ.get("KUBEBUILDER_ASSETS", "")) or shutil.which("helm")
     return program or pytest.skip("helm is not installed; see `make kubernetes`")
 
@@ -71,7 +71,7 @@ def test_the_checksums_cover_all_files(dist: Path) -> None:
 
 
 def test_the_kubectl_plugin_needs_only_the_standard_library(dist: Path) -> None:
-    """It runs without the package and its dependencies."""
+    """The kubectl plugin runs without the weaveipam package and its dependencies."""
     assert "Usage: kubectl weaveipam" in run(sys.executable, "-I", "-S", dist / "kubectl-weaveipam", "--help")
 
 
@@ -88,7 +88,7 @@ def test_the_krew_manifest_describes_the_archive(dist: Path) -> None:
 
 
 def test_all_files_name_the_image(dist: Path, helm: str) -> None:
-    """The chart needs no value."""
+    """All release files specify the image, so the chart needs no value for it."""
     texts = [(dist / name).read_text() for name in ("weaveipam.yaml", "weaveipam-uninstall.yaml")]
     texts += [file.read_text() for file in dist.glob("weaveipam-addon-*.yaml")]
     texts.append((dist / "ipam-components.yaml").read_text())
@@ -98,7 +98,7 @@ def test_all_files_name_the_image(dist: Path, helm: str) -> None:
 
 
 def test_the_chart_keeps_its_comments_with_a_tag_and_a_digest(helm: str, tmp_path: Path) -> None:
-    """Only the three values differ from the sources."""
+    """The released chart keeps its comments, and differs from the sources only in the three image values."""
     chart.package(helm, Image.parse(f"{IMAGE}:1.10@{DIGEST}"), tmp_path)
     (package,) = tmp_path.iterdir()
     before = (chart.CHART / "values.yaml").read_text().strip().splitlines()
@@ -110,7 +110,7 @@ def test_the_chart_keeps_its_comments_with_a_tag_and_a_digest(helm: str, tmp_pat
 
 
 def test_the_wheel_of_the_source_archive_is_complete(dist: Path) -> None:
-    """It has the version, all modules, and the CNI program."""
+    """The wheel that is built from the source archive has the version, all modules, and the CNI plugin."""
     (wheel,) = dist.glob("*.whl")
     with zipfile.ZipFile(wheel) as archive:
         names = set(archive.namelist())
@@ -129,7 +129,7 @@ def test_the_wheel_of_the_source_archive_is_complete(dist: Path) -> None:
 
 @pytest.mark.skipif(not (ROOT / ".git").exists(), reason="this is no checkout of Git")
 def test_the_source_archive_has_the_whole_project(dist: Path) -> None:
-    """Nobody has forgotten to list a new directory in pyproject.toml."""
+    """The source archive has the whole project, so no directory is missing from pyproject.toml."""
     with tarfile.open(dist / f"weaveipam-{__version__}.tar.gz") as archive:
         packed = {name.split("/")[1] for name in archive.getnames()}
 
@@ -144,7 +144,7 @@ def test_the_source_archive_has_the_whole_project(dist: Path) -> None:
     ],
 )
 def test_a_mistake_is_one_line(image: str, message: str, tmp_path: Path) -> None:
-    """Nothing is written for a wrong name, or without Helm."""
+    """An invalid image name or a missing Helm binary causes a one-line error, and nothing is written."""
     command = [sys.executable, "-m", "tools.release", image, str(tmp_path / "dist")]
     environ = {**os.environ, "PATH": str(tmp_path), "KUBEBUILDER_ASSETS": str(tmp_path)}
     ran = subprocess.run(

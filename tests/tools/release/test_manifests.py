@@ -39,7 +39,7 @@ def objects(text: str) -> list[dict[str, Any]]:
     ],
 )
 def test_a_file_has_the_objects_of_its_directory(name: str, directory: str, tmp_path: Path) -> None:
-    """They are those of a user's kustomization that replaces the image by its name `weaveipam`."""
+    """Each file has the objects of a kustomization of its directory that replaces the image `weaveipam`."""
     shutil.copytree(manifests.DEPLOY, tmp_path / "deploy")
     image = {"name": "weaveipam", "newName": "registry.example.org:5000/team/ipam", "newTag": "1.10"}
     kustomization = {"resources": [f"deploy/{directory}"], "images": [image]}

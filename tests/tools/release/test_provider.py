@@ -86,7 +86,11 @@ def references(objects: list[Object]) -> list[Object]:
 
 
 def test_the_files_have_the_usual_names(files: dict[str, str]) -> None:
-    """A repository must have both. Templates of clusters are for providers of infrastructure."""
+    """
+    The release has both files that a provider repository needs.
+
+    Cluster templates are only for infrastructure providers.
+    """
     assert {"metadata.yaml", "ipam-components.yaml"} == files.keys()
 
 
@@ -105,7 +109,11 @@ def test_the_version_has_a_series_with_a_contract(files: dict[str, str]) -> None
 
 
 def test_all_objects_are_in_the_one_namespace(objects: list[Object]) -> None:
-    """It is created first, and is the provider's own, because `delete --include-namespace` deletes it."""
+    """
+    All objects are in one namespace, which is created first.
+
+    It is the provider's own, because `delete --include-namespace` deletes it.
+    """
     assert [objects[0]] == of_kind(objects, "Namespace")
     assert "weaveipam" == objects[0]["metadata"]["name"]
     assert {(True, None), (False, "weaveipam")} == {
@@ -123,19 +131,23 @@ def test_another_target_namespace_reaches_all_places(files: dict[str, str], obje
 
 
 def test_all_objects_have_the_label_of_the_provider(objects: list[Object]) -> None:
-    """`delete` and `upgrade` find them by it."""
+    """All objects have the provider label, by which `clusterctl delete` and `upgrade` find them."""
     assert {"ipam-weaveipam"} == {item["metadata"]["labels"]["cluster.x-k8s.io/provider"] for item in objects}
 
 
 def test_clusterctl_deletes_the_roles(objects: list[Object]) -> None:
-    """It leaves those whose names do not begin with the namespace."""
+    """Role names begin with the namespace, because clusterctl does not delete other roles."""
     names = [item["metadata"]["name"] for item in of_kind(objects, "ClusterRole", "ClusterRoleBinding")]
 
     assert [] == [name for name in names if not name.startswith(f"{objects[0]['metadata']['name']}-")]
 
 
 def test_it_takes_the_claims_from_a_controller_that_kubectl_has_installed(objects: list[Object]) -> None:
-    """It changes the same binding, so two controllers with different Leases never give out addresses."""
+    """
+    The provider takes over the role binding of a controller that kubectl has installed.
+
+    Two controllers with different Leases therefore never assign addresses at the same time.
+    """
     *_, before = yaml.safe_load_all((DEPLOY / "claims" / "cluster-api.yaml").read_text())
     bindings = {item["metadata"]["name"]: item for item in of_kind(objects, before["kind"])}
     after = bindings[before["metadata"]["name"]]
@@ -145,7 +157,11 @@ def test_it_takes_the_claims_from_a_controller_that_kubectl_has_installed(object
 
 
 def test_the_controller_is_the_container_manager(objects: list[Object]) -> None:
-    """It is in a Deployment, is not limited to a namespace, and all images have canonical names."""
+    """
+    The controller is the container `manager` of a Deployment, and is not limited to a namespace.
+
+    All images have canonical names.
+    """
     (deployment,) = of_kind(objects, "Deployment")
     containers = deployment["spec"]["template"]["spec"]["containers"]
     (manager,) = (container for container in containers if container["args"][0] == "controller")
@@ -156,7 +172,7 @@ def test_the_controller_is_the_container_manager(objects: list[Object]) -> None:
 
 
 def test_the_pod_has_no_priority_class(objects: list[Object]) -> None:
-    """GKE allows the critical ones only in kube-system."""
+    """The pod has no priority class, because GKE allows the critical classes only in kube-system."""
     assert "priorityClassName" not in of_kind(objects, "Deployment")[0]["spec"]["template"]["spec"]
 
 
@@ -164,7 +180,7 @@ def test_the_pod_has_no_priority_class(objects: list[Object]) -> None:
 def test_the_pod_is_admitted_where_critical_pods_are_limited(
     objects: list[Object], own_api_server: ApiServer, tmp_path: Path
 ) -> None:
-    """As on GKE, this API server refuses critical pods in namespaces without a quota for them."""
+    """The pod is admitted even if, as on GKE, critical pods need a quota in their namespace."""
     settings = tmp_path / "admission.yaml"
     settings.write_text(CRITICAL_NEEDS_QUOTA)
     own_api_server.stop()
@@ -180,12 +196,16 @@ def test_the_pod_is_admitted_where_critical_pods_are_limited(
 
 
 def test_replacing_variables_changes_nothing(files: dict[str, str]) -> None:
-    """The substitution reads `${`, and takes `$$` and some backslashes for escapes. `$(NAME)` stays."""
+    """
+    The variable substitution of clusterctl changes nothing in the components.
+
+    It interprets `${`, and treats `$$` and some backslashes as escapes, but leaves `$(NAME)` alone.
+    """
     assert [] == re.findall(r"\$[{$]|\\[\\/]", files["ipam-components.yaml"])
 
 
 def test_nothing_outside_the_components_is_needed(objects: list[Object]) -> None:
-    """Roles, accounts and the webhook's Service are among them. No volume needs a Secret or ConfigMap."""
+    """The components have all roles, accounts and the webhook Service, and mount no Secret or ConfigMap."""
     pod = of_kind(objects, "Deployment")[0]["spec"]["template"]["spec"]
     named_ones = [item["roleRef"] for item in of_kind(objects, "RoleBinding", "ClusterRoleBinding")]
     named_ones += [*references(objects), {"kind": "ServiceAccount", "name": pod["serviceAccountName"]}]
@@ -197,7 +217,11 @@ def test_nothing_outside_the_components_is_needed(objects: list[Object]) -> None
 
 
 def test_only_the_pools_are_defined(objects: list[Object]) -> None:
-    """Claims and addresses belong to Cluster API, and Metal3's kinds to another provider."""
+    """
+    Only pool CRDs are included.
+
+    Claims and addresses belong to Cluster API, and Metal3's kinds to Metal3.
+    """
     kinds = {f"{scope}InCluster{kind}Pool" for scope in ("", "Global") for kind in ("IP", "Prefix")}
     rules = [rule for hook in of_kind(objects, WEBHOOKS)[0]["webhooks"] for rule in hook["rules"]]
 
@@ -226,7 +250,11 @@ def installed_in(namespace: str, text: str) -> list[Object]:
 
 @pytest.mark.slow
 def test_the_components_serve_a_claim(files: dict[str, str], api_server: ApiServer, tmp_path: Path) -> None:
-    """Their rights are enough in any namespace. test_management_cluster.py upgrades them on real nodes."""
+    """
+    The components' RBAC permissions are enough to serve a claim in any namespace.
+
+    test_management_cluster.py upgrades the components on real nodes.
+    """
     kubectl = Kubectl(api_server.kubeconfig)
     replicas = Replicas(kubectl, api_server.kubeconfig, tmp_path, "elsewhere")
     objects = installed_in("elsewhere", files["ipam-components.yaml"])

@@ -22,7 +22,7 @@ def copy_version(root: Path, *arguments: str) -> subprocess.CompletedProcess[str
 
 
 def test_all_files_have_the_version() -> None:
-    """Nobody has forgotten `make generate`."""
+    """All files have the current version. If they do not, run `make generate`."""
     outcome = copy_version(ROOT, "--check")
 
     assert (0, "") == (outcome.returncode, outcome.stderr)

@@ -27,7 +27,7 @@ def workflow() -> dict[str, Any]:
 
 
 def test_actionlint_accepts_it() -> None:
-    """It knows the syntax, the expressions, and the inputs of common actions."""
+    """The workflows pass actionlint, which checks syntax, expressions, and the inputs of common actions."""
     places = os.pathsep.join([os.environ.get("KUBEBUILDER_ASSETS", ""), os.environ["PATH"]])
     program = shutil.which("actionlint", path=places)
     if program is None:
@@ -53,7 +53,11 @@ def test_each_job_has_the_least_rights() -> None:
 
 
 def test_nothing_is_published_before_the_tests() -> None:
+<<<<<<< HEAD
     """The quick tests on the oldest and newest supported Python, and all of `.ci/run`, gate a release."""
+=======
+    """Nothing is published before the tests pass on the oldest and the newest supported Python."""
+>>>>>>> 041b01f1 (Make the docstrings in tests/tools stand alone)
     jobs = workflow()["jobs"]
     tests = yaml.safe_load((ROOT / jobs["test"]["uses"]).read_text())["jobs"]["test"]
     oldest, *_, newest = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())
@@ -72,7 +76,11 @@ def test_the_schedule_covers_all_nightly_tests() -> None:
 
 @pytest.mark.parametrize("tag", [f"v{__version__}", __version__, f"v{__version__}-rc1", "v0.1.0"])
 def test_only_the_tag_of_the_version_is_released(tag: str, tmp_path: Path) -> None:
-    """This is checked before anything is pushed. The image has the name of the repository, in lower case."""
+    """
+    The tag must match the version before anything is pushed.
+
+    The image is the lowercase repository name.
+    """
     _checkout, step, *_ = workflow()["jobs"]["image"]["steps"]
     output = tmp_path / "output"
     environ = {"GITHUB_REF_NAME": tag, "GITHUB_REPOSITORY": "Example/WeaveIPAM", "GITHUB_OUTPUT": str(output)}

@@ -193,7 +193,7 @@ def test_the_copies_of_the_manifests_are_up_to_date() -> None:
 
 
 def test_stale_copies_are_named_and_written_again(tmp_path: Path) -> None:
-    """This holds for a manifest that was changed, and for one that was deleted."""
+    """A stale copy of a changed or deleted manifest is reported and regenerated."""
     deploy = shutil.copytree(DEPLOY, tmp_path / "deploy")
     (tmp_path / "tools").mkdir()
     command = [sys.executable, shutil.copy(ROOT / "tools" / "chart_manifests.py", tmp_path / "tools")]
@@ -212,7 +212,7 @@ def test_stale_copies_are_named_and_written_again(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("options", SWITCHES, ids=lambda options: " ".join(SWITCHES[options]))
 def test_a_switch_equals_its_kustomization(options: str, tmp_path: Path) -> None:
-    """Helm and kubectl install the same objects, except roles that repeat the rights for events."""
+    """Helm and kubectl install the same objects, except for roles that repeat the permissions for events."""
     expected = kustomize(SWITCHES[options], tmp_path)
     for kind, name in list(expected):
         if kind == "Role" and name.endswith("-events"):
@@ -223,7 +223,11 @@ def test_a_switch_equals_its_kustomization(options: str, tmp_path: Path) -> None
 
 
 def test_cleaning_leaves_only_the_cleaner_and_what_describes_the_data(tmp_path: Path) -> None:
-    """`helm uninstall` then deletes all but the definitions."""
+    """
+    With `cleanNodes`, only the cleaner, the CRDs and the state objects remain.
+
+    `helm uninstall` then deletes everything except the CRDs.
+    """
     before, cleaning = template(EVERYTHING), template(f"{EVERYTHING} --set=cleanNodes=true")
     definitions = {key for key in before if key[0] == "CustomResourceDefinition"}
     state = {key for key in before if key[1] in STATE}
@@ -247,7 +251,7 @@ def test_the_package_passes_the_linter_and_equals_the_directory(tmp_path: Path) 
 
 @pytest.mark.parametrize("options", [EVERYTHING, f"{MANAGEMENT},claims.metal3=true", "--set=cleanNodes=true"])
 def test_all_containers_use_the_image(options: str) -> None:
-    """They have its tag, digest, policy and secrets too."""
+    """All containers use the configured image, with its tag, digest, pull policy and pull secrets."""
     digest = f"sha256:{'0' * 64}"
     image = f"image.repository=registry.example.org:5000/ipam,image.tag=test,image.digest={digest}"
     objects = template(f"{options} --set={image},image.pullPolicy=Always,imagePullSecrets[0].name=login")
@@ -343,7 +347,7 @@ def test_a_file_can_have_every_form_of_pools(pools: str, tmp_path: Path) -> None
 def test_an_add_on_has_only_the_privileges_that_it_needs(
     options: str, capabilities: set[str], paths: set[str]
 ) -> None:
-    """It cannot write a conflist, a sysctl or a node condition, and has no default pool."""
+    """An add-on install cannot write a conflist, a sysctl or a node condition, and has no default pool."""
     objects = template(
         f"{options},distribution=microk8s,podNetwork.cniBinDir=/my/bin,podNetwork.cniConfDir=/my/conf"
     )
@@ -359,7 +363,7 @@ def test_an_add_on_has_only_the_privileges_that_it_needs(
 
 
 def test_only_other_settings_than_pools_restart_the_daemons(tmp_path: Path) -> None:
-    """This also holds for the pools in a file."""
+    """Changing a setting restarts the daemons, but changing pools does not, even in a configuration file."""
     default = pods(template(""))
     lan = f"--set=services.enabled=true,{POOL}.ranges={{192.0.2.8}},podNetwork.ipv6Ranges={{fd00::/64}}"
     text = (DEPLOY / "presets/talos/config.toml").read_text()
@@ -371,7 +375,7 @@ def test_only_other_settings_than_pools_restart_the_daemons(tmp_path: Path) -> N
 
 
 def test_single_settings_keep_the_distribution(tmp_path: Path) -> None:
-    """Its range and its other directory stay. Texts stay texts, and whole numbers stay whole."""
+    """Overriding single settings keeps the distribution's range and other directory, and all value types."""
     text = 'a "b" \\ <ü> {{ c }}\n---\n[[pool]]'
     settings = {"label": {text: text}, "routes": {"probe": False}}
     network = {"mode": "auto", "mtu": 1400, "ipv6Ranges": ["fd00::/64"], "cniBinDir": "/a: b"}
@@ -424,7 +428,7 @@ def test_a_pool_for_services_equals_its_object(tmp_path: Path) -> None:
     ],
 )
 def test_the_chart_refuses_the_same_ranges_as_the_daemon(other: str, tmp_path: Path) -> None:
-    """It accepts the others."""
+    """The chart accepts and rejects the same ranges as the daemon."""
     file, problems = tmp_path / "config.toml", list[str]()
     first = 'name = "a"\nranges = ["10.0.0.0/24", "fd00::/64"]'
     file.write_text(f'[routes]\n[[pool]]\n{first}\n[[pool]]\nname = "b"\n{other}')
@@ -437,7 +441,7 @@ def test_the_chart_refuses_the_same_ranges_as_the_daemon(other: str, tmp_path: P
 
 @pytest.mark.parametrize("part", ["daemonSet", "controller", "netbox", "grpc"])
 def test_each_workload_has_the_usual_values(part: str, tmp_path: Path) -> None:
-    """They reach its pods, which still match its selector."""
+    """The usual Helm values of each workload reach its pods, which still match its selector."""
     key = ("DaemonSet", "weaveipam") if part == "daemonSet" else ("Deployment", f"weaveipam-{part}")
     own: dict[str, Any] = {
         **{name: {name: "true"} for name in ("labels", "annotations", "podAnnotations", "nodeSelector")},
@@ -469,7 +473,7 @@ def test_each_workload_has_the_usual_values(part: str, tmp_path: Path) -> None:
 
 
 def test_the_steps_of_the_manual_have_values() -> None:
-    """They reach the controller, the clients of the API server, and NetBox."""
+    """The values for the manual's steps reach the controller, the API server clients, and NetBox."""
     objects = template(
         f"{NETBOX} --set=netbox.caBundle=PEM,k8sServiceHost=api.example.org "
         "--set=controller.replicas=0,controller.grace=5m,controller.outside={*-db,web}"
@@ -486,7 +490,7 @@ def test_the_steps_of_the_manual_have_values() -> None:
 
 
 def test_empty_keys_have_their_defaults(tmp_path: Path) -> None:
-    """This holds at each level, and in a subchart, which can be turned off."""
+    """Empty keys get their defaults at every level, also in a subchart, which can be disabled."""
     defaults, expected = yaml.safe_load((CHART / "values.yaml").read_text()), template("")
     inner = {key: dict.fromkeys(value) for key, value in defaults.items() if isinstance(value, dict)}
     inner |= {"controller": inner["daemonSet"], "resources": {"routes": None}}
@@ -513,7 +517,7 @@ def test_no_template_depends_on_the_order_of_files(tmp_path: Path) -> None:
 
 
 def test_shared_definitions_can_be_left_out() -> None:
-    """The definitions of weaveipam's own group stay."""
+    """The shared CRDs can be omitted, and those of weaveipam's own API group stay."""
     objects = template(f"{EVERYTHING} --set=sharedDefinitions=false")
 
     assert {"weavepools.weaveipam.io", "weavereservations.weaveipam.io"} == {
@@ -563,7 +567,7 @@ def test_shared_definitions_can_be_left_out() -> None:
     ],
 )
 def test_wrong_values_are_refused(values: str, message: str) -> None:
-    """The message names the value, or what to do."""
+    """An invalid value is rejected with a message that names the value or says what to do."""
     done = helm("template", "weaveipam", CHART, f"--set={values}")
 
     assert 1 == done.returncode
@@ -571,7 +575,7 @@ def test_wrong_values_are_refused(values: str, message: str) -> None:
 
 
 def test_a_configuration_can_replace_earlier_ranges(tmp_path: Path) -> None:
-    """The option in the refusal empties the ranges, which `null` and `{}` do not."""
+    """The option that the error suggests clears earlier ranges, which `null` and `{}` do not."""
     earlier = tmp_path / "values.yaml"
     earlier.write_text("podNetwork: {ranges: [10.8.0.0/16]}")
     options = f"--values={earlier} --set=podNetwork.config=[routes]"
@@ -585,7 +589,7 @@ def test_a_configuration_can_replace_earlier_ranges(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("options", ["", EVERYTHING, SERVICES_ONLY], ids=["default", "everything", "add-on"])
 def test_other_ports_replace_each_default(options: str, tmp_path: Path) -> None:
-    """They come from a file here, whose numbers Helm reads as floats."""
+    """Custom ports replace every default, even from a values file, whose numbers Helm reads as floats."""
     values = tmp_path / "values.yaml"
     values.write_text("ports: {gossip: 7783, http: 7784, tunnel: 7785, controller: 7786}")
     objects = template(f"{options} --values={values}")
@@ -598,7 +602,7 @@ def test_other_ports_replace_each_default(options: str, tmp_path: Path) -> None:
 
 
 def test_the_enforcer_only_filters() -> None:
-    """It is pinned, cannot write a conflist, and shares only its placement with the daemons."""
+    """The enforcer is pinned, cannot write a conflist, and shares only its placement with the daemons."""
     values = "networkPolicy.enabled=true,image.repository=ours,daemonSet.nodeSelector.a=b"
     objects = template(f"--set={values},daemonSet.extraArgs={{--log-level=debug}}")
     pod = pods(objects)[ENFORCER]["spec"]
@@ -616,7 +620,11 @@ def test_the_enforcer_only_filters() -> None:
 
 
 def test_the_enforcer_runs_only_on_switched_nodes_during_a_migration() -> None:
-    """On other nodes it would accept packets before the old network's policies see them."""
+    """
+    During a migration, the enforcer runs only on nodes that have been switched.
+
+    On other nodes it would accept packets before the old network's policies see them.
+    """
     values = "--set=networkPolicy.enabled=true,podNetwork.ranges={10.48.0.0/16},podNetwork.migration="
     during, after = (pods(template(values + value))[ENFORCER]["spec"] for value in ("true", "false"))
 
@@ -625,7 +633,7 @@ def test_the_enforcer_runs_only_on_switched_nodes_during_a_migration() -> None:
 
 
 def test_the_enforcer_follows_its_values() -> None:
-    """With IPv6 pods, it filters that family too."""
+    """The enforcer follows its values, and also filters IPv6 if pods use it."""
     values = "networkPolicy.enabled=true,networkPolicy.image=mirror:1,networkPolicy.extraArgs={--v=1}"
     container = containers(template(f"--set={values},podNetwork.ipv6Ranges={{fd00::/64}}"))["kube-router"]
 
@@ -633,7 +641,7 @@ def test_the_enforcer_follows_its_values() -> None:
 
 
 def test_the_readme_names_each_value() -> None:
-    """Its table has the keys of values.yaml, and no others."""
+    """The README's table lists exactly the keys of values.yaml."""
     values = yaml.safe_load((CHART / "values.yaml").read_text())
     keys = set()
     for name, value in values.items():
@@ -652,7 +660,7 @@ def test_the_readme_names_each_value() -> None:
     ],
 )
 def test_probes_and_scrapes_follow_tls(option: str) -> None:
-    """Plain HTTP probes would kill a daemon that has a certificate."""
+    """Probes and scrapes use TLS if the daemon does, because plain HTTP probes would kill it."""
     objects = template(f"--set=monitoring.enabled=true,monitoring.operator=true,{option}")
     probes = [probe["httpGet"] for key, probe in containers(objects)["weaveipam"].items() if "Probe" in key]
 
@@ -664,7 +672,11 @@ def test_probes_and_scrapes_follow_tls(option: str) -> None:
 
 
 def test_deployments_survive_a_rollout_and_allow_a_scale_down() -> None:
-    """Controllers share a port, so the startup probe alone does not protect a slow start."""
+    """
+    Deployments survive a rollout and allow a scale-down.
+
+    Controllers share a port, so the startup probe alone does not protect a slow start.
+    """
     objects = template(EVERYTHING)
     notes = [pod["metadata"]["annotations"] for name, pod in pods(objects).items() if name != "weaveipam"]
 

@@ -21,7 +21,7 @@ def definitions(file: Path) -> list[dict[str, Any]]:
 
 
 def test_no_kustomization_has_the_definitions_of_pools() -> None:
-    """`kubectl delete -k` would delete them, and with them the pools of running machines."""
+    """No kustomization has the pool CRDs, or `kubectl delete -k` would delete running machines' pools."""
     included = {
         (file.parent / name).resolve()
         for file in DEPLOY.rglob("kustomization.yaml")
@@ -34,7 +34,11 @@ def test_no_kustomization_has_the_definitions_of_pools() -> None:
 
 @pytest.mark.parametrize(("file", "always"), [("cluster-api.yaml", True), ("metal3.yaml", False)])
 def test_clusterctl_moves_the_same_objects_as_before(file: str, always: bool) -> None:
-    """It sees only definitions with its label. Objects of Metal3 move only with their Cluster."""
+    """
+    The CRDs have the labels that clusterctl needs to move objects.
+
+    Metal3's move only with their Cluster.
+    """
     labels = [item["metadata"]["labels"] for item in definitions(DEPLOY / "claims" / file)]
 
     assert {(True, always)} == {
@@ -43,7 +47,7 @@ def test_clusterctl_moves_the_same_objects_as_before(file: str, always: bool) ->
 
 
 def test_the_management_image_has_the_version() -> None:
-    """A checkout installs its own release."""
+    """The management image has the current version, so that a checkout installs its own release."""
     images = yaml.safe_load((DEPLOY / "management" / "kustomization.yaml").read_text())["images"]
 
     assert [__version__] == [image["newTag"] for image in images]

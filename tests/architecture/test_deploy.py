@@ -106,7 +106,7 @@ def test_container_runtimes_start_after_the_unit(unit: Path) -> None:
 
 
 def test_container_runtimes_wait_for_no_peers() -> None:
-    """They wait only until the unit has started. This has a time limit, in case the disk hangs."""
+    """Container runtimes wait only for the unit to start, with a time limit in case the disk hangs."""
     (limit,) = settings("TimeoutStartSec")
 
     assert int(limit.removesuffix("s")) <= 60
@@ -162,7 +162,7 @@ def test_manifest_starts_an_agent_that_exists(tmp_path: Path, node: str) -> None
 
 @pytest.mark.slow
 def test_manifest_installs_the_cni_program(tmp_path: Path) -> None:
-    """The init command installs the program and the configuration in the mounted directories."""
+    """The init command installs the CNI plugin and its configuration in the mounted directories."""
     (install,) = pod()["initContainers"]
     mounted = {mount["mountPath"]: tmp_path / mount["name"] for mount in install["volumeMounts"]}
     arguments = []
@@ -195,7 +195,7 @@ def test_manifest_is_consistent() -> None:
 
 
 def test_manifest_keeps_the_hosts_paths() -> None:
-    """The CNI program runs on the host, and finds the daemon's files at the same paths."""
+    """The CNI plugin runs on the host, and finds the daemon's files at the same paths."""
     (agent,) = pod()["containers"]
     mounted = {mount["name"]: mount["mountPath"] for mount in agent["volumeMounts"]}
     shared = {

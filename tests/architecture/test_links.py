@@ -39,6 +39,6 @@ def broken() -> Iterator[str]:
 
 
 def test_every_link_leads_somewhere() -> None:
-    """After renaming a page or heading, its links must be changed too."""
+    """Every link has a target, so renaming a page or heading requires updating the links to it."""
     assert len(pages()) > 20
     assert [*broken()] == []

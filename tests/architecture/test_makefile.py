@@ -95,7 +95,7 @@ def test_old_python_is_one_sentence(tmp_path: Path, path: Path) -> None:
 
 @pytest.mark.parametrize("target", ["kubernetes", "bench"])
 def test_kubernetes_needs_micromamba(tmp_path: Path, path: Path, target: str) -> None:
-    """Without it the target installs nothing, and the message has the other way to run the tests."""
+    """Without micromamba, the target installs nothing, and the message gives another way to run the tests."""
     outcome = make(tmp_path, target, path)
 
     assert outcome.returncode != 0
@@ -105,7 +105,7 @@ def test_kubernetes_needs_micromamba(tmp_path: Path, path: Path, target: str) ->
 
 
 def test_a_release_needs_an_image(tmp_path: Path, path: Path) -> None:
-    """Without one the target installs nothing, and the message has an example."""
+    """Without an image name, `make release` installs nothing, and the message gives an example."""
     outcome = make(tmp_path, "release", path)
 
     assert outcome.returncode != 0
@@ -186,7 +186,7 @@ def test_each_target_installs_what_it_needs(
 def test_only_test_all_runs_every_slow_test(
     tmp_path: Path, path: Path, python: Path, target: str, selection: str
 ) -> None:
-    """The arguments come last, so that a `-m` among them counts."""
+    """`make test-all` runs the slow tests that `make test` skips. `ARGS` come last, so their `-m` wins."""
     assert python.exists()
 
     make(tmp_path, target, path, "ARGS=-x")

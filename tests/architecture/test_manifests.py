@@ -210,12 +210,12 @@ def test_upgrades_keep_the_selector() -> None:
 
 
 def test_applying_again_keeps_how_the_cluster_began() -> None:
-    """The manifest has this object without data, so applying it again keeps the data of the first daemon."""
+    """The manifest's cluster ConfigMap has no data, so reapplying it keeps the first daemon's data."""
     assert base()["ConfigMap", "weaveipam-cluster"].keys() == {"apiVersion", "kind", "metadata"}
 
 
 def test_the_controller_runs_where_no_node_is_ready() -> None:
-    """After all nodes were replaced, none is ready before the controller starts the next cluster."""
+    """The controller runs on unready nodes, because it must start a cluster whose nodes are all new."""
     spec = base()["Deployment", "weaveipam-controller"]["spec"]["template"]["spec"]
     tolerated = {each["key"] for each in spec["tolerations"] if each.get("effect") in {None, "NoSchedule"}}
 
@@ -223,7 +223,7 @@ def test_the_controller_runs_where_no_node_is_ready() -> None:
 
 
 def test_no_probe_kills_a_container_on_a_busy_node() -> None:
-    """Each has five minutes to start. After that it may be silent for a minute, and answer slowly."""
+    """Probes give each container five minutes to start, then tolerate delays and a minute of silence."""
     probed = [
         container
         for file in (ROOT / "deploy").rglob("*.yaml")
@@ -255,7 +255,7 @@ def test_mounts_and_ports_exist() -> None:
 
 
 def test_daemon_sees_the_hosts_paths() -> None:
-    """The CNI program runs on the host, and finds the daemon's files at the same paths."""
+    """The CNI plugin runs on the host, and finds the daemon's files at the same paths."""
     volumes = {volume["name"]: volume.get("hostPath", {}).get("path") for volume in pod(base())["volumes"]}
     mounts = containers(base())["weaveipam"]["volumeMounts"]
 
@@ -277,7 +277,7 @@ def test_containers_have_the_least_power() -> None:
 
 @pytest.mark.parametrize("name", ["rbac.yaml", "controller.yaml"])
 def test_every_right_has_a_reason(name: str) -> None:
-    """A comment stands above each rule of the daemons and the controller. The manual refers to them."""
+    """Each RBAC rule of the daemons and the controller has a comment above it, to which the manual refers."""
     text = (ROOT / "deploy" / "kubernetes" / name).read_text()
     rules = [rule for item in yaml.safe_load_all(text) if item for rule in item.get("rules", ())]
 
@@ -286,6 +286,6 @@ def test_every_right_has_a_reason(name: str) -> None:
 
 
 def test_the_preset_own_begins_with_the_default_settings() -> None:
-    """A user who copies it only to name an image gets the same addresses."""
+    """The `own` preset has the default settings, so copying it to set an image changes no addresses."""
     default = base()["ConfigMap", "weaveipam"]["data"]["config.toml"]
     assert tomllib.loads((PRESETS / "own" / "config.toml").read_text()) == tomllib.loads(default)

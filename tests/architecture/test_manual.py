@@ -32,7 +32,7 @@ def handwritten(page: Path) -> str:
 
 
 def test_only_one_page_speaks_of_earlier_releases() -> None:
-    """A user of this release reads of others only in upgrades.md."""
+    """Among the pages for users, only upgrades.md mentions earlier releases."""
     speaking = {
         page.name: found
         for page in pages_for_users()

@@ -23,7 +23,7 @@ pytestmark = pytest.mark.sources
 
 
 def test_names_stay_inside_the_core() -> None:
-    """Other files use `weaveipam.client.names`."""
+    """Outside the core, only listed files know the name addresses. Others use `weaveipam.client.names`."""
     sources = (path for package in ("weaveipam", "cni") for path in (ROOT / package).rglob("*"))
     found = {
         path.relative_to(ROOT).as_posix()

@@ -1,4 +1,4 @@
-"""The definitions of Kubernetes objects have what the program knows."""
+"""The CRDs match the settings and counts that the program knows."""
 
 from __future__ import annotations
 
@@ -36,7 +36,11 @@ def undescribed(schema: dict[str, Any], path: str) -> Iterator[str]:
 
 
 def test_a_pool_object_has_all_keys_of_a_pool() -> None:
-    """It has the same keys as a configuration file. Only ranges with settings have a key of their own."""
+    """
+    A WeavePool has the same keys as a pool in a file.
+
+    Only ranges with settings have a key of their own.
+    """
     spec = schemas()["WeavePool"]["properties"]["spec"]["properties"]
 
     assert {*map(camel, pools.KEYS), "subnets"} == spec.keys()
@@ -44,7 +48,7 @@ def test_a_pool_object_has_all_keys_of_a_pool() -> None:
 
 
 def test_a_pool_object_has_all_counts() -> None:
-    """The status has each count for both families, and some of them for people."""
+    """The status of a WeavePool has each count for both families, and summary fields for display."""
     status = schemas()["WeavePool"]["properties"]["status"]["properties"]
 
     assert set(COUNTS) == status["ipv4"]["properties"].keys() == status["ipv6"]["properties"].keys()

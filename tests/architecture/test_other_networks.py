@@ -78,7 +78,7 @@ def accept_command(line: str) -> None:
 
 
 def accept_field(text: str) -> None:
-    """Looks for a field in the definitions of objects, and reads its value as the controller does."""
+    """Looks up a field in the CRDs, and reads its value as the controller does."""
     path, _, value = text.partition(": ")
     name = path.removeprefix("spec.")
     schemas = [each["versions"][0]["schema"]["openAPIV3Schema"] for each in DEFINITIONS.values()]

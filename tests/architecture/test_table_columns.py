@@ -65,11 +65,11 @@ def test_recorded_columns_keep_their_position() -> None:
 
 
 def test_every_column_is_recorded() -> None:
-    """A new table or column is protected from its first release."""
+    """Every table and column is recorded, so that a new one is protected from its first release."""
     missing = [f"{module}: {columns}" for module, columns in sorted(set(find_tables()) - read_record())]
     assert not missing, f"add these tables or their last columns to {RECORD.name}"
 
 
 def test_no_table_hides_its_columns_in_a_variable() -> None:
-    """The record would not notice a change of such columns."""
+    """No table keeps its columns in a variable, because the record would not notice a change to them."""
     assert [] == [table for table in find_tables() if table[1].strip("{}").isidentifier() and "{" in table[1]]

@@ -77,7 +77,7 @@ def places(pattern: re.Pattern[str]) -> list[str]:
 
 
 def test_make_test_has_a_real_test_of_each_process() -> None:
-    """Each has a test with the marker `essential`, and no other name has one."""
+    """Each process has a test with the `essential` marker, and the marker specifies no other name."""
     marker = re.compile(r'pytest\.mark\.essential\("([a-z ]+)"\)')
 
     assert {name for path in checks() for name in marker.findall(path.read_text())} == ESSENTIAL
@@ -112,7 +112,7 @@ def test_functions_fit_a_screen() -> None:
 
 
 def test_lines_are_short() -> None:
-    """This holds for all languages. Only the reason for a silenced check may be longer."""
+    """Lines are short in all languages. Only a line with the reason for a silenced check may be longer."""
     assert places(re.compile(rf"^(?!.*# (noqa|type):).{{{LINE_COLUMNS_MAX + 1},}}$")) == []
 
 

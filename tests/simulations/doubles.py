@@ -75,7 +75,7 @@ def troubles(plan: Plan, watch: Callable[[float], None] = ignore) -> Outcome:
 
 
 def needs_much(plan: Plan, watch: Callable[[float], None] = ignore) -> Outcome:
-    """Fails with the faults NEEDED, three nodes and ten seconds. Smaller runs fail by another checker."""
+    """Fails given the faults in NEEDED, three nodes and ten seconds. Smaller runs fail another checker."""
     watch(0.5)
     outcome = outcome_of(plan)
     if not set(outcome.faults) >= NEEDED:

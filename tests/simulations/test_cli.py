@@ -61,7 +61,7 @@ def documents(text: str) -> list[dict[str, Any]]:
 @pytest.mark.essential("simulator")
 @pytest.mark.slow
 def test_a_run_that_holds() -> None:
-    """The exit status is 0, and standard output has only the summary."""
+    """A run that holds exits with status 0, and prints only the summary on standard output."""
     outcome = simulations(*SMALL, "--seed", "4")
 
     assert (0, "") == (outcome.returncode, outcome.stderr)
@@ -84,7 +84,7 @@ def test_json_is_what_scripts_rely_on() -> None:
 
 @pytest.mark.slow
 def test_a_failing_run_prints_what_replays_it(tmp_path: Path) -> None:
-    """The exit status is 1. The printed command repeats the run, with the same violations and hash."""
+    """A failing run exits with 1, and prints a command that replays it with the same violations and hash."""
     (tmp_path / "not_so.py").write_text(
         '"""Claims what is not so."""\n\nNODES = 3\nMINUTES = 0.1\n\n\n'
         "def play(stage):\n    stage.run(stage.seconds)\n    stage.claim('pigs fly', False)\n"
@@ -130,7 +130,7 @@ def test_without_a_seed_one_is_drawn() -> None:
 
 @pytest.mark.slow
 def test_list_names_every_scenario() -> None:
-    """Each line has a scenario's name and description. If it cannot run yet, the line has the reason."""
+    """`list` prints each scenario's name and description, and the reason if it cannot run yet."""
     lines = simulations("list").stdout.splitlines()
 
     assert [*scenarios.names(), "swarm"] == [line.split()[0] for line in lines]
@@ -154,7 +154,7 @@ def test_list_names_every_scenario() -> None:
     ],
 )
 def test_what_cannot_be_run_is_one_sentence(arguments: tuple[str, ...], sentence: str) -> None:
-    """The exit status is 2, the reason is on standard error, and standard output is empty."""
+    """A command that cannot run exits with status 2, and prints only the reason, on standard error."""
     outcome = simulations(*arguments)
 
     assert (2, "") == (outcome.returncode, outcome.stdout)
@@ -164,7 +164,7 @@ def test_what_cannot_be_run_is_one_sentence(arguments: tuple[str, ...], sentence
 
 @pytest.mark.slow
 def test_a_scenario_that_cannot_run_yet_says_so() -> None:
-    """The exit status is 2, and the error names the missing feature."""
+    """A scenario that cannot run yet exits with status 2, and the error names the missing feature."""
     waiting = [name for name in scenarios.names() if scenarios.missing(scenarios.load(name)) is not None]
     for name in waiting[:1]:
         outcome = simulations("run", "--scenario", name)
@@ -174,7 +174,7 @@ def test_a_scenario_that_cannot_run_yet_says_so() -> None:
 
 
 def test_every_command_has_examples_that_it_understands() -> None:
-    """Each help ends with examples, and their options exist."""
+    """Each command's help ends with examples, and the options in them exist."""
     context = click.Context(program)
     for name in program.list_commands(context):
         command = program.get_command(context, name)

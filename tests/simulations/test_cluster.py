@@ -1,4 +1,4 @@
-"""The log of answers, which finds duplicates in end-to-end tests, and the plan of a cluster."""
+"""The response log, which finds duplicate IPs in end-to-end tests, and the plan of a cluster."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from simulations.testbeds.hosts.relay import Relay
 
 
 def test_an_address_held_by_two_is_a_duplicate() -> None:
-    """The report names the second container, and the one that already has the address."""
+    """A duplicate is reported with the second container, and the one that already has the address."""
     ledger = ResponseLog()
     ledger.given("one", ["10.0.0.1"])
     ledger.given("two", ["10.0.0.2", "10.0.0.1"])
@@ -28,7 +28,7 @@ def test_an_address_that_was_returned_may_be_given_again() -> None:
 
 
 def test_the_same_answer_again_is_no_duplicate() -> None:
-    """A repeated ADD with the same answer counts once."""
+    """A repeated ADD with the same response counts once."""
     ledger = ResponseLog()
     ledger.given("one", ["10.0.0.1"])
     ledger.given("one", ["10.0.0.1"])

@@ -28,7 +28,7 @@ def lab() -> Iterator[Lab]:
 
 
 def test_hosts_reach_each_other_unless_cut(lab: Lab) -> None:
-    """Hosts on the segment answer pings. A host that is cut off answers again after `heal`."""
+    """Hosts on the segment reply to pings. An isolated host replies again after `heal`."""
     first = lab.add_host("a", "172.30.0.11/24")
     lab.add_host("b", "172.30.0.12/24")
     before = ping(first, "172.30.0.12")

@@ -59,25 +59,25 @@ def test_seeds_include_both_ends() -> None:
 
 @pytest.mark.parametrize("text", ["", "5", "5-", "-5", "a-b", "1-2-3", "9-3", "1,2"])
 def test_other_seeds_are_refused(text: str) -> None:
-    """The error names the option."""
+    """Invalid seeds are rejected with an error that names the option."""
     assert "--seeds" in refused(f"--seeds={text}")
 
 
 def test_faults_are_a_set() -> None:
-    """Names are sorted and unique. `none` is the empty set, which differs from no option."""
+    """Fault names are sorted and unique. `none` is the empty set, which differs from omitting the option."""
     assert ("crash", "loss") == parsed("--faults", "loss,crash, loss")["faults"]
     assert () == parsed("--faults", "none")["faults"]
     assert tuple(known_faults()) == parsed("--faults", ",".join(known_faults()))["faults"]
 
 
 def test_unknown_faults_are_refused() -> None:
-    """The error suggests a similar fault, or lists all of them."""
+    """The error for an unknown fault suggests a similar fault, or lists all of them."""
     assert "there is no fault 'crsh'. Did you mean crash?" in refused("--faults", "loss,crsh")
     assert "Use none, or some of away, clock-jump, cordon, core, corrupt" in refused("--faults", "xyzzy")
 
 
 def test_unknown_scenarios_are_refused() -> None:
-    """The error suggests a similar scenario, or the command that lists them."""
+    """The error for an unknown scenario suggests a similar scenario, or the command that lists them."""
     assert "Did you mean split-two" in refused("--scenario", "split-tow")
     assert "To list them: python -m simulations list" in refused("--scenario", "xyzzy")
     assert "split-two" == parsed("--scenario", "split-two")["scenario"]
@@ -86,7 +86,7 @@ def test_unknown_scenarios_are_refused() -> None:
 
 @pytest.mark.parametrize("text", ["0", "-1", "nan", "inf", "1e400", "soon"])
 def test_minutes_pass(text: str) -> None:
-    """The time must be positive and finite."""
+    """The number of minutes must be positive and finite."""
     assert "--minutes" in refused("--minutes", text)
 
 

@@ -61,14 +61,14 @@ def server(tmp_path: Path) -> Iterator[Path]:
 
 
 def test_json_is_sent_and_decoded(server: Path) -> None:
-    """The client sends the body as JSON, and decodes a JSON answer."""
+    """The client sends the body as JSON, and decodes a JSON response."""
     answer = http_request(server, "POST", "/v1/things", {"key": "k"})
 
     assert answer == {"path": "/v1/things", "body": {"key": "k"}}
 
 
 def test_text_comes_back_as_text(server: Path) -> None:
-    """An answer that is not JSON is returned as a string."""
+    """A response that is not JSON is returned as a string."""
     assert http_request(server, "GET", "/text") == "words"
 
 
@@ -87,7 +87,7 @@ def test_no_server_is_an_os_error(tmp_path: Path) -> None:
 
 
 def test_the_command_repeats_what_may_be_repeated(tmp_path: Path) -> None:
-    """Each endpoint and pool has its own option. Seeds share one."""
+    """The daemon's command has a separate option for each endpoint and pool, and one for all seeds."""
     place = Place("127.0.0.1:1", "127.0.0.2:2", None)
     plan = DaemonPlan(
         name="a",

@@ -69,14 +69,14 @@ def is_dropped(relay: Relay, source: Party, target: Party) -> bool:
 
 
 def test_datagrams_arrive_from_the_senders_stand_in(parties: dict[str, Party]) -> None:
-    """The receiver sees the address to which an answer must go."""
+    """A datagram arrives from the relay's address for the sender, which is where a reply must go."""
     parties["a"].datagrams.sendto(b"hello", parties["b"].advertise)
 
     assert parties["b"].datagrams.recvfrom(100) == (b"hello", parties["a"].advertise)
 
 
 def test_cut_drops_datagrams_of_one_party_only(relay: Relay, parties: dict[str, Party]) -> None:
-    """No datagram reaches or leaves the party that is cut off. The others are not affected."""
+    """No datagram reaches or leaves an isolated party. The other parties are not affected."""
     a, b, c = parties["a"], parties["b"], parties["c"]
     relay.cut("c")
 
@@ -112,7 +112,7 @@ def test_a_stream_comes_from_the_senders_stand_in(parties: dict[str, Party]) -> 
 
 
 def test_cut_breaks_connections_in_both_directions(relay: Relay, parties: dict[str, Party]) -> None:
-    """All connections of the party break at both ends, whichever side opened them."""
+    """A cut breaks all connections of a party at both ends, whichever side opened them."""
     a, c = parties["a"], parties["c"]
     with (
         a.connect(c) as to_c,
@@ -133,7 +133,7 @@ def test_cut_breaks_connections_in_both_directions(relay: Relay, parties: dict[s
 
 
 def test_no_new_connection_passes_a_cut(relay: Relay, parties: dict[str, Party]) -> None:
-    """The connection ends without data, and the party never sees it."""
+    """A new connection to an isolated party ends without data, and the party never sees it."""
     a, c = parties["a"], parties["c"]
     relay.cut("c")
     c.listener.setblocking(False)

@@ -118,7 +118,7 @@ class Rehearsal:
         self._check_known(at)
 
     def burst(self, count: int, at: Sequence[str]) -> int:
-        """Allocates free addresses. All daemons that are asked must be able to answer."""
+        """Allocates free addresses. All daemons that are asked must be able to respond."""
         assert count >= 0
         assert at
         self._check_known(at)
@@ -136,7 +136,7 @@ class Rehearsal:
             self._held.pop(name, None)
 
     def use_name(self, name: str, at: str, pool: str = "default") -> bool:
-        """The daemon must be able to answer."""
+        """The daemon must be able to respond."""
         assert name
         assert pool
         assert at in self._up - self.paused
@@ -148,11 +148,11 @@ class Rehearsal:
         return 0
 
     def use_key(self, key: str, at: str) -> None:
-        """As `use_name`."""
+        """The daemon must be able to respond, as for `use_name`."""
         self.use_name(key, at)
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
-        """The pool must be valid, and the daemon must be able to answer."""
+        """The pool must be valid, and the daemon must be able to respond."""
         assert parse_pool({"name": name, "ranges": list(ranges)}).ranges
         assert at in self._up - self.paused
 
@@ -214,13 +214,13 @@ class Rehearsal:
         self.release(names)
 
     def lose(self, *names: str) -> None:
-        """Ends machines for good. One must be left."""
+        """Ends machines permanently. One must be left."""
         self.power_cut(*names)
         assert self._up
         self._lost |= set(names)
 
     def remove(self, names: Sequence[str], at: str, wait_s: float, *, force: bool = False) -> bool:
-        """Only lost or paused machines can be removed. During trouble, that succeeds only by force."""
+        """Only lost or paused machines can be removed. During a fault, that succeeds only by force."""
         self._check_groups(names, [at])
         assert set(names) <= self._lost | self.paused
         assert at in self._up - self.paused
@@ -287,7 +287,7 @@ class Rehearsal:
         return copied
 
     def scrap(self, name: str) -> None:
-        """Stops a running daemon for good."""
+        """Stops a running daemon permanently."""
         self.kill(name)
 
     def claim(self, text: str, held: object) -> None:
@@ -296,7 +296,7 @@ class Rehearsal:
         self.claims[text] = self.claims.get(text, True) and bool(held)
 
     def settle(self) -> None:
-        """Ends all trouble."""
+        """Ends all faults."""
         self.troubled = False
 
     def _check_known(self, names: Sequence[str]) -> None:
@@ -368,7 +368,11 @@ def test_a_scenario_holds(name: str, request: pytest.FixtureRequest) -> None:
 
 @pytest.mark.nightly
 def test_a_hundred_slow_daemons_calm_down() -> None:
-    """The overload needs the full size: each daemon hears of the transfers of all others."""
+    """
+    A hundred slow daemons recover from an overload.
+
+    The overload needs the full size, because each daemon hears of the transfers of all others.
+    """
     outcome = run(Plan(seed=1, scenario="overload"))
 
     assert outcome.held, "\n".join([outcome.replay, *(str(violation) for violation in outcome.violations)])

@@ -18,7 +18,7 @@ RUNS = [
 
 
 def tell() -> tuple[DemoOutput, io.StringIO]:
-    """A story, and the text that it prints."""
+    """A `DemoOutput`, and the text that it prints."""
     text = io.StringIO()
     return DemoOutput(("alpha", "beta"), Console(file=text, width=100)), text
 
@@ -29,7 +29,7 @@ def test_a_story_without_claims_did_not_hold() -> None:
 
 
 def test_one_broken_claim_breaks_the_story() -> None:
-    """A broken claim is marked in its place and in the summary. The whole story then fails."""
+    """A broken claim is marked in its place and in the summary, and fails the whole demonstration."""
     story, text = tell()
     story.claim("first", held=True)
     story.claim("second", held=False, evidence="saw [x]")

@@ -1,4 +1,4 @@
-"""An invented benchmark run, as any part could produce it."""
+"""A synthetic benchmark run, of the kind that any benchmark produces."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def _run_of(add_s: float, pace_s: float = 0.01) -> Taken:
 
 @pytest.fixture
 def run_of() -> Callable[..., Taken]:
-    """Makes runs from the time of their first ADD and the pace of the machine."""
+    """Returns a factory that builds a run from the time of its first ADD and the machine's speed."""
     return _run_of
 
 
@@ -49,7 +49,7 @@ def taken() -> Taken:
 
 @pytest.fixture(autouse=True)
 def _new_interpreters() -> Iterator[None]:
-    """Daemons start as those of users do, because their time and memory are measured."""
+    """Starts daemons in new interpreters, as users do, because their time and memory are measured."""
     Daemon.is_forked = False
     yield
     Daemon.is_forked = True

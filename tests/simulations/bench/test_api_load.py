@@ -16,7 +16,7 @@ from simulations.testbeds.apiserver import PROGRAMS, find_programs
 @pytest.mark.sources
 @pytest.mark.skipif(len(find_programs(os.environ)) < len(PROGRAMS), reason="no kube-apiserver is installed")
 def test_the_server_counts_the_daemons(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each metric exists, and no request of an update is refused."""
+    """Each API server metric exists, and no request is rejected during an update."""
     monkeypatch.chdir(Path(__file__).parents[3])
     sizes = api_load.Sizes(nodes=10, pods=100, daemons=3, idle_s=1, calm_s=5)
 

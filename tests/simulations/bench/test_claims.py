@@ -1,4 +1,4 @@
-"""The benchmark of claims."""
+"""The benchmark of address claims."""
 
 from __future__ import annotations
 

@@ -47,7 +47,7 @@ def test_a_part_that_fails_leaves_the_others(tmp_path: Path) -> None:
 
 @pytest.mark.nightly
 def test_scale_measures_writes_and_goes_on(tmp_path: Path) -> None:
-    """The first call makes the runs, the second reuses them, and `--again` repeats them."""
+    """The first `scale` call performs the runs, the second reuses them, and `--again` repeats them."""
     out = tmp_path / "s.md"
     command = ["scale", "--nodes", "4", "--only", "mass-restart", "--json", str(tmp_path / "s.json")]
     pages = set()
@@ -76,7 +76,7 @@ def test_the_page_is_rewritten_without_measuring(tmp_path: Path, taken: Taken) -
 
 
 def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[..., Taken]) -> None:
-    """The exit status is 1 if something became slower, and 0 otherwise."""
+    """`bench-compare` exits with status 1 if something became slower, and with 0 otherwise."""
     old, new = tmp_path / "old.json", tmp_path / "new.json"
     Results(old, Taken).put(run_of(0.001))
     Results(new, Taken).put(run_of(0.002))

@@ -17,7 +17,7 @@ def results_of(path: Path, taken: Taken) -> Results[Taken]:
 
 
 def test_what_is_worse_is_told_worst_first(tmp_path: Path, run_of: Callable[..., Taken]) -> None:
-    """Changes are longer times and lower rates, the worst first. Equal and better values are left out."""
+    """A comparison lists longer times and lower rates, worst first, and omits equal or better values."""
     fast, slow = (results_of(tmp_path / f"{add_s}", run_of(add_s)) for add_s in (0.001, 0.003))
 
     changes = slower(fast, slow)
@@ -31,7 +31,7 @@ def test_what_is_worse_is_told_worst_first(tmp_path: Path, run_of: Callable[...,
 
 
 def test_a_slower_machine_is_no_slower_program(tmp_path: Path, run_of: Callable[..., Taken]) -> None:
-    """Values are corrected for the pace of the machine."""
+    """A comparison corrects the values for the speed of the machine."""
     old = results_of(tmp_path / "old", run_of(0.001, pace_s=0.01))
     new = results_of(tmp_path / "new", run_of(0.003, pace_s=0.03))
 

@@ -1,4 +1,4 @@
-"""The benchmark of the parts of a daemon."""
+"""The benchmark of a daemon's internal components."""
 
 from __future__ import annotations
 

@@ -24,7 +24,7 @@ from simulations.testbeds.hosts.namespaces import why_unavailable
 def test_the_last_node_takes_over(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The table has a time for both settings and for keepalived, also if only one node is left."""
+    """The table has a failover time for both settings and for keepalived, even with one node left."""
     if why := why_unavailable():
         pytest.skip(why)
     monkeypatch.chdir(Path(__file__).parents[3])

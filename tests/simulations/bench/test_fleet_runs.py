@@ -1,4 +1,4 @@
-"""Runs in separate processes."""
+"""Scale measurements that run in separate processes."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_runs_begin_with_the_same_cluster() -> None:
 
 
 def test_runs_that_are_done_are_not_repeated() -> None:
-    """No cluster is made for them either."""
+    """A run that already has a result is skipped, and no cluster is built for it."""
     one = Measurement(name="moved", run=moved, seeds={0: 1})
     (run,) = fleet_runs([one], [2], lambda _line: None)
     told: list[str] = []
@@ -47,7 +47,7 @@ def test_runs_that_are_done_are_not_repeated() -> None:
 
 
 def test_a_run_that_fails_is_told(capfd: pytest.CaptureFixture[str]) -> None:
-    """The exception names the run, and the original error is on standard error."""
+    """A failed run raises an exception that names it, and prints the original error on standard error."""
     one = Measurement(name="failing", run=failing, seeds={0: 1})
     with pytest.raises(FailedError, match="failing with 2 nodes, seed 0"):
         list(fleet_runs([one], [2], lambda _line: None))

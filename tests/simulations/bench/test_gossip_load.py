@@ -13,7 +13,7 @@ from simulations.bench.gossip_load import Talker
 
 @pytest.mark.nightly
 def test_gossip_is_believed(tmp_path: Path) -> None:
-    """The daemon learns the owners of the second half of the range, and still owns the first."""
+    """The daemon learns from gossip who owns the second half of the range, and still owns the first."""
     daemon, other = together(tmp_path, 2, RANGE)
     with daemon, other:
         start_all((daemon, other))

@@ -1,4 +1,4 @@
-"""The measurement of gRPC beside HTTP."""
+"""The benchmark that compares gRPC with HTTP."""
 
 import tempfile
 from pathlib import Path

@@ -16,7 +16,7 @@ from simulations.testbeds.apiserver import PROGRAMS, find_programs
 @pytest.mark.sources
 @pytest.mark.skipif(len(find_programs(os.environ)) < len(PROGRAMS), reason="no kube-apiserver is installed")
 def test_all_objects_are_served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each table has its times."""
+    """The controller serves all objects, so each table of the benchmark contains times."""
     monkeypatch.chdir(Path(__file__).parents[3])
     benches = [Bench(tmp_path / name, lambda _: None, share=0.1) for name in "abc"]
     for bench in benches:

@@ -1,4 +1,4 @@
-"""The benchmark of changes of Nodes."""
+"""The benchmark of Node updates."""
 
 from __future__ import annotations
 

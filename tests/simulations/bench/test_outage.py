@@ -9,11 +9,7 @@ from simulations.bench.outage import outage
 
 @pytest.mark.nightly
 def test_nothing_durable_is_lost() -> None:
-    """
-    No durable allocation is lost, however soon the power fails after the answer.
-
-    All daemons serve again.
-    """
+    """A power failure right after the response loses no durable allocation, and all daemons recover."""
     lost_count, ready_s = outage(50, durable=True)
 
     assert lost_count == 0

@@ -1,4 +1,4 @@
-"""Results as Markdown."""
+"""Rendering benchmark results as Markdown."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ def test_bars_are_not_on_the_page(taken: Taken) -> None:
 
 
 def test_empty_rows_and_columns_are_left_out() -> None:
-    """A single empty cell stays, and so does a zero."""
+    """Empty rows and columns are omitted, but a single empty cell or a zero is kept."""
     rows = [
         Row(text="time", unit="s", values=[0, None, 3]),
         Row(text="nothing", unit="s", values=[None] * 3),
@@ -32,7 +32,7 @@ def test_empty_rows_and_columns_are_left_out() -> None:
 
 
 def test_a_page_has_the_chosen_results_that_were_measured(taken: Taken) -> None:
-    """Other sentences, rows and tables are left out."""
+    """A page shows the selected results that were measured, and omits other sentences, rows and tables."""
     page = Page(
         introduction="# Page\n",
         headlines={
@@ -58,7 +58,7 @@ def test_a_page_has_the_chosen_results_that_were_measured(taken: Taken) -> None:
 
 
 def test_an_excerpt_rewords_the_method_and_headings() -> None:
-    """The method that is shown keeps the recorded sizes, and a column without a display name is unchanged."""
+    """An excerpt's method keeps the recorded sizes, and a column without a display name is unchanged."""
     recorded = Table(title="T", text="1,000 pods, every 0.5 s.", columns=["a", "b"], rows=[])
     excerpt = Excerpt(title="Pods", rows={}, text="Every {1} s: {0}.", columns={"a": "A"}, across="Size")
 

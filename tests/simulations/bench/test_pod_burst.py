@@ -1,4 +1,4 @@
-"""Pods that start at the same time."""
+"""The benchmark of pods that start at the same time."""
 
 from __future__ import annotations
 

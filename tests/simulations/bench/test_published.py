@@ -1,4 +1,4 @@
-"""The results in the manual and in the README."""
+"""The benchmark results that are published in the manual and in the README."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_the_benchmarks_are_those_of_their_file() -> None:
 
 
 def test_the_scale_page_is_that_of_its_file() -> None:
-    """It is one table with all its rows."""
+    """The scale page matches its results file, and is a single table with all expected rows."""
     runs = [*Results(PAGE.with_name("scale.json"), FleetRun)]
     text = scale_page([*scale_tables(runs)], {run.commit for run in runs})
     (excerpt,) = SCALE.excerpts

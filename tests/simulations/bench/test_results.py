@@ -1,4 +1,4 @@
-"""Benchmark results in a file."""
+"""The file that stores benchmark results."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def test_a_file_has_the_latest_run_of_each_size_and_seed(tmp_path: Path) -> None
 
 
 def test_a_file_that_names_plots_can_be_read(tmp_path: Path, taken: Taken) -> None:
-    """Results of earlier commits stay comparable."""
+    """A results file that still lists plots can be read, so earlier commits stay comparable."""
     path = tmp_path / "b.json"
     Results(path, Taken).put(taken)
     document = json.loads(path.read_text())
@@ -58,7 +58,7 @@ def test_a_file_that_names_plots_can_be_read(tmp_path: Path, taken: Taken) -> No
 
 
 def test_a_file_of_the_other_command_is_refused(tmp_path: Path, taken: Taken) -> None:
-    """Otherwise a wrong option would overwrite it."""
+    """A results file of the other command is rejected, because a wrong option would overwrite it."""
     Results(tmp_path / "b.json", Taken).put(taken)
     with pytest.raises(KeyError):
         Results(tmp_path / "b.json", FleetRun)

@@ -1,4 +1,4 @@
-"""The tables of results."""
+"""The tables of scale results."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def test_every_row_is_of_a_measurement() -> None:
     ("values", "result"), [([3.0], 3.0), ([*range(1, 21)], 19), ([*range(1, 101)], 95), ([2.0, 1.0], 2.0)]
 )
 def test_at_most_one_in_twenty_is_over_the_percentile(values: list[float], result: float) -> None:
-    """The percentile is the least value that at most one in twenty exceeds."""
+    """The 95th percentile is the lowest value that at most one sample in twenty exceeds."""
     assert percentile_95(values) == result
 
 

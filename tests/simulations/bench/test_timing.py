@@ -1,4 +1,4 @@
-"""Measurements that take turns."""
+"""Interleaved timing of several jobs."""
 
 from __future__ import annotations
 

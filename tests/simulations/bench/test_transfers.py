@@ -10,7 +10,7 @@ from simulations.bench.transfers import served
 @pytest.mark.nightly
 @pytest.mark.parametrize("ahead", [True, False])
 def test_only_without_asking_ahead_somebody_waits(ahead: bool) -> None:
-    """With a donor 50 ms away and 20 ADDs a second, clients wait only if the daemon does not ask ahead."""
+    """With a donor 50 ms away and 20 ADDs a second, clients wait only if the daemon does not prefetch."""
     clients = served(0.05, 20, 300, ahead=ahead)
 
     assert (clients.refused, clients.at_once + len(clients.waited_s)) == (0, 300)

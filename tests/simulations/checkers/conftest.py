@@ -4,18 +4,18 @@ Stories for checkers: facts separated by semicolons, each one second after the o
     ask 1 n1 a              request 1: at n1, key a requests an address. Options: `durable`, `size=8`,
                             `name=s`: with this sticky name, `pool=p`: from this pool
     given 1 10.0.0.1        request 1 gets this address. Options: `late`: after a wait,
-                            `free=9`: the daemon had so many free addresses before,
-                            `for=9`: held for at least so many seconds after the request.
+                            `free=9`: the daemon had this many free addresses before,
+                            `for=9`: held for at least this many seconds after the request.
                             10.0.0.0/29 is a block, blue:10.0.0.1 an address of another network
     back 2 n1 a             request 2: at n1, key a releases its addresses
     taken 2 10.0.0.1        request 2 has released this address. Without an address, there was none
     refused 2 exhausted     request 2 is refused for this reason. Option: `free=9`
-    vanished 2              request 2 never gets an answer
+    vanished 2              request 2 never gets a response
     emptied n1, forgot n1, down n1, departed n1
                             Options: `for-good` of the first, `apart` of the second
     moved n1 a n2           the allocation of key a at n1 is now at n2
     owns n1 10.0.0.0/25     n1 reports that it owns these addresses
-                            Options: `knows=2`: it knows so many decisions, `by=2`: this one made it owner
+                            Options: `knows=2`: it knows this many decisions, `by=2`: this one made it owner
     elected n1 2 n1 n2 n3   n1 knows two decisions, and these are the electors after them
     look n1=5 n2            an observation of all running daemons, with their free addresses.
                             Options: `settled`, `apart`: no daemon reaches another,
@@ -26,8 +26,8 @@ Stories for checkers: facts separated by semicolons, each one second after the o
     add 3 amber 10.0.0.0/29 as `change`, but it only adds addresses
     changed 3 amber 10.0.0.0/29
                             request 3 succeeds. It can also be `refused` or `vanished`
-    connected, disconnected most electors are connected from now on, or that ends
-    reachable 1.0           most electors run from now on, with this round trip
+    connected, disconnected a quorum is connected from now on, or that ends
+    reachable 1.0           a quorum runs from now on, with this round trip
     at 17.5                 the time of the next fact
 """
 

@@ -1,4 +1,4 @@
-"""The addresses that a key certainly holds, according to the answers so far."""
+"""The addresses that a key is known to hold, according to the responses so far."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def ask(request: int, *, give: bool = True, key: str = "a") -> Asked:
 
 
 def told(*facts: Fact) -> Acknowledged:
-    """The state after these facts."""
+    """The `Acknowledged` state after these facts."""
     known = Acknowledged()
     for fact in facts:
         known.hear(fact)
@@ -29,7 +29,7 @@ def told(*facts: Fact) -> Acknowledged:
 
 
 def test_a_key_holds_what_it_was_given() -> None:
-    """The key holds its addresses from the answer on. Other keys are not affected."""
+    """A key holds its addresses from the response onwards. Other keys are not affected."""
     known = told(ask(1), ask(2, key="b"))
 
     assert known.addresses(HOLDER) == ()
@@ -41,7 +41,7 @@ def test_a_key_holds_what_it_was_given() -> None:
 
 
 def test_it_holds_it_until_it_is_to_be_taken() -> None:
-    """After a request to release them, the addresses are uncertain, until that request is refused."""
+    """After a release request, a key's addresses are uncertain until that request is rejected."""
     known = told(ask(1), Given(2.0, 1, GIVEN), ask(3, give=False))
 
     assert known.addresses(HOLDER) == ()
@@ -51,16 +51,12 @@ def test_it_holds_it_until_it_is_to_be_taken() -> None:
 
 @pytest.mark.parametrize("end", [Taken(9.0, 3, GIVEN), Vanished(9.0, 3)])
 def test_it_is_gone_when_it_was_taken(end: Fact) -> None:
-    """After a release, also one without an answer, the key holds nothing for certain."""
+    """After a release, even one without a response, the key is not known to hold anything."""
     assert told(ask(1), Given(2.0, 1, GIVEN), ask(3, give=False), end).addresses(HOLDER) == ()
 
 
 def test_what_was_given_for_a_time_is_certain_for_that_long() -> None:
-    """
-    The time counts from the latest request.
-
-    The next fact after it reports that the allocation has ended.
-    """
+    """An allocation's TTL counts from the latest request, and the first fact after it reports the expiry."""
     known = told(ask(1), Given(3.0, 1, GIVEN, held_s=5.0), ask(4), Given(6.0, 4, GIVEN, held_s=5.0))
     known.hear(Vanished(8.9, 7))
     assert (known.addresses(HOLDER), known.ended) == (GIVEN, [])
@@ -71,7 +67,7 @@ def test_what_was_given_for_a_time_is_certain_for_that_long() -> None:
 
 
 def test_the_question_is_told_with_what_was_held() -> None:
-    """An answer comes with its request, and with the addresses that the key held before."""
+    """A response is returned with its request, and with the addresses that the key held before."""
     known = told(ask(1), Given(2.0, 1, GIVEN), ask(3), ask(4, give=False))
 
     answered = known.hear(Taken(5.0, 4, GIVEN))
@@ -83,7 +79,7 @@ def test_the_question_is_told_with_what_was_held() -> None:
 
 
 def test_an_answer_counts_once() -> None:
-    """A second answer, or an answer to an unknown request, is ignored."""
+    """A second response, or a response to an unknown request, is ignored."""
     known = told(ask(1), Vanished(2.0, 1))
 
     assert known.hear(Given(3.0, 1, GIVEN)) is None
@@ -95,7 +91,7 @@ def test_an_answer_counts_once() -> None:
     "loss", [Emptied(1.5, "n1"), Emptied(1.5, "n1", for_good=True), Forgot(1.5, "n1"), ask(2, give=False)]
 )
 def test_an_answer_that_crosses_a_loss_says_nothing(loss: Fact) -> None:
-    """If the machine lost data or the key was released before the answer, the key may hold nothing."""
+    """If the machine lost data or the key was released before the response, the key may hold nothing."""
     known = told(ask(1), loss)
 
     answered = known.hear(Given(3.0, 1, GIVEN))
@@ -109,5 +105,5 @@ def test_an_answer_that_crosses_a_loss_says_nothing(loss: Fact) -> None:
     "other", [Emptied(1.5, "n2"), Forgot(1.5, "n2"), ask(2, give=False, key="b"), ask(2)]
 )
 def test_what_happens_to_others_is_no_loss(other: Fact) -> None:
-    """Losses of other machines, and requests of other keys, do not matter."""
+    """A key is not affected by data loss on other machines, or by requests for other keys."""
     assert told(ask(1), other, Given(3.0, 1, GIVEN)).addresses(HOLDER) == GIVEN

@@ -1,4 +1,4 @@
-"""All checkers together: each gets each fact, and their violations are collected."""
+"""The combined checkers: every checker receives every fact, and their violations are collected."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Naysayer:
 
 
 def test_violations_are_written_down_once() -> None:
-    """Each violation has its checker and time. Repeated sentences are left out."""
+    """Each violation is recorded with its checker and time, and repeated messages are omitted."""
     checkers = AllCheckers([Naysayer()])
     checkers.hear(Down(1.0, "n1"))
     checkers.hear(Down(2.0, "n1"))

@@ -1,4 +1,4 @@
-"""The base of the checkers: requests without an answer, and addresses as text."""
+"""Helpers shared by the checkers: tracking pending requests, and formatting addresses."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def ask(request: int) -> Asked:
     "end", [Given(9.0, 1, ()), Taken(9.0, 1, ()), Refused(9.0, 1, "exhausted", ""), Vanished(9.0, 1)]
 )
 def test_a_question_is_open_until_it_ends(end: Fact) -> None:
-    """Each final fact returns its request once. The other requests stay open, in order."""
+    """Each final fact returns its request once. The other requests stay pending, in order."""
     questions = Questions()
     for fact in (ask(3), ask(1), ask(2), Down(4.0, "n1")):
         assert questions.hear(fact) is None
@@ -31,5 +31,5 @@ def test_a_question_is_open_until_it_ends(end: Fact) -> None:
 
 
 def test_addresses_are_shown_with_their_network() -> None:
-    """The text has the range and the network."""
+    """An address is formatted with its range and its network."""
     assert shown((RingId("blue", Family.V4), Range(1, 3))) == "0.0.0.1-0.0.0.2 of blue"

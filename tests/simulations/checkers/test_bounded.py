@@ -21,7 +21,7 @@ ONE, TWO, OLD = Peer("n1", 1), Peer("n2", 1), Peer("n2", 0)
 
 @pytest.fixture
 def judged(view: Callable[..., View]) -> Callable[..., list[str]]:
-    """The violations if n1 and n2 hold these runs, with so many ranges and used addresses."""
+    """The violations if n1 and n2 hold these runs, with the given numbers of ranges and used addresses."""
 
     def judge(
         *owners: Peer,
@@ -82,7 +82,7 @@ def test_one_more_is_found(
 
 
 def test_what_the_dead_were_giving_stays_as_it_is(judged: Callable[..., list[str]]) -> None:
-    """A run whose grant will never arrive cannot be joined to another one, so more runs are allowed."""
+    """A run whose grant will never arrive cannot be merged with another, so more runs are allowed."""
     owners = (ONE, TWO) * 4
 
     assert judged(*owners, donor=OLD) == []
@@ -103,7 +103,7 @@ def test_a_ring_may_be_large_while_things_move(judged: Callable[..., list[str]])
 
 
 def test_quiet_takes_longer_than_a_rest() -> None:
-    """The quiet time is long enough for the last cooldown, and for joining the last transferred ranges."""
+    """The quiet period is long enough for the last cooldown, and for merging the last transferred ranges."""
     settings = AllocationSettings.preset("test")
 
     assert quiet_s(settings) > settings.cooldown_s + settings.defragment_pause_s + settings.coalesce_s

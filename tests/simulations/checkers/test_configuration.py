@@ -31,7 +31,7 @@ def look(view: Callable[..., View]) -> Look:
 
 
 def test_one_number_has_one_content(look: Look) -> None:
-    """The two daemons need not run at the same time."""
+    """Different configurations for one decision are a violation, even if the daemons never run together."""
     checker = SameConfiguration()
 
     assert look(checker, n1=FIRST) == []
@@ -39,7 +39,7 @@ def test_one_number_has_one_content(look: Look) -> None:
 
 
 def test_a_member_may_be_behind_until_the_end(look: Look) -> None:
-    """In a settled cluster all know the same decisions."""
+    """A member may lag behind, but in a settled cluster all members know the same decisions."""
     later = OTHER._replace(decisions=3)
 
     assert look(SameConfiguration(), n1=FIRST, n2=later) == []
@@ -52,7 +52,7 @@ def test_a_member_may_be_behind_until_the_end(look: Look) -> None:
     ("story", "count"), [("forgot n2", 1), ("forgot n2 apart", 0), ("forgot n1; forgot n2", 0)]
 )
 def test_a_split_that_nothing_prevents_must_end(tell: Tell, look: Look, story: str, count: int) -> None:
-    """One restored elector excuses it only if it has not waited, and nothing excuses it in the end."""
+    """One restored elector excuses a split only if it did not wait. Nothing does in a settled cluster."""
     checker = SameConfiguration()
     look(checker, n1=FIRST, n2=FIRST)
     tell(checker, story)

@@ -82,7 +82,7 @@ def test_agreement_is_about_all(view: Callable[..., View]) -> None:
 
 
 def test_who_does_not_serve_is_found(judged: Judged) -> None:
-    """Each running daemon must serve in the end."""
+    """A running daemon that does not serve in the settled cluster is a violation."""
     assert "n2 runs, and does not serve" in judged({"serving": False})
 
 
@@ -92,6 +92,6 @@ def test_nothing_is_asked_while_things_move(judged: Judged) -> None:
 
 
 def test_a_grant_to_nobody_stays_open(judged: Judged) -> None:
-    """Grants may stay open if a daemon is gone for good or has lost its disk."""
+    """Grants may stay open if a daemon is permanently gone or has lost its disk."""
     assert judged({"outgoing": 1}, gone="n3") == []
     assert judged({"outgoing": 1}, Forgot(1.0, "n2")) == []

@@ -72,7 +72,7 @@ FINE = {
 
 @pytest.mark.parametrize("story", EARLY.values(), ids=EARLY)
 def test_what_was_given_early_is_found(tell: Tell, story: str) -> None:
-    """An address that is certainly still cooling causes one violation."""
+    """Allocating an address that is certainly still cooling causes one violation."""
     (text,) = tell(Cooldown(5.0), story)
 
     assert "after its release" in text
@@ -80,7 +80,7 @@ def test_what_was_given_early_is_found(tell: Tell, story: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_may_have_rested_is_fine(tell: Tell, story: str) -> None:
-    """It is no violation if the cooldown may be over, no other address was free, or the record was lost."""
+    """Reuse is allowed if the cooldown may be over, no other address was free, or the record was lost."""
     assert tell(Cooldown(5.0), story) == []
 
 

@@ -142,7 +142,7 @@ def test_only_what_is_settled_and_serves_is_judged(judged: Callable[..., list[st
 
 
 def test_who_has_left_owns_nothing(view: Callable[..., View]) -> None:
-    """Addresses of an identity that has left are a violation, unless a daemon still has open grants."""
+    """A departed identity that owns addresses is a violation, unless a daemon still has open grants."""
     shown = replace(view("n1"), life=ONE, rings={RING: WHOLE})
     for outgoing, found in ((0, 1), (1, 0)):
         coverage = Coverage()

@@ -72,7 +72,7 @@ FINE = {
 
 @pytest.mark.parametrize("story", LOST.values(), ids=LOST)
 def test_what_was_forgotten_is_found(tell: Tell, story: str) -> None:
-    """It is a violation if an allocation is missing that was acknowledged and certainly not released."""
+    """A missing allocation is a violation if it was acknowledged and certainly not released."""
     (text,) = tell(Durability(), story)
 
     assert text.startswith("n1 had given 10.0.0.")
@@ -88,11 +88,7 @@ def test_what_was_forgotten_is_found(tell: Tell, story: str) -> None:
     ids=["forgotten where it went", "it went nowhere", "a pod's"],
 )
 def test_what_is_lost_with_a_daemon_that_leaves_is_found(tell: Tell, story: str, said: str) -> None:
-    """
-    When a daemon has left, others have its durable allocations.
-
-    It must not leave with other allocations.
-    """
+    """A leaving daemon must hand over its durable allocations, and must not leave with any others."""
     (text,) = tell(Durability(), story)
 
     assert text.startswith(said)
@@ -100,5 +96,5 @@ def test_what_is_lost_with_a_daemon_that_leaves_is_found(tell: Tell, story: str,
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_may_be_forgotten_is_fine(tell: Tell, story: str) -> None:
-    """It is no violation if an allocation may have been released, or lost with a disk or a power failure."""
+    """A missing allocation is allowed if it may have been released, or lost in a disk or power failure."""
     assert tell(Durability(), story) == []

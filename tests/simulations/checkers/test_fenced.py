@@ -32,7 +32,7 @@ def judged(view: Callable[..., View]) -> Judged:
 
 
 def test_what_is_lent_is_fine(judged: Judged) -> None:
-    """Daemons may withhold as many addresses as are in use at others."""
+    """Daemons may withhold as many addresses as are in use at other daemons."""
     assert judged({}, {}) == []
     assert judged({"lent": 2, "withheld": 2}, {}) == []
 
@@ -70,7 +70,7 @@ def test_whoever_is_not_there_grants_nothing(judged: Judged) -> None:
 
 
 def test_a_change_of_pools_that_waits_for_nobody_keeps_nothing_back(judged: Judged) -> None:
-    """An unfinished change of pools may withhold addresses only while a daemon is gone."""
+    """An unfinished pool change may withhold addresses only while a daemon is gone."""
     change = Changing(1.0, 3, "p", None)
 
     assert judged({}, {"withheld": 1}, change, gone="n3") == []

@@ -1,4 +1,4 @@
-"""The checker `idempotence` finds repeated requests that get another answer."""
+"""The checker `idempotence` finds repeated requests that get a different response."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ FINE = {
 
 @pytest.mark.parametrize("story", FOUND.values(), ids=FOUND)
 def test_another_answer_is_found(tell: Tell, story: str) -> None:
-    """It is a violation if the second answer differs from the only possible one."""
+    """A second response that differs from the only possible one is a violation."""
     (text,) = tell(Idempotence(), story)
 
     assert text.startswith("n1 ")
@@ -79,7 +79,7 @@ def test_another_answer_is_found(tell: Tell, story: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_came_between_excuses(tell: Tell, story: str) -> None:
-    """It is no violation if the key may have lost its addresses between the answers."""
+    """A different response is allowed if the key may have lost its addresses in between."""
     assert tell(Idempotence(), story) == []
 
 
@@ -103,7 +103,7 @@ def test_who_can_do_nothing_may_refuse(tell: Tell, reason: str) -> None:
 def test_the_very_same_request_is_never_refused(
     tell: Tell, again: Allocate, change: str, *, found: bool
 ) -> None:
-    """An exact repeat must succeed. A changed request, or one after a change of pools, may be refused."""
+    """An exact repeat must succeed. A changed request, or one after a pool change, may be rejected."""
     checker, life = Idempotence(), Peer("n1", 1)
     first = Asked(0.0, 1, "n1", life, "a", give=True, wish=Allocate("a", wants=(Want(),)))
     second = Asked(2.0, 2, "n1", life, "a", give=True, wish=again)

@@ -1,4 +1,4 @@
-"""The checker `keys` finds wrong answers for cluster-wide keys and shared addresses."""
+"""The checker `keys` finds wrong responses for cluster-wide keys and shared addresses."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ LIFE = Peer("n1", 1)
 
 
 def only(address: int) -> tuple[Address, ...]:
-    """One address, as facts have it."""
+    """A single address, in the form that facts use."""
     return ((RingId("default", Family.V4), Range(address, address + 1)),)
 
 
@@ -37,13 +37,13 @@ def asked(number: int, key: str, *, durable: bool = False) -> NameAsked:
 
 
 def told(number: int, key: str, address: int) -> Iterator[Fact]:
-    """A request for a cluster-wide key, and its answer."""
+    """A request for a cluster-wide key, and its response."""
     yield asked(number, key)
     yield NameAnswered(number, number, only(address))
 
 
 def released(number: int, key: str) -> Iterator[Fact]:
-    """A release through another daemon, and its answer."""
+    """A release through another daemon, and its response."""
     yield NameAsked(number, number, "n2", key, key, remote=True)
     yield NameAnswered(number, number)
 
@@ -61,7 +61,7 @@ def found(*facts: Fact) -> list[str]:
 
 
 def test_a_key_has_one_answer() -> None:
-    """The same answer is fine, and another one is not."""
+    """A key may get the same response twice, but a different response is a violation."""
     assert [] == found(*told(1, "a", 7), *told(2, "a", 7), *told(3, "b", 8))
     assert 1 == len(found(*told(1, "a", 7), *told(2, "a", 8)))
 
@@ -72,19 +72,19 @@ def test_a_key_has_one_answer() -> None:
     ids=["released", "condemned", "forgot", "lost"],
 )
 def test_a_key_may_change_after_its_end(between: list[Fact]) -> None:
-    """Another key may have its address then."""
+    """After a key is released or lost, it may get a new address and another key may get its old one."""
     assert [] == found(*told(1, "a", 7), *between, *ordinary(3, 7), *told(4, "a", 8))
 
 
 def test_two_keys_with_one_address_are_found() -> None:
-    """The order does not matter, nor whether the other key is cluster-wide."""
+    """Two keys with one address are a violation in either order, even if only one is cluster-wide."""
     assert 1 == len(found(*told(1, "a", 7), *told(2, "b", 7)))
     assert 1 == len(found(*told(1, "a", 7), *ordinary(2, 7)))
     assert 1 == len(found(*ordinary(1, 7), *told(2, "a", 7)))
 
 
 def test_an_answer_must_have_been_true_during_its_request() -> None:
-    """It may be outdated only if the release came after the request."""
+    """A response may be outdated only if the key was released after the request was sent."""
     late = NameAnswered(5, 2, only(7))
 
     assert [] == found(*told(1, "a", 7), asked(2, "a"), *released(3, "a"), *ordinary(4, 7), late)
@@ -92,6 +92,6 @@ def test_an_answer_must_have_been_true_during_its_request() -> None:
 
 
 def test_durable_is_not_ignored() -> None:
-    """The answer to a durable request is durable."""
+    """The response to a durable request must be durable."""
     assert [] == found(asked(1, "a", durable=True), NameAnswered(1, 1, only(7), durable=True))
     assert 1 == len(found(asked(1, "a", durable=True), NameAnswered(1, 1, only(7))))

@@ -1,4 +1,4 @@
-"""The checker `liveness` finds missing answers, and refusals in a settled cluster."""
+"""The checker `liveness` finds missing responses, and refusals in a settled cluster."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def test_what_is_not_answered_is_found(tell: Tell, story: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_has_time_is_fine(tell: Tell, story: str) -> None:
-    """It is no violation if a request is still in time, or was made before the cluster had settled."""
+    """A request causes no violation if it is still in time, or was sent before the cluster settled."""
     assert tell(Liveness(), story) == []
 
 
@@ -69,7 +69,7 @@ def test_every_late_request_is_found(tell: Tell) -> None:
 
 
 def test_another_life_owes_nothing(view: Callable[..., View]) -> None:
-    """A daemon with a new identity cannot answer requests to its earlier identity."""
+    """A daemon with a new identity need not respond to requests sent to its earlier identity."""
     liveness = Liveness()
     list(liveness.hear(Asked(0.0, 1, "n1", Peer("n1", 7), "a", give=True)))
 
@@ -78,7 +78,7 @@ def test_another_life_owes_nothing(view: Callable[..., View]) -> None:
 
 @pytest.mark.parametrize(("sticky", "forgot"), [(True, True), (True, False), (False, True)])
 def test_a_name_can_stay_with_a_lost_identity(*, sticky: bool, forgot: bool) -> None:
-    """Only then may a settled cluster refuse it as not ready, and only requests for names."""
+    """A settled cluster may reject a sticky request as not ready, but only after an identity was lost."""
     wish = Allocate("a", name="db", sticky=sticky)
     facts: list[Fact] = [
         *([Forgot(0.0, "n1")] if forgot else []),
@@ -92,7 +92,7 @@ def test_a_name_can_stay_with_a_lost_identity(*, sticky: bool, forgot: bool) -> 
 
 
 def test_the_time_begins_again_after_a_pause(tell: Tell, view: Callable[..., View]) -> None:
-    """This holds only for the daemon that was paused."""
+    """The time limit for a response restarts after a pause, but only for the daemon that was paused."""
     checker, views = Liveness(), {name: view(name) for name in ("n1", "n2")}
     assert [] == tell(checker, WAITS + "ask 2 n2 b")
     assert [] == list(checker.hear(Observed(20.0, {}, paused=frozenset({"n1"}))))

@@ -34,7 +34,7 @@ FINE = {
 
 @pytest.mark.parametrize("story", FOUND.values(), ids=FOUND)
 def test_waiting_without_need_is_found(tell: Tell, story: str) -> None:
-    """It is a violation if the daemon had a free address and did not allocate it at once."""
+    """A daemon that had a free address and did not allocate it immediately causes a violation."""
     (text,) = tell(Local(), story)
 
     assert text.startswith("n1 had ")
@@ -42,7 +42,7 @@ def test_waiting_without_need_is_found(tell: Tell, story: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_waiting_for_need_is_fine(tell: Tell, story: str) -> None:
-    """It is no violation if the daemon had no free address, or if that is unknown."""
+    """A client may have to wait if the daemon had no free address, or if that is unknown."""
     assert tell(Local(), story) == []
 
 

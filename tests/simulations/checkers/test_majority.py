@@ -1,4 +1,4 @@
-"""The checker `majority` finds requests that fail or take long, although most electors are connected."""
+"""The checker `majority` finds requests that fail or are slow although a quorum is connected."""
 
 from __future__ import annotations
 
@@ -43,5 +43,5 @@ def test_what_a_majority_fails_to_do_is_found(tell: Tell, story: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_other_requests_may_fail(tell: Tell, story: str) -> None:
-    """It is no violation if a request is done in time, or may need a node that is away."""
+    """A request causes no violation if it completes in time, or may need a node that is down."""
     assert tell(Majority(), story) == []

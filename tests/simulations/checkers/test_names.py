@@ -52,7 +52,7 @@ FINE = {
 
 @pytest.mark.parametrize("story", FOUND.values(), ids=FOUND)
 def test_a_broken_promise_is_found(tell: Tell, story: str) -> None:
-    """One violation says which name it is."""
+    """A sticky name that loses its addresses or returns after its release is named in one violation."""
     (text,) = tell(Names(), story)
 
     assert "the name a" in text
@@ -65,7 +65,7 @@ def test_what_cannot_be_promised_is_fine(tell: Tell, story: str) -> None:
 
 
 def test_a_released_name_that_a_daemon_shows_is_found(tell: Tell, view: Callable[..., View]) -> None:
-    """It counts once the cluster has settled."""
+    """A daemon that still has a released name causes a violation once the cluster has settled."""
     checker = Names()
     tell(checker, RELEASED)
     views = {"n2": replace(view("n2"), names=frozenset(("default", name) for name in "ab"))}

@@ -58,7 +58,7 @@ def test_two_owners_are_found(tell: Tell, story: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_one_owner_is_fine(tell: Tell, story: str) -> None:
-    """Addresses that were given away, or belong to a daemon that is down, cause no violation."""
+    """Addresses that were transferred, or belong to a daemon that is down, cause no violation."""
     assert tell(Ownership(), story) == []
 
 
@@ -66,7 +66,7 @@ RING = RingId("default", Family.V4)
 
 
 def run(owner: Peer, start: int, stop: int) -> Run:
-    """A run at any addresses."""
+    """A run of the ring with arbitrary addresses."""
     return Run(start, stop, Token(0, 1), owner, owner)
 
 

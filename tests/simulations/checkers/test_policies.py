@@ -1,4 +1,4 @@
-"""The checker `policies` finds answers that break the rules of a pool."""
+"""The checker `policies` finds responses that break the rules of a pool."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class DemoOutput:
         return self._add(Refused(0.0, self.numbers[key], reason, "as the story goes"))
 
     def back(self, key: str, at: str = "n1") -> DemoOutput:
-        """The key releases its addresses, and gets no answer."""
+        """The key releases its addresses, and gets no response."""
         return self._add(Asked(0.0, len(self.facts) + 1000, at, Peer(at, 1), key, give=False))
 
     def then(self, fact: Fact) -> DemoOutput:
@@ -229,13 +229,13 @@ def test_a_broken_rule_is_found(story: DemoOutput, why: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_pools_allow_is_fine(story: DemoOutput) -> None:
-    """Answers that the rules allow cause no violation."""
+    """Responses that the pool's rules allow cause no violation."""
     assert story.judged() == []
 
 
 @pytest.mark.parametrize(("zone", "found"), [("c", True), ("b", False)])
 def test_only_selected_nodes_have_a_block(zone: str, *, found: bool) -> None:
-    """Any other node must refuse a request for a pool with `per_node`, even if the request names it."""
+    """A node that a `per_node` pool does not select must reject requests, even those that name the pool."""
     story = DemoOutput().ask("k", Want(pools=("blocks",)), zone=zone).refused("k", "invalid")
 
     assert bool(story.judged()) is found
@@ -256,7 +256,7 @@ def changed(**more: Any) -> Iterator[Fact]:
     ],
 )
 def test_what_a_changed_pool_ever_allowed_is_fine(more: dict[str, Any], address: str, *, found: bool) -> None:
-    """A daemon may know only the old or only the new pool. So it is a violation only if neither allows it."""
+    """A daemon may know only the old or only the new pool, so whatever either allows is no violation."""
     story = DemoOutput()
     for fact in changed(**more):
         story.then(fact)
@@ -266,7 +266,7 @@ def test_what_a_changed_pool_ever_allowed_is_fine(more: dict[str, Any], address:
 
 
 def test_a_reserved_family_refuses_only_requests_that_name_it() -> None:
-    """Other requests must get the family that has addresses."""
+    """Only requests that specify a fully reserved family may fail. The others must get the other family."""
     refused = Refused(0.0, 0, "exhausted", "pool six is full (0 of 0 in use)")
 
     assert DemoOutput().ask("k").then(refused).judged()

@@ -1,4 +1,4 @@
-"""The checker `pools` finds pools that differ from the answers to operators, and addresses without a pool."""
+"""The checker `pools` finds pools that contradict the responses to operators, and addresses in no pool."""
 
 from __future__ import annotations
 
@@ -60,19 +60,19 @@ FINE = {
 
 @pytest.mark.parametrize("story", WRONG.values(), ids=WRONG)
 def test_what_is_wrong_is_found(tell: Tell, story: str) -> None:
-    """An allocation without a pool, or an impossible answer, causes one violation."""
+    """An allocation without a pool, or an impossible response, causes one violation."""
     assert len(tell(Pools(), story)) == 1
 
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_may_be_is_fine(tell: Tell, story: str) -> None:
-    """It is no violation if an address may belong to a pool that is being changed."""
+    """An address that may belong to a pool that is being changed causes no violation."""
     assert tell(Pools(), story) == []
 
 
 @pytest.mark.parametrize("answer", ["changed", "refused", "vanished"])
 def test_in_the_end_pools_are_what_was_said(view: Callable[..., View], answer: str) -> None:
-    """Confirmed changes have happened, and refused ones have not. Without an answer, both are possible."""
+    """Confirmed pool changes must take effect and rejected ones must not. Unanswered ones may do either."""
     before, after = (parse_pool({"name": "p", "ranges": [text]}) for text in ("10.0.0.0/24", "10.0.0.0/25"))
     checker = Pools()
     told: dict[str, Fact] = {

@@ -32,7 +32,7 @@ FINE = {
 
 @pytest.mark.parametrize("story", FOUND.values(), ids=FOUND)
 def test_a_lack_of_progress_is_found(tell: Tell, story: str) -> None:
-    """It is one violation."""
+    """A connected majority that makes no progress causes one violation."""
     assert len(tell(Progress(), story)) == 1
 
 

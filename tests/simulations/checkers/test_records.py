@@ -99,7 +99,7 @@ def test_a_quorum_of_two_disks_replicates_immediately(electors: int) -> None:
 
 
 def test_an_operator_cannot_hide_a_revived_key() -> None:
-    """It is a violation if a second release finds a key whose first release was replicated."""
+    """A second release that finds a key whose first release was replicated is a violation."""
     allocated = Asked(1, 1, "n1", PEERS[0], "k1", True, True, wish=Allocate("k1", durable=True))
     first = Asked(2, 2, "n1", PEERS[0], "k1", False), Taken(2, 2, ONE)
     second = Asked(12, 3, "n2", PEERS[1], "k1", False), Taken(12, 3, ONE)

@@ -41,7 +41,7 @@ def given(number: int, address: str) -> Given:
 
 
 def alone(number: int, address: str, want: Want = ANY) -> list[Fact]:
-    """A request and its answer, without other requests between them."""
+    """A request and its response, without other requests between them."""
     return [asked(number, want), given(number, address)]
 
 
@@ -52,7 +52,7 @@ def judged(*facts: Fact) -> list[str]:
 
 
 def test_a_lower_one_that_was_free_is_found(settled: Observed) -> None:
-    """The checker knows that the lower address was free, because it is allocated later."""
+    """Skipping a lower address is a violation if a later allocation shows that the address was free."""
     first = alone(1, "10.0.0.7")
     (text,) = judged(settled, *first, asked(2), asked(3), given(3, "10.0.0.3"), given(2, "10.0.0.8"))
 
@@ -60,7 +60,7 @@ def test_a_lower_one_that_was_free_is_found(settled: Observed) -> None:
 
 
 def test_a_pool_is_not_judged_while_some_of_it_cools(settled: Observed) -> None:
-    """A cooling address is skipped, but it may be free a moment later."""
+    """A pool is not checked during a cooldown, because a skipped address may be free a moment later."""
     cooling = {name: replace(view, cooling=frozenset("p")) for name, view in settled.views.items()}
 
     assert [] == judged(replace(settled, views=cooling), *alone(1, "10.0.0.7"), *alone(2, "10.0.0.3"))
@@ -92,17 +92,17 @@ FINE: dict[str, list[Fact]] = {
 
 @pytest.mark.parametrize("facts", FINE.values(), ids=FINE)
 def test_nobody_is_accused_of_what_may_be(settled: Observed, facts: list[Fact]) -> None:
-    """The lower address may have been in use, cooling or requested by another client at that time."""
+    """Skipping a lower address is allowed if it may have been in use, cooling or requested at the time."""
     assert judged(settled, *facts) == []
 
 
 def test_before_all_is_settled_the_order_may_suffer() -> None:
-    """The owner of the lower address may be unreachable."""
+    """Until the cluster has settled, a lower address may be skipped, as its owner may be unreachable."""
     assert judged(*alone(1, "10.0.0.7"), *alone(2, "10.0.0.3")) == []
 
 
 def test_blocks_of_nodes_are_not_compared(view: Callable[..., View]) -> None:
-    """With `per_node`, a node cannot give out the lower addresses of another node."""
+    """With `per_node`, a node cannot allocate the lower addresses of another node, so it may skip them."""
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], "order": "sequential", "per_node": "/26"})
     settled = Observed(0.0, {"n1": replace(view("n1"), pools=(pool,))}, settled=True)
 

@@ -1,4 +1,4 @@
-"""The checker `terms` finds allocations that end before their time."""
+"""The checker `terms` finds allocations that end before their TTL has expired."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ FINE = {
 
 @pytest.mark.parametrize("story", FOUND.values(), ids=FOUND)
 def test_what_is_let_go_before_its_time_is_found(tell: Tell, story: str) -> None:
-    """A missing allocation whose time is certainly not over causes one violation."""
+    """A missing allocation whose TTL has certainly not expired causes one violation."""
     (text,) = tell(Terms(), story)
 
     assert text.startswith("n1 has let go what a holds until ")
@@ -46,5 +46,5 @@ def test_what_is_let_go_before_its_time_is_found(tell: Tell, story: str) -> None
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_may_be_over_is_fine(tell: Tell, story: str) -> None:
-    """It is no violation if the time may be over, or if the allocation was released or lost."""
+    """A missing allocation is allowed if its TTL may have expired, or if it was released or lost."""
     assert tell(Terms(), story) == []

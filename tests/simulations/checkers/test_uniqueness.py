@@ -98,7 +98,7 @@ def test_what_two_hold_is_found(tell: Tell, story: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_one_holds_is_fine(tell: Tell, story: str) -> None:
-    """It is no violation if the first key may have lost or released the address."""
+    """A second key may get an address if the first key may have lost or released it."""
     assert tell(Uniqueness(), story) == []
 
 

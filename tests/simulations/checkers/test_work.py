@@ -1,4 +1,4 @@
-"""The checker `work` finds refusals as exhausted although a reachable daemon has many free addresses."""
+"""The checker `work` finds `exhausted` refusals while a reachable daemon has many free addresses."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ FINE = {
 
 @pytest.mark.parametrize("story", FOUND.values(), ids=FOUND)
 def test_plenty_in_reach_is_found(tell: Tell, story: str) -> None:
-    """It is a violation if a reachable daemon had enough free addresses the whole time."""
+    """A refusal is a violation if a reachable daemon had enough free addresses the whole time."""
     (text,) = tell(Work(), story)
 
     assert text.startswith("n1 refused a as exhausted")
@@ -77,7 +77,7 @@ def test_plenty_in_reach_is_found(tell: Tell, story: str) -> None:
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
 def test_what_may_have_been_exhausted_is_fine(tell: Tell, story: str) -> None:
-    """It is no violation if at some moment no reachable daemon may have had free addresses."""
+    """A refusal is allowed if, at some moment, all reachable daemons may have had no free addresses."""
     assert tell(Work(), story) == []
 
 
@@ -119,7 +119,7 @@ PLAIN = Want(pools=("p",))
 def test_only_who_wants_any_address_could_be_helped(
     view: Callable[..., View], pool: Pool, wish: Allocate, *, found: bool
 ) -> None:
-    """Requests for certain addresses, and requests above a limit, may fail although addresses are free."""
+    """Requests for specific addresses, and requests above a limit, may fail although addresses are free."""
     views = {"n1": view("n1", alive="n2"), "n2": view("n2", free=9, alive="n1")}
     look = Observed(0.0, views, reach={"n1": frozenset({"n2"})})
     asked = Asked(1.0, 1, "n1", Peer("n1", 1), "a", give=True, wish=wish)

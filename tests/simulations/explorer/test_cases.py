@@ -1,4 +1,4 @@
-"""Each rule of decisions is necessary. Without it the explorer finds a violation, and with all rules none."""
+"""Each safety rule for decisions is necessary: the explorer finds a violation only if one is omitted."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ STATES_MAX = 150_000
 @pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_without_a_rule_a_counterexample_is_found(name: str) -> None:
-    """The explorer finds the shortest way to a violation."""
+    """Without the rule, the explorer finds the shortest path to a violation."""
     case = CASES[name]
     graph = Graph(case.world, case.rules)
     searched = breadth_first(graph, Checker(graph, case.invariants), 30, STATES_MAX)

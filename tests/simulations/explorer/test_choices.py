@@ -1,4 +1,4 @@
-"""The steps that a member can take by itself in a world."""
+"""The steps that a member can initiate in a world."""
 
 from __future__ import annotations
 
@@ -25,11 +25,7 @@ def chosen(world: World, who: Peer, dead: str = "", there: str = "abc") -> list[
 
 
 def test_a_member_may_die_and_grant() -> None:
-    """
-    A member can grant addresses to any admitted member.
-
-    That may be dead, because its request may be late.
-    """
+    """A member can grant addresses to any admitted member, even a dead one, whose request may be late."""
     assert ["a crashes", "a grants 0 to a", "a grants 0 to b", "a grants 0 to c"] == chosen(WORLD, A)
     assert "a grants 0 to c" in chosen(WORLD, A, dead="c")
 

@@ -14,7 +14,7 @@ def explore(*arguments: str) -> Result:
 
 
 def test_a_counterexample_is_told_step_by_step_and_is_a_failure() -> None:
-    """The output has the first state, numbered steps and the violation. The exit status is 1."""
+    """A counterexample prints the first state, numbered steps and the violation, and exits with 1."""
     result = explore("--without", "R4")
 
     assert 1 == result.exit_code
@@ -24,7 +24,7 @@ def test_a_counterexample_is_told_step_by_step_and_is_a_failure() -> None:
 
 
 def test_where_nothing_is_found_the_numbers_are_told() -> None:
-    """The output has the numbers of states, depth, walks and steps. The exit status is 0."""
+    """A search without a violation prints the numbers of states, depth, walks and steps, and exits with 0."""
     result = explore("--world", "four", "--states", "500", "--walks", "3")
 
     assert 0 == result.exit_code

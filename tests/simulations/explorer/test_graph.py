@@ -15,7 +15,7 @@ PAIR = World(seeds="ab", owners="ab", crashes_max=1, grants_max=2, decisions_max
 
 
 def words(graph: Graph, state: State) -> list[str]:
-    """The possible next steps."""
+    """The labels of the possible next steps."""
     return [move.words for move in graph.moves(state)]
 
 
@@ -71,7 +71,7 @@ def test_only_the_dead_are_named_by_an_operator_who_says_the_truth() -> None:
 
 
 def test_a_step_that_is_drawn_is_one_of_those_there_are() -> None:
-    """Random walks take the same steps as the search by breadth."""
+    """Random walks take the same steps as the breadth-first search."""
     graph = Graph(PAIR, RULES)
     rng = Random(3)
     state = graph.first
@@ -85,7 +85,7 @@ def test_a_step_that_is_drawn_is_one_of_those_there_are() -> None:
 
 
 def test_everything_arrives_in_the_end() -> None:
-    """A beginning can deliver all messages."""
+    """The opening steps of a world can deliver all messages."""
     beginning = ("a grants 0 to b", SETTLE)
     graph = Graph(World(seeds="ab", owners="ab", beginning=beginning), RULES)
 
@@ -93,7 +93,7 @@ def test_everything_arrives_in_the_end() -> None:
 
 
 def test_a_beginning_that_cannot_be_is_refused() -> None:
-    """The error names the possible steps."""
+    """An impossible opening step is rejected with an error that lists the possible steps."""
     with pytest.raises(LookupError, match=r"'c crashes'.*a crashes"):
         Graph(World(seeds="ab", owners="ab", beginning=("c crashes",)), RULES)
 

@@ -1,4 +1,4 @@
-"""Searches by breadth and by random walks, and shorter counterexamples."""
+"""Breadth-first search, random walks, and the shortening of counterexamples."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def made(name: str) -> tuple[Graph, Checker]:
 
 
 def test_a_small_world_is_seen_whole() -> None:
-    """The search reports that it has seen all states. A second search gives the same numbers."""
+    """The search of a small world reports that it saw all states, and gives the same numbers each time."""
     graph = Graph(SMALL, RULES)
     searched = breadth_first(graph, Checker(graph), 100, 100_000)
 

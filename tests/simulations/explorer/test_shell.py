@@ -41,7 +41,7 @@ def told(member: Member, *messages: SentMessage) -> tuple[Member, list[SentMessa
 
 
 def to(peer: Peer, messages: list[SentMessage] | tuple[SentMessage, ...], kind: type) -> SentMessage:
-    """The message of a class to a peer."""
+    """The message of the given class that is addressed to a peer."""
     (found,) = [message for message in messages if message.to == peer and isinstance(message.content, kind)]
     return found
 
@@ -66,7 +66,7 @@ def to_all(messages: list[SentMessage]) -> SentMessage:
 
 
 def test_a_removal_takes_five_steps_of_two_members() -> None:
-    """In the end both members know the decision, and live members own all addresses."""
+    """After a removal's five steps, both members know the decision, and live members own all addresses."""
     a, b = decided()
 
     assert a.acceptor.config == b.acceptor.config
@@ -75,7 +75,7 @@ def test_a_removal_takes_five_steps_of_two_members() -> None:
 
 
 def test_an_owner_has_granted_before_anybody_hears_of_it() -> None:
-    """The owner stops owning the address at once. The receiver can learn of it from any member."""
+    """A donor stops owning an address immediately, and the receiver can learn of it from any member."""
     granted = SHELL.grant(FIRST[A], 0, B)
     assert granted is not None
     a, (message,) = granted
@@ -87,7 +87,7 @@ def test_an_owner_has_granted_before_anybody_hears_of_it() -> None:
 
 
 def test_nobody_grants_what_is_not_its_own_or_to_those_who_are_gone() -> None:
-    """A member cannot grant an address to itself either."""
+    """A member cannot grant an address that it does not own, nor grant one to itself or a removed member."""
     a, _ = decided()
 
     assert SHELL.grant(FIRST[A], 1, B) is None
@@ -97,7 +97,7 @@ def test_nobody_grants_what_is_not_its_own_or_to_those_who_are_gone() -> None:
 
 
 def test_a_newcomer_is_admitted_by_a_majority() -> None:
-    """Two of three electors are enough. Before that, the newcomer cannot propose a removal."""
+    """Two of three electors suffice to admit a newcomer, which cannot propose a removal before that."""
     asked = SHELL.request_admission(FIRST[N])
     assert asked is not None
     n, messages = asked
@@ -114,7 +114,7 @@ def test_a_newcomer_is_admitted_by_a_majority() -> None:
 
 
 def test_a_newcomer_that_is_behind_is_told_what_was_decided() -> None:
-    """The newcomer takes over the configuration, and asks the current electors."""
+    """A newcomer that lags behind adopts the configuration, and asks the current electors."""
     a, _ = decided()
     asked = SHELL.request_admission(FIRST[N])
     assert asked is not None
@@ -140,7 +140,7 @@ def test_who_hears_that_it_is_over_stops() -> None:
 
 
 def test_who_is_heard_is_not_called_gone() -> None:
-    """A member that answers can only be removed by force."""
+    """A member that responds can only be removed by force."""
     shell = Shell(RULES, frozenset({X}))
     begun = shell.begin(FIRST[A], REMOVE_X, OldProposal)
     assert begun is not None
@@ -155,7 +155,7 @@ def test_who_is_heard_is_not_called_gone() -> None:
 
 
 def test_to_hear_that_more_are_gone_begins_another_ballot() -> None:
-    """The new ballot has a higher round, and repeats the promises."""
+    """Learning that more members are gone starts a ballot with a higher round, which repeats the promises."""
     begun = SHELL.begin(FIRST[A], REMOVE_X, OldProposal)
     assert begun is not None
     a, calls = begun
@@ -222,18 +222,14 @@ def test_what_is_in_use_is_told_and_keeps_the_pool() -> None:
 
 
 def test_nobody_is_asked_again_while_nothing_is_in_use() -> None:
-    """A member asks again only when all have answered and an address was in use."""
+    """A member asks again only when all members have responded and an address was in use."""
     a, _ = asked_for_no_pool(done(SHELL.allocate(FIRST[A], 0)))
     assert SHELL.call_again(a) is None
     assert SHELL.call_again(FIRST[A]) is None
 
 
 def test_what_is_handed_over_is_in_use_until_the_heir_has_it() -> None:
-    """
-    The receiver acknowledges the grant, and then the address is in use there.
-
-    A repeated grant does nothing.
-    """
+    """A handed-over address is in use at the heir once it acknowledges the grant. A repeat does nothing."""
     b = done(SHELL.allocate(FIRST[B], 1))
     assert SHELL.transfer_in_use(FIRST[B], 1, A) is None, "nobody uses it"
     step = SHELL.transfer_in_use(b, 1, A)
@@ -270,7 +266,7 @@ def test_an_heir_waits_for_the_user_of_what_a_leaver_gave() -> None:
 
 
 def test_a_decision_on_pools_confines_the_ring() -> None:
-    """After the decision, members forget addresses without a pool, and ignore messages about them."""
+    """After a decision on pools, members forget addresses without a pool, and ignore messages about them."""
     a, call = asked_for_no_pool(FIRST[A])
     answers = [to(A, told(FIRST[peer], SentMessage(A, peer, call))[1], Promise) for peer in (B, X)]
     a, _ = told(a, *answers)

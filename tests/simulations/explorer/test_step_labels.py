@@ -29,7 +29,7 @@ def test_runs() -> None:
 
 
 def test_names() -> None:
-    """Names are sorted. No names are shown as "nobody"."""
+    """Names are sorted, and an empty set of names is shown as "nobody"."""
     assert "a and b" == names({B, A})
     assert "nobody" == names(())
 

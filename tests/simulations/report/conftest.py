@@ -1,4 +1,4 @@
-"""Invented runs that have everything a report can show."""
+"""Synthetic runs that contain everything a report can show."""
 
 from __future__ import annotations
 
@@ -130,7 +130,7 @@ def band_of(bands: dict[str, list[int]]) -> list[int]:
 def make(
     seed: int = 17, nodes: int = 8, seconds: int = 60, violations: tuple[Violation, ...] = ()
 ) -> Outcome:
-    """An invented run. Equal arguments give equal runs."""
+    """A synthetic run. Equal arguments give equal runs."""
     story = _Story(seed, nodes, seconds)
     samples = story.samples()
     convergences = story.convergences()

@@ -21,7 +21,7 @@ def test_bars_of_one_row_do_not_overlap() -> None:
 
 
 def test_rows_are_bounded() -> None:
-    """The number of rows has a limit, however many cuts there are at once."""
+    """The number of rows has a limit, however many cuts there are at the same time."""
     rows = bar_rows([cut(number / 100, 50) for number in range(100)], 60)
     assert max(bar.row for bar in rows["network"]) == ROWS_MAX - 1
 
@@ -57,7 +57,7 @@ def test_moments_are_flags_with_room_until_the_next() -> None:
 
 
 def test_marks_of_single_machines_are_no_bars() -> None:
-    """They are in the machines' lanes. Lasting marks without a machine are in the row of hosts."""
+    """Marks of single machines go in their lanes, and lasting marks without a machine in the row of hosts."""
     rows = bar_rows([Mark("disk", 1, 2, ("a",), "full"), Mark("clock", 1, 2, (), "all clocks run fast")], 60)
     assert {name: [bar.text for bar in bars] for name, bars in rows.items()} == {
         "hosts": ["all clocks run fast"]

@@ -1,4 +1,4 @@
-"""The text about a run."""
+"""The textual part of a run's report."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_reasons_go_from_the_commonest() -> None:
 
 
 def test_all_facts_are_there(make_outcome: Callable[..., Outcome]) -> None:
-    """The text has the faults, their strengths, unavailable features, command, commit and numbers."""
+    """The report has the faults, their strengths, unavailable features, command, commit and numbers."""
     run = make_outcome()
     assert "each machine every 40 s" in lists(run)
     assert "netem is not in this kernel" in lists(run)

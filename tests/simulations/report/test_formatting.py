@@ -44,7 +44,7 @@ def test_a_moment_is_a_clock_in_longer_runs(seconds: float, text: str) -> None:
 
 
 def test_counts_have_their_thousands_apart() -> None:
-    """This holds for plain numbers and for numbers with a noun."""
+    """Counts have thousands separators, both alone and with a noun."""
     assert count(48211) == "48,211"
     assert [noun(1, "run"), noun(2000, "run"), noun(2, "spell", "spells apart")] == [
         "1 run",

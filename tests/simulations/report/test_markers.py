@@ -1,4 +1,4 @@
-"""Signs in lanes, and the table of all events."""
+"""The markers in the machines' lanes, and the table of all events."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from simulations.simulator.outcome import Mark, Outcome
 
 
 def test_each_kind_has_a_sign_that_exists(make_outcome: Callable[..., Outcome]) -> None:
-    """Each sign that is used is defined. Unknown kinds have a common sign."""
+    """Each marker that is used is defined. Unknown kinds share a default marker."""
     scene = Scene.of(make_outcome(), "r0")
     marks = [Mark(kind, 1.0, None, ("a",), "") for kind in ("crash", "power-cut", "never seen before")]
     drawn, kinds = draw_signs(marks, {"a": 10.0}, scene)
@@ -22,7 +22,7 @@ def test_each_kind_has_a_sign_that_exists(make_outcome: Callable[..., Outcome]) 
 
 
 def test_signs_in_one_place_are_one_for_each_kind(make_outcome: Callable[..., Outcome]) -> None:
-    """Many crashes at one point are one sign, which describes some of them. Another kind has its own sign."""
+    """Many crashes at one point share one marker, which describes some of them. Other kinds get their own."""
     scene = Scene.of(make_outcome(), "r0")
     crashes = [Mark("crash", 1.0, None, ("a",), f"crash {number}") for number in range(1000)]
     drawn, _ = draw_signs([*crashes, Mark("disk", 1.0, None, ("a",), "lost")], {"a": 10.0}, scene)
@@ -33,7 +33,7 @@ def test_signs_in_one_place_are_one_for_each_kind(make_outcome: Callable[..., Ou
 
 
 def test_a_mark_that_names_nobody_is_in_every_lane(make_outcome: Callable[..., Outcome]) -> None:
-    """A mark for an unknown machine is in no lane."""
+    """A mark without a machine appears in every lane, and a mark for an unknown machine in none."""
     scene = Scene.of(make_outcome(), "r0")
     drawn, _ = draw_signs([Mark("power-cut", 1.0, None, (), "")], {"a": 10.0, "b": 20.0}, scene)
     assert drawn.count("<use") == 2

@@ -53,7 +53,7 @@ def test_readings_are_the_samples(run: Outcome) -> None:
 
 
 def test_many_machines_have_one_chart_of_their_spread(make_outcome: Callable[..., Outcome]) -> None:
-    """A single chart of their spread replaces the small charts."""
+    """With many machines, a single chart of their spread replaces the small per-machine charts."""
     run = make_outcome(nodes=100, seconds=20)
     assert run.chart is not None
     measures = measures_of(run, run.chart)
@@ -84,7 +84,7 @@ def test_runs_that_ended_at_once_are_drawn(run: Outcome, count: int) -> None:
 
 
 def test_refusals_go_downwards(run: Outcome) -> None:
-    """Refusals have a separate area, if there were any."""
+    """Refusals are drawn downwards in a separate area, if there were any."""
     assert run.chart is not None
     calm = tuple(replace(sample, refused=0) for sample in run.chart.samples)
     shape = '<path d="M'

@@ -204,7 +204,11 @@ def test_equal_outcomes_give_equal_pages(make_outcome: Callable[..., Outcome]) -
 def test_ten_minutes_of_fifty_machines_take_less_than_two_megabytes(
     make_outcome: Callable[..., Outcome],
 ) -> None:
-    """This holds with a sample each second and two rings. A minute of eight machines takes 150 kB."""
+    """
+    Ten minutes of 50 machines, with a sample each second and two rings, take less than 2 MB.
+
+    A minute of eight machines takes 150 kB.
+    """
     assert len(render([make_outcome(nodes=50, seconds=600)])) < 2_000_000
     assert len(render([make_outcome()])) < 150_000
 
@@ -223,13 +227,13 @@ def test_many_runs_make_a_page_of_bounded_size(make_outcome: Callable[..., Outco
 
 
 def test_a_run_without_a_chart_is_reported(make_outcome: Callable[..., Outcome]) -> None:
-    """The report says that there is nothing to draw."""
+    """For a run without a chart, the report states that there is nothing to draw."""
     text = Reader(render([replace(make_outcome(), chart=None)])).text
     assert "Nothing was recorded to draw" in text
     assert "all invariants held" in text
 
 
 def test_no_outcome_is_no_report() -> None:
-    """Without an outcome, there is an error."""
+    """Building a report without any outcome raises an error."""
     with pytest.raises(ValueError, match="needs an outcome"):
         render([])

@@ -54,7 +54,7 @@ def test_a_scale_has_room_for_all(values: list[float]) -> None:
 
 
 def test_stairs_turn_only_where_the_value_changes() -> None:
-    """Equal neighbours share one line, and the last value continues to the end."""
+    """In a step line, equal consecutive values share one segment, and the last value extends to the end."""
     assert stairs([(0, 10.0), (5, 10.0), (9, 2.5), (12, 2.5)], 20) == "M0 10H9V2.5H20"
     assert stairs([], 20) == ""
     assert stairs_between([(0, 1.0), (5, 2.0)], [(0, 9.0), (5, 8.0)], 20) == "M0 1H5V2H20V8H5V9H0Z"

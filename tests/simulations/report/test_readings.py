@@ -68,6 +68,6 @@ def test_what_is_told_is_short(chart: Chart) -> None:
 
 
 def test_a_course_says_where_a_line_goes() -> None:
-    """The sentence has the first, last, lowest and highest value."""
+    """The description of a line has its first, last, lowest and highest value."""
     assert course("Used", [1, 9000, 4]) == "Used: 1 at first, 4 at the end, from 1 to 9,000."
     assert course("Used", []) == "No Used."

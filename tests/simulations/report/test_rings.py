@@ -42,7 +42,7 @@ def test_rectangles_are_the_cells(stripes: list[list[int]], missing: set[int]) -
 
 
 def test_what_does_not_change_is_one_rectangle() -> None:
-    """This holds for any number of columns."""
+    """Ownership that does not change is drawn as one rectangle, however many columns it spans."""
     columns = [Column(x, x + 1, (0,) * 100 + (1,) * 156) for x in range(500)]
     assert {owner: len(found) for owner, found in rectangles(columns).items()} == {0: 1, 1: 1}
 
@@ -74,7 +74,7 @@ def test_columns_span_the_run(run: Outcome) -> None:
 
 
 def test_every_ring_and_every_owner_is_drawn(run: Outcome) -> None:
-    """Each ring has a chart with a description. The key lists owners by machine and identity."""
+    """Each ring has a chart with a description. The legend lists owners by machine and identity."""
     chart = chart_of(run)
     drawn = draw_rings(chart, Scene.of(run, "r0"), Palette(chart.machines, chart.owners))
     assert drawn.count("<figure>") == 2
@@ -87,7 +87,7 @@ def test_every_ring_and_every_owner_is_drawn(run: Outcome) -> None:
 
 
 def test_long_addresses_fit(run: Outcome) -> None:
-    """Beside a ring of several IPv6 ranges are the ends of its addresses, which differ."""
+    """The labels of a ring with several IPv6 ranges keep the end of each address, which is what differs."""
     parts = "100:: 100::ffff:ffff:ffff:ffff fd00:: fd00::ffff:ffff:ffff:ffff"
     chart = replace(chart_of(run), rings=dict.fromkeys(chart_of(run).rings, parts))
     drawn = draw_rings(chart, Scene.of(run, "r0"), Palette(chart.machines, chart.owners))

@@ -21,7 +21,7 @@ def test_the_axis_has_room_for_everything(make_outcome: Callable[..., Outcome]) 
 
 
 def test_cuts_end_when_the_network_is_healed() -> None:
-    """An unfinished cut ends at the next healing. That is a cut without machines."""
+    """An unfinished cut ends at the next healing, which is recorded as a cut without machines."""
     heal = Mark("cut", 30.0, None, (), "healed")
     open_end, later, before = (
         Mark("cut", at, until, ("a",), "") for at, until in ((10.0, None), (20.0, 50.0), (5.0, 8.0))
@@ -51,7 +51,7 @@ def test_what_touches_is_one(make_outcome: Callable[..., Outcome]) -> None:
 
 
 def test_a_run_without_a_chart_has_a_scene(make_outcome: Callable[..., Outcome]) -> None:
-    """This also holds for a run that took no time."""
+    """A run without a chart still has a scene, even if the run took no time."""
     scene = Scene.of(replace(make_outcome(), chart=None, virtual_seconds=0.0), "r0")
     assert scene.axis.end > 0
     assert scene.context(10).stretched == ""

@@ -44,7 +44,7 @@ def large_ring() -> Fleet:
 
 @pytest.fixture(autouse=True)
 def _new_interpreters() -> Iterator[None]:
-    """Daemons start as those of users do, because their time and memory are measured."""
+    """Starts daemons in new interpreters, as users do, because their time and memory are measured."""
     Daemon.is_forked = False
     yield
     Daemon.is_forked = True

@@ -1,4 +1,4 @@
-"""Each node of a large cluster answers for all nodes."""
+"""Any node of a large cluster serves cluster-wide queries."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ DELAY_S = 0.1
 
 
 def ask(fleet: Fleet, host: Host, number: int, request: Any) -> tuple[Any, float]:
-    """The answer of a node, and the seconds until it came."""
+    """The response of a node, and the seconds until it arrived."""
     answers: list[Any] = []
     began = fleet.now
     host.ask(number, request, answers.append)
@@ -30,7 +30,7 @@ def ask(fleet: Fleet, host: Host, number: int, request: Any) -> tuple[Any, float
 @pytest.mark.slow
 @pytest.mark.parametrize("nodes", [20, pytest.param(1000, marks=pytest.mark.nightly)])
 def test_a_look_up_takes_few_round_trips(nodes: int) -> None:
-    """A search by address or key takes one round trip. Each answer is complete, also that with all counts."""
+    """A lookup by address or key takes one round trip. Each response is complete, including the counts."""
     fleet = Fleet(Shape(nodes), POLICIES["ours"], "1")
     first, last = [*fleet.hosts.values()][:: nodes - 1]
     fleet.network.quality = Quality(delay_s=DELAY_S, jitter_s=0.0)

@@ -25,7 +25,7 @@ def test_a_wave_reaches_all_within_milliseconds(fleet: Fleet) -> None:
 
 
 def test_who_is_cut_off_is_not_reached(fleet: Fleet) -> None:
-    """If a node is cut off, the change reaches only the others."""
+    """If a node is isolated, a change reaches only the other nodes."""
     others = [name for name in fleet.hosts if name != "node-0009"]
     fleet.network.cut(others, ["node-0009"])
     wave = Wave(fleet, fleet.hosts["node-0002"])
@@ -52,7 +52,7 @@ def test_readings_of_a_run(fleet: Fleet) -> None:
 
 
 def test_one_node_is_pushed_past_and_repaired(selective: Fleet) -> None:
-    """The node gets the change by anti-entropy, which takes some time and bytes."""
+    """A node that the pushes skip gets the change by anti-entropy, which takes some time and bytes."""
     readings = missed(selective, Random(1))
 
     repaired_s, repaired_bytes = readings["repaired_s"], readings["repaired_bytes"]

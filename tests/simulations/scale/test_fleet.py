@@ -24,7 +24,7 @@ def test_all_serve_know_each_other_and_agree(fleet: Fleet) -> None:
 
 @pytest.mark.slow
 def test_nothing_is_under_way(fleet: Fleet) -> None:
-    """In a minute, each node sends about two small datagrams a second, and nothing on streams."""
+    """For a minute, each node sends only about two small datagrams a second, and nothing on streams."""
     before = fleet.network.total.copy()
     fleet.run(60.0)
     sent = fleet.network.total.since(before)
@@ -60,7 +60,7 @@ def test_a_statement_changes_every_ring_in_the_same_way(fleet: Fleet) -> None:
 
 
 def test_a_node_starts_again_with_few_acquaintances(fleet: Fleet) -> None:
-    """At first it sees no member alive. Then it asks the members on its disk, and sees all."""
+    """A restarted node sees no member alive until it contacts those on its disk, and then sees them all."""
     host = fleet.hosts["node-0005"]
     host.lose_power()
     host.start()

@@ -24,7 +24,7 @@ def test_larger_clusters_have_fewer_runs() -> None:
 
 
 def test_those_of_one_cluster_stand_together() -> None:
-    """Measurements of the same cluster follow each other, so that it is made only once."""
+    """Measurements of the same cluster are consecutive, so that the cluster is built only once."""
     shapes = [measurement.shape(10) for measurement in ALL.values()]
     changes = sum(before != after for before, after in pairwise(shapes))
     assert changes == len(set(shapes)) - 1

@@ -52,7 +52,7 @@ def ticks(push: MemberlistPush, now: float) -> list[tuple[float, list[SendMessag
 
 @pytest.mark.parametrize(("members", "times"), [(1, 4), (9, 4), (10, 8), (99, 8), (100, 12), (5000, 16)])
 def test_transmissions_grow_with_the_logarithm(members: int, times: int) -> None:
-    """The number is that of `retransmitLimit` in memberlist's util.go, with a multiplier of 4."""
+    """The number of transmissions matches `retransmitLimit` in memberlist's util.go, with multiplier 4."""
     assert transmissions(members) == times
 
 
@@ -60,7 +60,7 @@ def test_transmissions_grow_with_the_logarithm(members: int, times: int) -> None
     ("members", "seconds"), [(2, 30), (32, 30), (33, 60), (64, 60), (65, 90), (1000, 180)]
 )
 def test_exchanges_become_rarer(members: int, seconds: float) -> None:
-    """The interval is that of `pushPullScale` in memberlist's util.go, with 30 s up to 32 members."""
+    """The exchange interval matches `pushPullScale` in memberlist's util.go, with 30 s up to 32 members."""
     assert push_pull_s(members) == seconds
 
 
@@ -92,7 +92,7 @@ def test_those_sent_least_go_first() -> None:
 
 
 def test_what_rides_on_other_packets_counts_but_never_twice_in_one() -> None:
-    """A message can be added to other packets before its first tick, but not if the latest tick sent it."""
+    """A message can be piggybacked on other packets before its first tick, unless the latest tick sent it."""
     push = queue()
     push.add(ownership(1))
     assert [message for message, _ in push.offered()] == [ownership(1)]
@@ -115,7 +115,7 @@ def test_a_cluster_spreads_by_ticks(memberlist: Fleet) -> None:
 
 @pytest.mark.slow
 def test_only_exchanges_repair(memberlist: Fleet) -> None:
-    """A node that was cut off during a change gets it by the next exchanges, within a minute."""
+    """A node that was isolated during a change gets it from the next exchanges, within a minute."""
     author, deaf = memberlist.hosts["node-0001"], memberlist.hosts["node-0005"]
     others = [name for name in memberlist.hosts if name != deaf.name]
     memberlist.network.cut(others, [deaf.name])

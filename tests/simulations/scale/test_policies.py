@@ -10,7 +10,7 @@ from simulations.scale.policies import POLICIES, SelectiveGossip
 
 
 def test_no_push_reaches_the_one(selective: Fleet) -> None:
-    """All other members get a change at once."""
+    """A push immediately reaches all members except the one that the policy leaves out."""
     past = selective.hosts["node-0006"]
     for host in selective.running():
         assert isinstance(host.gossip, SelectiveGossip)

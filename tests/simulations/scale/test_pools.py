@@ -14,7 +14,7 @@ pytestmark = pytest.mark.computes
 
 @pytest.mark.slow
 def test_all_running_nodes_serve_it_at_once(fleet: Fleet) -> None:
-    """They need no transfer, also while one node is off."""
+    """All running nodes serve a new pool without any transfer, even while one node is powered off."""
     fleet.running()[-1].lose_power()
 
     readings = new_pool(fleet, Random(1))

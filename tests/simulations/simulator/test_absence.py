@@ -1,4 +1,4 @@
-"""Machines that are off and not removed: the others go on, and an operator helps only if they cannot."""
+"""Machines that are powered off but not removed. An operator helps only if the others cannot continue."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.computes]
 def test_an_operator_helps_only_without_a_majority(
     stage_of: StageOf, off: list[str], is_helped: bool
 ) -> None:
-    """Two of three electors need no operator, but one does."""
+    """No operator is needed while two of three electors run, but one elector alone needs help."""
     stage = stage_of()
     stage.run(2.0)
     stage.lose(*off)
@@ -37,7 +37,7 @@ def test_an_operator_helps_only_without_a_majority(
 
 
 def test_a_removal_rests_while_it_waits_for_a_machine_that_is_off(stage_of: StageOf) -> None:
-    """The operator does not add that machine to the command."""
+    """While a removal waits for a powered-off machine, the operator does not add that machine to it."""
     stage = stage_of()
     first, second = stage.join(2)
     stage.run(10.0)
@@ -51,7 +51,7 @@ def test_a_removal_rests_while_it_waits_for_a_machine_that_is_off(stage_of: Stag
 
 
 def test_random_runs_end_with_requests_to_the_majority() -> None:
-    """One of the first runs with the fault gets a new member and a new pool without the lost machine."""
+    """In one of the first runs with the fault `off`, the majority adds a member and a pool on its own."""
     seeds = [seed for seed in range(1, 40) if faults.draw(str(seed), ("off",))]
     outcomes = (run(Plan(seed=seed, faults=("off",), nodes=4, minutes=0.2)) for seed in seeds)
 

@@ -10,7 +10,7 @@ from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 
 
 def test_others_find_a_machine_at_its_new_address(stage_of: Callable[..., SimulatedStage]) -> None:
-    """This holds for running and stopped daemons. Settings for joining get the new address too."""
+    """Peers find a running or stopped daemon at its new address, and their join settings are updated."""
     world = stage_of().world
     first, second, third = world.machines.values()
     before = {first.settings.endpoint, third.settings.endpoint}

@@ -63,7 +63,7 @@ def test_nothing_is_left_behind(stage_of: StageOf, seed: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["kill", "power"])
 def test_nothing_is_left_behind_by_a_crash(stage_of: StageOf, how: str) -> None:
-    """This also holds if daemons are killed or hosts lose power meanwhile."""
+    """Clients leave no address in use, even if daemons are killed or hosts lose power meanwhile."""
     stage = stage_of()
     stage.clients.load(ROUGH)
     for name in ("n1", "n2", "n3", "n1"):
@@ -189,7 +189,7 @@ def test_who_leaves_tries_until_it_is_done(stage_of: StageOf) -> None:
 
 
 def test_who_has_something_for_a_time_renews_it(stage_of: StageOf) -> None:
-    """The allocation lasts much longer than its `ttl`, also over a short restart of the daemon."""
+    """A renewed allocation lasts much longer than its `ttl`, even across a short restart of the daemon."""
     stage = stage_of()
     machine = stage.world.machines["n1"]
     client = stage.clients.add(machine, Habits(ttl=1.0, ttl_s=3))
@@ -206,7 +206,7 @@ def test_who_has_something_for_a_time_renews_it(stage_of: StageOf) -> None:
 
 
 def test_who_renews_no_more_has_nothing_in_the_end(stage_of: StageOf) -> None:
-    """Allocations end by themselves if clients do not renew them."""
+    """Allocations expire if their clients stop renewing them."""
     stage = stage_of()
     stage.clients.load(Habits(adds_per_s=4.0, hold_s=0.5, ttl=1.0, ttl_s=2, lapse=1.0))
     facts = facts_of(stage)
@@ -239,7 +239,7 @@ def test_who_has_something_may_stay(stage_of: StageOf) -> None:
 
 @pytest.mark.slow
 def test_a_client_renews_after_a_clock_jump(stage_of: StageOf) -> None:
-    """It does not take an allocation that has expired early for a transferred one."""
+    """A client renews an allocation that a clock jump expired early, and does not think it transferred."""
     stage = stage_of()
     machine = stage.world.machines["n1"]
     client = stage.clients.add(machine, Habits(durable=1.0, ttl=1.0, ttl_s=9), "default")

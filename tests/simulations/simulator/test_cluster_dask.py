@@ -114,14 +114,14 @@ def two_workers(tmp_path_factory: pytest.TempPathFactory, sources: Path) -> Iter
 
 @pytest.fixture
 def cluster(two_workers: str) -> str:
-    """The address of the same scheduler, when both workers are registered."""
+    """The address of the scheduler of `two_workers`, once both workers are registered."""
     with distributed.Client(two_workers, set_as_default=False) as client:
         client.wait_for_workers(2, timeout=START_TIMEOUT_S)
     return two_workers
 
 
 def test_outcomes_are_those_of_this_process(cluster: str, doubles: ModuleType) -> None:
-    """Each plan has one outcome, the same as in this process."""
+    """Each plan has one outcome, which equals the outcome of a run in this process."""
     seeds = range(1, 21)
 
     outcomes = sorted(run_on(cluster, plans(*seeds), doubles.fifth_fails), key=lambda outcome: outcome.seed)
@@ -151,7 +151,7 @@ def test_leaving_early_leaves_the_cluster_usable(cluster: str, doubles: ModuleTy
 
 @pytest.mark.nightly
 def test_other_sources_are_refused(tmp_path: Path, sources: Path, doubles: ModuleType) -> None:
-    """Even a different comment in the sources is refused, before any run. The error has both identities."""
+    """Sources that differ even in a comment are rejected before any run. The error has both identities."""
     copy_sources(tmp_path)
     with (tmp_path / "ring" / "merge.py").open("a") as source:
         source.write("# other\n")
@@ -178,7 +178,7 @@ def test_missing_sources_are_refused(tmp_path: Path, sources: Path, doubles: Mod
 
 @pytest.mark.nightly
 def test_workers_may_come_late_but_not_never(tmp_path: Path, sources: Path, doubles: ModuleType) -> None:
-    """Without workers there is an error after some time. A worker that comes earlier does the runs."""
+    """Workers may register late, but if none does in time, the runs end with an error."""
     with processes(tmp_path) as start:
         address = scheduler(start, tmp_path, sources, DOUBLES)
         with pytest.raises(ClusterError, match="no worker for 2 s"):
@@ -208,7 +208,7 @@ def test_losing_all_workers_is_no_hang(
 
 @pytest.mark.parametrize("address", ["tcp://127.0.0.1:1", "nonsense://x", "tcp://127.0.0.1:port"])
 def test_no_scheduler_is_one_sentence(address: str, doubles: ModuleType) -> None:
-    """The error names the address. This also holds for an invalid address."""
+    """An unreachable or invalid scheduler address gives a one-sentence error that names the address."""
     with pytest.raises(ClusterError, match=f"no Dask scheduler answers at {address}"):
         next(run_on(address, plans(1), doubles.hold))
 
@@ -228,7 +228,7 @@ def test_without_the_package_it_says_how_to_install_it() -> None:
 
 
 def test_requirement_is_that_of_the_extra() -> None:
-    """The command installs the same version as the project's extra."""
+    """The suggested install command specifies the same version as the project's extra."""
     project = HOME / "pyproject.toml"
     if not project.exists():
         pytest.skip("pyproject.toml is not here")

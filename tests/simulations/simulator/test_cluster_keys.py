@@ -16,7 +16,7 @@ pytestmark = pytest.mark.computes
 
 @pytest.mark.slow
 def test_they_send_each_kind_of_request_and_leave_nothing(stage_of: Callable[..., SimulatedStage]) -> None:
-    """In a healthy cluster all answers are right, and no key is left at the end."""
+    """In a healthy cluster, the clients get only correct responses, and leave no key behind."""
     stage = stage_of(pools=pools_of([("blue", "10.0.0.0/26"), ("names", "100::/64")]))
     clients = NameClients(stage.clients, Random(1))
     clients.start()

@@ -246,7 +246,7 @@ class TestDelays:
         assert 0.05 < max(delays) <= 10.0
 
     def test_a_limit(self) -> None:
-        """Even a very slow disk keeps it."""
+        """A commit takes at most `longest_s`, even on a very slow disk."""
         disk = Disk(Random(1))
         disk.slowness, disk.longest_s = 1e6, 0.25
         disk.open()
@@ -302,7 +302,7 @@ class TestFull:
         assert peek(disk) == after(after({}, before), refused)
 
     def test_deleting_needs_no_room(self) -> None:
-        """Records can still be deleted."""
+        """Records can still be deleted from a full disk."""
         disk = written(1, [put(owned(0, 9))])
         disk.fill()
         disk.write([Persist((), (owned(0, 9).record_key,), Durability.HOST)])
@@ -310,7 +310,7 @@ class TestFull:
         assert peek(disk) == {}
 
     def test_stays_full(self) -> None:
-        """Opening the store again frees no space."""
+        """Reopening the store on a full disk frees no space."""
         disk = written(1)
         disk.fill()
         disk.die()
@@ -343,7 +343,7 @@ class TestDamage:
         assert disk.open() == Opened((owned(0, 9),), "", torn=False)
 
     def test_of_several_kinds(self) -> None:
-        """The report can come from the store, for lost pages, or from the codec, for changed bits."""
+        """A damage report comes from the store for lost pages, or from the codec for changed bits."""
         told = set()
         for seed in SEEDS:
             disk = written(seed, [put(owned(0, 9))])

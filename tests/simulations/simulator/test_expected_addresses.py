@@ -12,7 +12,7 @@ from simulations.simulator.stage import Stage
 
 
 class Counter:
-    """A stage that only counts. Each address is allocated once, and daemons in `deaf` do not answer."""
+    """A stage that only counts. Each address is allocated once, and daemons in `deaf` do not respond."""
 
     def __init__(self, pool_size: int, names: Sequence[str], deaf: Sequence[str] = ()) -> None:
         self.pool_size = pool_size
@@ -40,7 +40,7 @@ def test_an_even_share_of_everybody_leaves_most_of_the_pool(names_count: int) ->
 
 
 def test_daemons_serve_if_each_gives_one() -> None:
-    """Each daemon gets one request. If one daemon does not answer, the result is false."""
+    """Each daemon gets one request, and the daemons count as serving only if all of them respond."""
     assert serve(cast("Stage", sound := Counter(254, ["a", "b"])), ["a", "b"])
     assert sound.given == 2
     assert not serve(cast("Stage", Counter(254, ["a", "b"], deaf=["b"])), ["a", "b"])

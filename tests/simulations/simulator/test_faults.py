@@ -1,4 +1,4 @@
-"""The faults of simulated runs: how they are drawn, what they do, and that they end."""
+"""The faults of simulated runs: how they are sampled, what they do, and that they end."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def short(seed: int, *names: str) -> Outcome:
 
 
 def drawn_by(name: str) -> list[int]:
-    """The first seeds that draw a fault."""
+    """The first seeds that select a fault."""
     return [seed for seed in range(1, 400) if faults.draw(str(seed), (name,))][:TRIES]
 
 
@@ -97,7 +97,7 @@ def test_each_fault_is_drawn_as_often_as_it_says() -> None:
 
 
 def test_only_what_is_named_is_drawn() -> None:
-    """If a plan lists faults, only listed ones are drawn. With an empty list there are none."""
+    """If a plan lists faults, only those are selected. With an empty list there are none."""
     for seed in map(str, range(100)):
         drawn = faults.draw(seed, None)
         assert faults.draw(seed, tuple(sorted(FAULTS))) == [
@@ -109,7 +109,7 @@ def test_only_what_is_named_is_drawn() -> None:
 
 @pytest.mark.parametrize("left_out", FAULTS)
 def test_leaving_one_out_changes_no_other(stage_of: StageOf, left_out: str) -> None:
-    """The other faults keep their strengths."""
+    """Leaving out one fault does not change the strengths of the others."""
     some = [name for name in FAULTS if name != left_out]
     all_of_them = strengths(stage_of(), list(FAULTS), "7")
 
@@ -118,7 +118,7 @@ def test_leaving_one_out_changes_no_other(stage_of: StageOf, left_out: str) -> N
 
 @pytest.mark.slow
 def test_a_run_without_one_fault_has_the_others_as_they_were() -> None:
-    """This also holds for whole runs, with their clients and pools."""
+    """Leaving one fault out of a whole run changes neither the other faults nor the clients and pools."""
     seed = next(number for number in range(1, 100) if len(faults.draw(str(number), None)) == 4)
     names = faults.draw(str(seed), None)
     whole = run(Plan(seed=seed, nodes=3, minutes=0.01, faults=tuple(names)))
@@ -140,7 +140,7 @@ def shows(name: str, outcome: Outcome) -> bool:
 @pytest.mark.nightly
 @pytest.mark.parametrize("name", sorted({*REACHED, *MARKED}))
 def test_a_fault_alone_shows(name: str) -> None:
-    """The run holds, and one of the first runs with the fault reaches its landmarks."""
+    """Runs with a single fault hold, and one of the first few reaches that fault's landmarks."""
     for seed in drawn_by(name):
         outcome = short(seed, name)
         assert outcome.held, outcome.violations
@@ -168,7 +168,7 @@ def test_without_faults_nothing_goes_wrong() -> None:
     ("name", "slower"), [("delay", "delay_s"), ("narrow", "bytes_per_s"), ("loss", "loss"), ("late", "late")]
 )
 def test_the_network_is_as_bad_as_it_says(stage_of: StageOf, name: str, slower: str) -> None:
-    """Each of these faults makes one property of all links worse."""
+    """Each network fault makes one property of all links worse."""
     stage = stage_of()
     usual = stage.world.network.quality
     strengths(stage, [name], "1")
@@ -223,7 +223,7 @@ def test_in_the_end_all_is_whole(stage_of: StageOf) -> None:
 
 
 def test_nothing_new_goes_wrong_when_it_is_over(stage_of: StageOf) -> None:
-    """After the end of the trouble, there are no new marks except restarts."""
+    """After fault injection ends, there are no new marks except restarts."""
     stage = stage_of()
     stage.fault_state.until = stage.world.now + 10.0
     strengths(stage, [name for name in FAULTS if name not in UNFIT], "5")

@@ -1,4 +1,4 @@
-"""The operators who ask who had an address."""
+"""Simulated operators who query the history of an address."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.computes
 @pytest.mark.slow
 @pytest.mark.parametrize("forgets", [False, True])
 def test_they_find_a_missing_end(stage_of: Callable[..., SimulatedStage], forgets: bool) -> None:
-    """They complain exactly if a node does not note its ends, while another node is off."""
+    """With one node off, the operators complain if and only if another node fails to record its releases."""
     stage, complaints = stage_of(), list[str]()
     if forgets:
         vars(stage.world.machines["n1"].node)["_local"].allocations.transitions = None

@@ -1,4 +1,4 @@
-"""The operators who check the network."""
+"""Simulated operators who check the network."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.computes
 
 @pytest.mark.slow
 def test_they_see_the_findings_of_members(stage_of: Callable[..., SimulatedStage]) -> None:
-    """Their requests reach all members, and disturb nothing."""
+    """The operators' checks reach all members and return their findings, without causing a violation."""
     stage = stage_of()
     inspectors = Inspectors(stage.clients, Random(1))
     inspectors.start()

@@ -48,7 +48,7 @@ def said(text: str, channel: Channel = Channel.DATAGRAM) -> Send:
 
 
 class Toy:
-    """A node whose answers are set by the test. It records its inputs."""
+    """A node whose effects are set by the test. It records its inputs."""
 
     def __init__(self, life: Peer, records: Sequence[Record]) -> None:
         self.life = life
@@ -228,7 +228,7 @@ def test_the_node_is_told_what_the_disk_holds() -> None:
 
 @pytest.mark.parametrize("how", ["kill", "stop", "lose_power"])
 def test_everybody_who_waits_is_told_of_the_end(lab: Lab, how: str) -> None:
-    """Each client gets exactly one answer: None."""
+    """When a daemon ends, each waiting client gets exactly one response, which is None."""
     toy = lab.start()
     toy.on_request = lambda _number: ()
     lab.ask(1)
@@ -287,7 +287,7 @@ def test_a_commit_under_way_is_there_whole_or_not_at_all() -> None:
 
 
 def test_stopping_works_off_what_it_can(lab: Lab) -> None:
-    """A daemon stops in good order. If it is paused or in the middle of a commit, it is killed."""
+    """A daemon stops gracefully, but is killed if it is paused or in the middle of a commit."""
     lab.start()
     lab.machine.stop()
     lab.machine.stop()
@@ -414,11 +414,7 @@ def test_a_paused_process_does_nothing(lab: Lab) -> None:
 
 
 def test_ownership_is_looked_at_when_it_is_on_disk(lab: Lab) -> None:
-    """
-    The callback comes after each commit with ownership, when the daemon continues.
-
-    It never comes earlier.
-    """
+    """The callback runs after each commit with ownership, when the daemon continues, and never earlier."""
     calls: list[float] = []
     lab.machine.on_ownership = lambda _machine: calls.append(lab.timeline.now)
     owned = Owned(RingId("default", Family.V4), Run(1, 2, Token(0, 1), Peer("a", 1), Peer("a", 1)))
@@ -558,7 +554,7 @@ def test_an_exception_of_the_node_is_a_bug(lab: Lab, what: str) -> None:
 
 
 def test_answers_tell_how_they_came_about(lab: Lab) -> None:
-    """An answer says whether it was immediate, and what was measured when the request arrived."""
+    """A response records whether it was immediate, and what was measured when the request arrived."""
     toy = lab.start()
     lab.machine.measure = lambda _machine, _request: 7
     lab.ask(1)
@@ -578,7 +574,7 @@ def test_answers_tell_how_they_came_about(lab: Lab) -> None:
 
 
 def test_a_client_is_heard_before_it_hears(lab: Lab) -> None:
-    """A client's next request is handled only after all effects of its first answer."""
+    """A client's next request is handled only after all effects of its first response."""
     toy = lab.start()
     order: list[str] = []
 

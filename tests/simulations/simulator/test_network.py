@@ -116,7 +116,7 @@ def test_datagrams_arrive_twice_at_the_given_rate() -> None:
 
 
 def test_datagrams_are_said_again_to_anybody() -> None:
-    """Copies arrive later at any machine, with the same source. A cut does not stop them."""
+    """Replayed datagrams arrive later at any machine, with the same source. A cut does not stop them."""
     net = Net(replace(PLAIN, replay=0.2))
     net.attach("a", "b", "c")
     net.network.cut(["a"], ["b"])
@@ -143,7 +143,7 @@ def test_jitter_lets_datagrams_overtake_each_other() -> None:
 
 
 def test_late_datagrams_are_overtaken() -> None:
-    """The configured share is late, by at most the configured time. The others keep their order."""
+    """The configured share of datagrams is late, by at most the configured time. The rest stay in order."""
     net = Net(replace(PLAIN, late=0.1, late_s=5.0))
     net.attach("a", "b")
 
@@ -163,7 +163,7 @@ def test_late_datagrams_are_overtaken() -> None:
 
 
 def test_corrupted_datagrams_are_changed_or_cut_short() -> None:
-    """No datagram arrives unchanged. Some are shorter, but none is empty."""
+    """No corrupted datagram arrives unchanged. Some are truncated, but none is empty."""
     net = Net(replace(PLAIN, corrupt=1.0))
     net.attach("a", "b")
     sent = bytes(range(50))
@@ -251,7 +251,7 @@ def test_a_datagram_arrives_at_who_is_there_at_arrival() -> None:
 
 @BOTH
 def test_a_partial_partition(channel: Channel) -> None:
-    """Machines a and c cannot reach each other, but both reach b."""
+    """In a partial partition, machines a and c cannot reach each other, but both reach b."""
     net = Net()
     net.attach("a", "b", "c")
     net.network.cut(["a"], ["c"])
@@ -468,11 +468,7 @@ def test_a_stream_goes_on_when_confirmations_do() -> None:
 
 
 def test_a_confirmation_is_given_only_when_asked_for_again() -> None:
-    """
-    A lost acknowledgement is repeated only when the packet is.
-
-    If no packet can arrive, the connection breaks.
-    """
+    """A lost acknowledgement is resent only with its packet. If no packet arrives, the connection breaks."""
     net = Net().connected()
 
     net.network.cut(["b"], ["a"])
@@ -506,7 +502,7 @@ def test_a_machine_that_lost_its_power_answers_when_it_is_back() -> None:
 
 
 def test_a_machine_that_stays_without_power_breaks_connections() -> None:
-    """The connection breaks after the time limit of a packet, and new connections fail."""
+    """A connection to a machine without power breaks when a packet times out, and new connections fail."""
     net = Net().connected()
 
     net.ports["b"].abort(silent=True)
@@ -522,7 +518,7 @@ def test_a_machine_that_stays_without_power_breaks_connections() -> None:
 
 
 def test_a_dead_process_is_told_of_at_once() -> None:
-    """The machine closes idle connections at once. A new connection fails until the process is restarted."""
+    """When a process dies, its idle connections close immediately, and new ones fail until it restarts."""
     net = Net().connected()
 
     net.ports["b"].abort()
@@ -540,11 +536,7 @@ def test_a_dead_process_is_told_of_at_once() -> None:
 
 
 def test_a_restart_behind_a_cut_leaves_the_connection_half_open() -> None:
-    """
-    The sender does not learn of the restart during the cut.
-
-    Its next packets are lost, until it gets a reset.
-    """
+    """A sender does not learn of a restart behind a cut, so its packets are lost until it gets a reset."""
     net = Net().connected()
 
     net.network.cut(["b"], ["a"])
@@ -597,7 +589,7 @@ def test_the_oldest_of_too_many_packets_gives_way() -> None:
 
 
 def test_loss_delays_streams() -> None:
-    """Lost packets are repeated, so all arrive in order, but later."""
+    """Lost stream packets are retransmitted, so all arrive in order, but later."""
     net = Net().connected()
     net.network.quality = replace(PLAIN, loss=0.2)
 
@@ -613,7 +605,7 @@ def test_loss_delays_streams() -> None:
 
 
 def test_total_loss_breaks_streams() -> None:
-    """Repeats become rarer until the connection breaks. New connections fail."""
+    """Under total loss, retransmissions back off until the connection breaks, and new connections fail."""
     net = Net().connected()
     net.network.quality = replace(PLAIN, loss=1.0)
 
@@ -681,7 +673,7 @@ def test_a_process_that_ends_well_flushes_its_streams() -> None:
 
 
 def test_a_killed_process_leaves_its_kernel_to_finish() -> None:
-    """The kernel delivers data that it already has. Packets that waited in the process are lost."""
+    """The kernel delivers the data it has from a killed process. Packets queued in the process are lost."""
     net = Net().connected()
     net.attach("c")
 
@@ -698,7 +690,7 @@ def test_a_killed_process_leaves_its_kernel_to_finish() -> None:
 
 
 def test_a_power_cut_ends_repeats() -> None:
-    """Packets in flight arrive after the sender's power failure. Delayed ones are not repeated."""
+    """Packets in flight arrive after the sender's power failure. Delayed ones are not retransmitted."""
     net = Net().connected()
     net.attach("c")
     net.stream("a", "c", b"first")
@@ -770,7 +762,7 @@ def test_a_process_keeps_so_many_connections_open() -> None:
 
 
 def test_a_busy_connection_is_not_closed_for_another() -> None:
-    """A connection with waiting packets stays open. Another one is closed, even if it was used later."""
+    """At the limit, a connection with waiting packets stays open, and a more recently used one is closed."""
     net = Net()
     names = [f"n{number}" for number in range(LIMITS.outgoing_max + 1)]
     net.attach("a", *names)

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.computes
 
 @pytest.mark.slow
 def test_a_node_is_drained_and_deleted(stage_of: Callable[..., SimulatedStage]) -> None:
-    """The cluster elects another elector and gets the node's addresses. It removes the daemon afterwards."""
+    """A drained node is replaced as elector and hands over its addresses. Deleting it removes its daemon."""
     stage = stage_of(4)
     pool = NodePool(stage.fault_state)
     pool.drain(["n1"])

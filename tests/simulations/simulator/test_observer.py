@@ -72,7 +72,7 @@ def test_who_does_not_serve_owns_nothing(stage_of: StageOf) -> None:
 
 
 def test_free_is_known_for_any_one_address(stage_of: StageOf) -> None:
-    """The number is known only for requests that any free address of a pool can serve."""
+    """The number of free addresses is known only for requests that any free address of a pool can serve."""
     stage = stage_of()
     machine = stage.world.machines["n1"]
     plain = Want(pools=("default",))
@@ -93,7 +93,7 @@ def test_free_is_known_for_any_one_address(stage_of: StageOf) -> None:
 
 
 def test_free_is_not_known_for_a_mixed_pool(stage_of: StageOf) -> None:
-    """If a pool has addresses of both families, the number for one family is unknown."""
+    """If a pool has addresses of both families, the number of free addresses of one family is unknown."""
     stage = stage_of(pool="10.0.0.0/29,fd00::/120")
     machine = stage.world.machines["n1"]
 

@@ -1,4 +1,4 @@
-"""Many runs at once. Each plan gets an outcome, even if its process dies."""
+"""Parallel runs. Each plan gets an outcome, even if its process dies."""
 
 from __future__ import annotations
 

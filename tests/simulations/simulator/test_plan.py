@@ -1,4 +1,4 @@
-"""A plan as a command."""
+"""Formatting a plan as a command line."""
 
 from __future__ import annotations
 
@@ -18,5 +18,5 @@ from simulations.simulator.plan import Plan
     ],
 )
 def test_the_command_says_what_differs_from_the_usual(plan: Plan, words: str) -> None:
-    """Default values are left out."""
+    """The command of a plan omits default values."""
     assert plan.command() == f"python -m simulations run {words}"

@@ -1,4 +1,4 @@
-"""Random policies of pools are valid, and random requests use all of them."""
+"""Random pool policies are valid, and random requests use all of them."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def drawn(seed: int) -> tuple[Pool, ...]:
 
 
 def test_an_operator_could_have_written_them() -> None:
-    """Each drawn pool survives conversion to a table and back. Equal seeds draw equal pools."""
+    """Each random pool survives conversion to a table and back. Equal seeds generate equal pools."""
     for seed in range(100):
         for pool in drawn(seed):
             assert parse_pool(pool_table(pool)) == pool
@@ -43,7 +43,7 @@ def test_an_operator_could_have_written_them() -> None:
 
 
 def test_a_pool_with_whole_blocks_stays_valid() -> None:
-    """Such a pool cannot be sequential."""
+    """A pool with `block_size` cannot be sequential, and stays valid whichever policies it gets."""
     (first,) = pools_of([("blue", "10.32.0.0/26")], block_size="/29")
     for seed in range(30):
         pool = drawn_policies(first, Random(seed))
@@ -139,7 +139,7 @@ def test_only_what_is_handed_out_is_kept() -> None:
 
 
 def test_what_an_answer_was_is_told() -> None:
-    """Counters say how an address was chosen, or that a node limit refused it."""
+    """Counters record how an address was chosen, or that a node limit rejected the request."""
     pool = parse_pool(
         {"name": "p", "ranges": ["10.0.0.0/28"], "reserve": ["10.0.0.8"], "preallocate": {"vm": "10.0.0.3"}}
     )

@@ -1,4 +1,4 @@
-"""Random changes of pools by an operator are valid requests of all kinds."""
+"""The random pool changes of a simulated operator are valid requests of all kinds."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_every_kind_of_change_is_drawn() -> None:
 
 
 def test_a_pool_that_becomes_sequential_loses_its_block_size() -> None:
-    """An operator cannot give a pool both settings."""
+    """A pool that becomes sequential loses its `block_size`, because a pool cannot have both settings."""
     pools = pools_of([("blue", "10.32.0.0/26")], block_size="/29")
     changed = [drawn_change(pools, Random(seed), name="blue").wanted for seed in range(50)]
     ordered = [pool for pool in changed if pool and pool.order is Order.SEQUENTIAL]
@@ -109,9 +109,9 @@ def test_pools_keep_their_policies() -> None:
 
 def test_a_pool_of_a_free_block_lies_in_another() -> None:
     """
-    An operator can create a pool from the block that was found.
+    An operator can create a pool from a free block of a parent pool.
 
-    Without a parent pool, there is no search.
+    Without a parent pool, there is no search for a block.
     """
     (top,) = pools_of([("ivory", "10.50.0.0/27")])
     top = replace(top, network="nest", kind="aggregate")

@@ -83,7 +83,7 @@ def test_each_address_counts_for_one_pool_only() -> None:
 
 
 def test_the_pools_are_those_that_somebody_shows(stage_of: Callable[..., SimulatedStage]) -> None:
-    """The first serving daemon with a view decides. Without one, the pools stay as before."""
+    """The pools come from the first serving daemon with a view. Without one, they stay as before."""
     (view, *_) = stage_of().observer.views().values()
     before = (POOL,)
     views = {"n1": replace(view, serving=False, pools=(FAR,)), "n2": replace(view, pools=(NEXT,))}

@@ -37,7 +37,7 @@ def listen(stage: SimulatedStage) -> list[Fact]:
 
 
 def test_what_is_lost_is_removed(stage_of: StageOf) -> None:
-    """The removal is done when the other machines own all addresses. Then there is a fact."""
+    """A removal is complete, and reported as a fact, when the other machines own all addresses."""
     stage = stage_of(4)
     facts = listen(stage)
     stage.lose("n3")
@@ -52,7 +52,7 @@ def test_what_is_lost_is_removed(stage_of: StageOf) -> None:
 
 
 def test_another_daemon_is_asked_when_the_first_is_lost_too(stage_of: StageOf) -> None:
-    """The operator continues at another daemon, and adds the first one when the removal waits for it."""
+    """If the daemon that was asked is lost too, the operator asks another, and adds the first when needed."""
     stage = stage_of(5)
     stage.lose("n5")
     removal = stage.fault_state.remove(["n5"], "n4", Random(1))
@@ -100,7 +100,7 @@ def test_an_earlier_life_is_removed_when_nobody_needs_what_it_gave(stage_of: Sta
 
 
 def add_unheard(stage: SimulatedStage, name: str) -> None:
-    """Start a new machine that is cut off from all others."""
+    """Starts a new machine that is isolated from all others."""
     stage.world.network.cut([name], list(stage.names))
     stage.world.network.cut(list(stage.names), [name])
     stage.world.add(name, ["n1"]).start()
@@ -118,7 +118,11 @@ def test_who_never_joined_is_forgotten(stage_of: StageOf) -> None:
 
 
 def test_who_never_joined_is_forgotten_with_the_last_who_might_have_known(stage_of: StageOf) -> None:
-    """The last daemon has already been asked to remove it, together with its own earlier identity."""
+    """
+    The removal of a lost newcomer and an earlier identity ends even if the other member is lost too.
+
+    The last daemon has already been asked to remove both, and the earlier identity is its own.
+    """
     stage = stage_of(2)
     add_unheard(stage, "n3")
     first = begin_anew(stage, "n1")
@@ -134,7 +138,7 @@ def test_who_never_joined_is_forgotten_with_the_last_who_might_have_known(stage_
 
 
 def test_who_was_not_known_at_first_is_named_when_it_is_waited_for(stage_of: StageOf) -> None:
-    """A daemon that was cut off learns of the lost newcomer from the other members."""
+    """A daemon that was isolated learns of the lost newcomer from the other members."""
     stage = stage_of(4)
     stage.split(["n1"], ["n2", "n3", "n4", "n5"])
     stage.world.add("n5", ["n2"]).start()

@@ -86,7 +86,7 @@ def test_another_plan_is_another_run() -> None:
 
 @pytest.mark.slow
 def test_an_outcome_says_what_was_run() -> None:
-    """An outcome has its plan, the replay command, the drawn faults, all landmarks and the chart."""
+    """An outcome has its plan, the replay command, the sampled faults, all landmarks and the chart."""
     shares: list[float] = []
     plan = Plan(seed=3, nodes=3, minutes=0.05, faults=("loss", "stop"))
     outcome = run(plan, shares.append)
@@ -147,7 +147,7 @@ def test_no_core_where_it_is_not_wanted() -> None:
 
 
 def test_a_bug_of_a_node_is_a_violation(stage_of: StageOf) -> None:
-    """The violation has the time of the error."""
+    """An exception in a node is reported as a violation, with the time of the error."""
     stage = stage_of(nodes=0)
 
     def fail() -> None:

@@ -1,4 +1,4 @@
-"""From plans to an exit status, with runs whose results are known."""
+"""Running plans and deriving the exit status, with runs whose results are known."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def processes_of(group: int) -> list[int]:
 
 
 def test_held(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
-    """The first line says that the run held, and the exit status is 0."""
+    """If a run holds, the first line reports that, and the exit status is 0."""
     assert 0 == carry_out(plans(1), doubles.hold, SessionOptions())
 
     said, progress = capsys.readouterr()
@@ -59,7 +59,7 @@ def test_held(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
 
 
 def test_violated(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
-    """The output has the seed, command, violation and events before it. The exit status is 1."""
+    """A failed run prints its seed, command, violation and preceding events, and the exit status is 1."""
     assert 1 == carry_out(plans(5), doubles.fifth_fails, SessionOptions())
 
     said = capsys.readouterr().out
@@ -122,7 +122,7 @@ def test_a_page_draws_many_runs(doubles: ModuleType, tmp_path: Path) -> None:
 
 
 def test_shrink_ends_in_a_command(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
-    """The last line is the command of the smallest run. The exit status is that of the first run."""
+    """Shrinking ends with the command of the smallest run, and keeps the exit status of the first run."""
     wishes = SessionOptions(shrink=True, faults=doubles.FAULTS)
 
     assert 1 == carry_out(plans(1), doubles.needs_much, wishes)
@@ -139,7 +139,7 @@ def test_nothing_to_shrink(doubles: ModuleType, capsys: pytest.CaptureFixture[st
 
 
 def test_one_made_elsewhere(doubles: ModuleType, tmp_path: Path) -> None:
-    """The outcome of another program's run is reported in the same way."""
+    """The outcome of another program's run is reported like that of a simulated run."""
     file = tmp_path / "run.json"
     outcome: Outcome = doubles.fifth_fails(Plan(seed=5))
 

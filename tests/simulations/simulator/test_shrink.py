@@ -53,14 +53,14 @@ def test_failing_without_anything_needs_nothing(doubles: ModuleType) -> None:
 
 
 def test_nothing_fails(doubles: ModuleType) -> None:
-    """A plan that holds raises an error with its command."""
+    """Shrinking a plan that holds raises an error with the plan's command."""
     with pytest.raises(HeldError, match="--seed 3"):
         shrink(Plan(seed=3), doubles.hold, quiet, faults=doubles.FAULTS)
 
 
 @pytest.mark.parametrize("runs_max", [1, 2, 7, 20])
 def test_runs_are_bounded(doubles: ModuleType, runs_max: int) -> None:
-    """The limit on runs holds, no plan runs twice, and the result fails."""
+    """Shrinking respects the limit on runs, runs no plan twice, and returns a plan that fails."""
     ran: list[Plan] = []
 
     def counted(plan: Plan) -> Outcome:
@@ -85,7 +85,7 @@ def test_every_step_is_told(doubles: ModuleType) -> None:
 
 
 def test_only_faults_are_left_out(doubles: ModuleType) -> None:
-    """Drawn settings that are not faults are left out of the plan."""
+    """Sampled settings that are not faults are left out of the plan."""
     smallest = shrink(Plan(seed=1), doubles.needs_much, quiet, faults={"crash", "loss", "pause"})
 
     assert ("crash", "loss") == smallest.faults

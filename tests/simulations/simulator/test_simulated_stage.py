@@ -67,7 +67,7 @@ def test_keys_are_set(stage: SimulatedStage) -> None:
 
 
 def test_time_passes(stage: SimulatedStage) -> None:
-    """Exactly the given time passes."""
+    """Running the stage advances time by exactly the given duration."""
     before = stage.world.now
     stage.run(2.7)
 
@@ -78,7 +78,7 @@ def test_time_passes(stage: SimulatedStage) -> None:
 
 
 def test_a_burst_is_answered(stage: SimulatedStage) -> None:
-    """Running machines get the requests in turn. The result is the number of allocations."""
+    """A burst goes to the running machines in turn, and returns the number of allocations."""
     stage.kill("n2")
 
     assert stage.burst(6, ["n1", "n2", "n3"]) == 6
@@ -88,7 +88,7 @@ def test_a_burst_is_answered(stage: SimulatedStage) -> None:
 
 
 def test_a_burst_beyond_what_there_is_is_refused(stage: SimulatedStage) -> None:
-    """There are no more allocations than addresses."""
+    """A burst that exceeds the pool gets no more allocations than there are addresses."""
     assert stage.burst(40, ["n1"]) == 29
 
 
@@ -217,7 +217,7 @@ def test_a_power_cut_takes_the_pods_too(stage: SimulatedStage) -> None:
 
 
 def test_a_host_goes_back_to_its_snapshot(stage: SimulatedStage) -> None:
-    """The disk and the pods are those of the snapshot."""
+    """After a rollback, a host has the disk and the pods of its snapshot."""
     stage.burst(1, ["n1"])
     before = set(stage.clients.here)
     stage.snapshot("n1")

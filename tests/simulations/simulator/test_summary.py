@@ -1,4 +1,4 @@
-"""The summary of outcomes for people."""
+"""The human-readable summary of outcomes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def broken(doubles: ModuleType) -> Outcome:
 
 
 def test_one_has_the_main_numbers(held: Outcome) -> None:
-    """The lines have the verdict, sizes, answers, traffic, faults, landmarks and hash, in this order."""
+    """A summary has the verdict, sizes, responses, traffic, faults, landmarks and hash, in this order."""
     lines = of_one(held)
 
     assert "held: swarm, seed 1, 9 nodes, 2 min in 0.5 s, 1,000 events" == lines[0]
@@ -61,7 +61,7 @@ def test_what_could_not_be_done_is_said(held: Outcome) -> None:
 
 
 def test_a_failure_has_all_that_replays_it(broken: Outcome) -> None:
-    """The text has the seed, commit, command, violations with times, and the events before the first."""
+    """A failure's summary has the seed, commit, command, timed violations, and events before the first."""
     text = "\n".join(of_one(replace(broken, commit="abc123")))
 
     assert text.startswith("FAILED by uniqueness: swarm, seed 5")

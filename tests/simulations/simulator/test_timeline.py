@@ -6,7 +6,7 @@ from simulations.simulator.timeline import Timeline
 
 
 def test_events_happen_in_the_order_of_their_times() -> None:
-    """Events run in order of their times. At equal times, they run in the order of planning."""
+    """Events run in order of their times. At equal times, they run in the order they were scheduled."""
     timeline, happened = Timeline(), list[str]()
     for when, label in ((2.0, "c"), (1.0, "a"), (2.0, "d"), (1.0, "b")):
         timeline.at(when, happened.append, label)

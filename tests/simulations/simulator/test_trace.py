@@ -29,7 +29,7 @@ def traced(events: list[Event]) -> Trace:
 
 
 def test_equal_stories_have_equal_hashes() -> None:
-    """The hash depends only on the events."""
+    """The hash of a trace depends only on its events."""
     assert traced(STORY).digest() == traced(list(STORY)).digest()
 
 
@@ -49,7 +49,7 @@ def test_equal_stories_have_equal_hashes() -> None:
     ids=["shorter", "longer", "machine", "event", "detail", "time", "packet", "last bit of a time", "split"],
 )
 def test_any_difference_shows(other: list[Event]) -> None:
-    """Any other event, time, machine or detail changes the hash."""
+    """Any difference in an event, time, machine or detail changes the hash of a trace."""
     assert traced(STORY).digest() != traced(other).digest()
 
 

@@ -34,7 +34,7 @@ WANT = (Want(pools=("default",)),)
 
 
 class Heard:
-    """A world, its facts from now on, and the answers to clients."""
+    """A world, its facts from now on, and the responses to clients."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -68,7 +68,7 @@ def heard(stage_of: StageOf) -> Heard:
 
 
 def test_requests_are_facts(heard: Heard) -> None:
-    """Each request and answer is reported once, and the client gets the same answer."""
+    """Each request and response is reported once, and the client gets the same response."""
     number = heard.ask("n1", Allocate("a", wants=WANT, durable=True))
     heard.run()
     heard.ask("n1", Release(key="a"))
@@ -89,7 +89,7 @@ def test_requests_are_facts(heard: Heard) -> None:
 
 
 def test_what_was_free_is_measured_when_the_request_is_taken(heard: Heard) -> None:
-    """Each answer has the number of free addresses just before the request."""
+    """Each response has the number of free addresses just before the request."""
     for number in range(3):
         heard.ask("n1", Allocate(f"k{number}", wants=WANT))
     heard.run()
@@ -120,7 +120,7 @@ def test_refusals_are_facts_and_counted(heard: Heard) -> None:
 
 
 def test_who_dies_answers_nobody(heard: Heard) -> None:
-    """The end of a daemon is reported. Its clients get no answer, which is reported too."""
+    """The end of a daemon is reported. Its clients get no response, which is reported too."""
     machine = heard.world.machines["n2"]
     machine.pause()
     number = heard.ask("n2", Allocate("a", wants=WANT))
@@ -134,7 +134,7 @@ def test_who_dies_answers_nobody(heard: Heard) -> None:
 
 
 def test_a_client_may_go_away(heard: Heard) -> None:
-    """A cancelled request gets no answer, and that is reported."""
+    """A cancelled request gets no response, and that is reported."""
     machine = heard.world.machines["n1"]
     machine.pause()
     number = heard.ask("n1", Allocate("a", wants=WANT))
@@ -209,7 +209,7 @@ def test_the_first_few_found_the_cluster(stage_of: StageOf) -> None:
 
 
 def test_a_clone_has_the_same_disk_elsewhere(heard: Heard) -> None:
-    """The copy has its own name and endpoint, but the identity of the original."""
+    """A clone has its own name and endpoint, but the identity of the original."""
     original = heard.world.machines["n1"]
     copy = heard.world.clone(original, "n4")
     copy.start()

@@ -6,7 +6,7 @@ from simulations.testbeds.debian import mirrors, pip_settings
 
 
 def test_the_first_mirror_of_a_label_counts() -> None:
-    """Debian's mirrors are told from other sources by their labels, which may have spaces."""
+    """Debian's mirrors are distinguished from other sources by their labels, which may contain spaces."""
     targets = (
         "Debian http://first.example.org/debian/\n"
         "Debian Backports http://other.example.org/debian/\n"
@@ -20,7 +20,7 @@ def test_the_first_mirror_of_a_label_counts() -> None:
 
 
 def test_pip_gets_no_path_of_this_machine() -> None:
-    """Variables override files, and settings that name files are left out."""
+    """In pip's settings, variables override files, and settings that refer to files are left out."""
     listed = (
         ":env:.index-url='https://variable.example.org/simple'\n"
         "global.cert='/home/me/authority.pem'\n"

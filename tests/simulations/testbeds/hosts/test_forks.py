@@ -1,4 +1,4 @@
-"""Forked processes of `weaveipam` behave as those with a new interpreter."""
+"""Forked `weaveipam` processes behave like those started in a new interpreter."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def start_waiting(directory: Path) -> forks.Forked:
 
 @pytest.mark.parametrize("words", [["--version"], ["status"], ["statu"]], ids=" ".join)
 def test_a_command_has_the_same_result(words: list[str], tmp_path: Path) -> None:
-    """Exit status and both outputs are equal, with the same environment and directory."""
+    """A forked command has the same exit status and output, given the same environment and directory."""
     environ = {"WEAVEIPAM_SOCKET": "none.sock"}
     (tmp_path / "none.sock").touch()
     new = subprocess.run(
@@ -36,7 +36,7 @@ def test_a_command_has_the_same_result(words: list[str], tmp_path: Path) -> None
 
 
 def test_a_killed_process_has_the_status_of_its_signal(tmp_path: Path) -> None:
-    """Until then it has none."""
+    """A forked process has no exit status while it runs, and that of the signal once it is killed."""
     process = start_waiting(tmp_path)
     try:
         with pytest.raises(subprocess.TimeoutExpired):
@@ -50,7 +50,7 @@ def test_a_killed_process_has_the_status_of_its_signal(tmp_path: Path) -> None:
 @pytest.mark.root
 @pytest.mark.skipif(why_unavailable() is not None, reason=f"{why_unavailable()}")
 def test_a_process_is_in_the_namespace_of_its_caller(tmp_path: Path) -> None:
-    """The server is not, so it outlives the namespace."""
+    """A forked process runs in its caller's namespace. The fork server does not, so it outlives it."""
     with Lab() as lab:
         process = within(lab.switch, lambda: start_waiting(tmp_path))
         assert [process.pid] == processes_in([lab.switch])

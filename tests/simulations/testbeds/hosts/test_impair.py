@@ -139,7 +139,7 @@ class TestSegment:
 
     @needs_nft
     def test_a_cut_has_a_direction(self, segment: Segment) -> None:
-        """If a to b is cut, pings of a are lost on the way to b, and answers of a to pings of b are lost."""
+        """A cut from a to b drops both the pings of a and its replies to the pings of b."""
         ping_ms(segment, "a", "b")
         segment.cut([("a", "b")])
         before = [pings_received(segment, name) for name in "ab"]

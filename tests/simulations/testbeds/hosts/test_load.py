@@ -1,4 +1,4 @@
-"""The CNI program creates load on a real daemon, and the journal gets the facts."""
+"""The CNI plugin creates load on a real daemon, and the journal gets the facts."""
 
 from __future__ import annotations
 

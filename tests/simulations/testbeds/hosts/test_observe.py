@@ -41,7 +41,7 @@ def test_a_daemon_shows_what_it_has(host: Host) -> None:
 
 @pytest.mark.nightly
 def test_a_dead_daemon_shows_nothing(host: Host) -> None:
-    """A daemon that does not answer has no view."""
+    """A daemon that does not respond has no view."""
     host.kill()
 
     assert look([host], (RING,)) == ({}, True)

@@ -52,7 +52,7 @@ def wait(holds: Callable[[], object]) -> None:
 
 @contextmanager
 def playing() -> Iterator[tuple[subprocess.Popen[bytes], list[int]]]:
-    """A process that plays a long scenario, and the IDs of its daemons."""
+    """A process that runs a long scenario, and the IDs of its daemons."""
     code = "from simulations.testbeds.hosts.runner import play; play('idle', nodes=2, minutes=1)"
     with subprocess.Popen([sys.executable, "-c", code], stderr=subprocess.DEVNULL) as process:
         try:

@@ -186,7 +186,11 @@ def add_and_lose_a_node(user: User, taken: set[str]) -> None:
 
 
 def test_the_other_pod_network_is_untouched(user: User) -> None:
-    """It keeps its files, routes, rules and node conditions, and loses no ping, from install to uninstall."""
+    """
+    The other pod network is untouched from install to uninstall.
+
+    It keeps its files, routes, rules and node conditions, and loses no ping.
+    """
     nodes = user.nodes
     for node in nodes:
         start_pod_network(user, node)

@@ -11,7 +11,7 @@ from simulations.testbeds.kubernetes.layers import digest
 
 
 def test_a_layer_that_is_left_out_is_still_named(tmp_path: Path) -> None:
-    """The reader takes it from an image that it has already."""
+    """An omitted layer is still listed by its digest, so the reader can take it from an image it has."""
     lower, upper = tmp_path / "lower", tmp_path / "upper"
     for path in (lower, upper):
         path.write_text(path.name)

@@ -14,7 +14,7 @@ from simulations.testbeds.kubernetes.programs import CannotStartError, find
 
 
 def test_one_image_has_both_names(tmp_path: Path) -> None:
-    """It has the commands that sandboxes and test pods run."""
+    """One image serves for sandboxes and for test pods, and has the commands that both run."""
     try:
         save(tmp_path / "images" / "base.tar", find("busybox"))
     except CannotStartError as error:
@@ -32,7 +32,7 @@ def test_one_image_has_both_names(tmp_path: Path) -> None:
 @pytest.mark.skipif(shutil.which("ldd") is None, reason="ldd is not installed")
 @pytest.mark.parametrize(("program", "why"), [(None, "is missing"), ("/bin/ls", "not linked statically")])
 def test_an_unusable_program_is_refused(tmp_path: Path, program: str | None, why: str) -> None:
-    """The message names the package, and no archive is written."""
+    """An unusable busybox is rejected with a message that names the package, and no archive is written."""
     with pytest.raises(CannotStartError, match=f"{why}: apt-get install busybox-static"):
         save(tmp_path / "base.tar", program)
 

@@ -1,4 +1,4 @@
-"""The control groups of hosts with version 1 or 2."""
+"""The cgroup hierarchies of hosts with cgroup v1 or v2."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ VERSION_2 = "cgroup2 /sys/fs/cgroup cgroup2 rw,nsdelegate 0 0\n"
 
 
 def test_version_1_has_a_hierarchy_for_each_controller() -> None:
-    """The hierarchy of version 2 has no controllers on such a host, and is left out."""
+    """A cgroup v1 host has a hierarchy per controller. Its v2 hierarchy has none, and is left out."""
     assert [Path("/sys/fs/cgroup/cpu"), Path("/sys/fs/cgroup/systemd")] == hierarchies(VERSION_1)
 
 
 def test_version_2_has_one() -> None:
-    """Version 2 has a single hierarchy."""
+    """A cgroup v2 host has a single hierarchy."""
     assert [Path("/sys/fs/cgroup")] == hierarchies(VERSION_2)

@@ -17,13 +17,13 @@ ROOT = Path(__file__).resolve().parents[4]
 
 
 def test_names_fit_namespaces_and_directories() -> None:
-    """A name is short, and has only characters that are valid in paths and namespaces."""
+    """A cluster's name is short, and has only characters that are valid in paths and namespaces."""
     assert valid_name("run-7")
     assert not any(map(valid_name, ("", "-a", "a/b", "..", "A", "x" * 32)))
 
 
 def test_every_subcommand_has_examples_that_it_understands() -> None:
-    """Each help ends with examples, and their options exist."""
+    """Each subcommand's help ends with examples, and the options in them exist."""
     for name, command in kubernetes.commands.items():
         lines = (command.epilog or "").splitlines()[2:]
         options = {opt for param in command.params for opt in param.opts}

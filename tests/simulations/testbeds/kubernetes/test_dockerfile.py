@@ -80,7 +80,7 @@ def test_the_manual_states_its_size() -> None:
 
 
 def test_it_has_only_what_containers_need(docker: Engine) -> None:
-    """It has no tools for building, but the code of each module, and the licence of each package."""
+    """The image has no build tools, but has the bytecode of each module and the licence of each package."""
     container = docker.docker(f"create {NAME}")
     listed = docker.run(["sh", "-c", f"docker export {container} | tar --list"], _PATIENCE_S)
     paths = {Path("/", line) for line in listed.splitlines()}
@@ -100,13 +100,13 @@ def test_it_has_only_what_containers_need(docker: Engine) -> None:
 
 
 def test_every_module_can_be_imported(docker: Engine) -> None:
-    """All libraries are there, and so are the certificate authorities for NetBox."""
+    """The image has all libraries that the modules import, and the certificate authorities for NetBox."""
     assert int(run(docker, "--read-only --entrypoint=python", "-c", IMPORT_ALL)) > 100
 
 
 @pytest.mark.parametrize("family", ["iptables", "ip6tables"])
 def test_it_has_both_variants_of_iptables(docker: Engine, family: str) -> None:
-    """Nodes use one or the other, and both know the target that `weaveipam routes` needs."""
+    """The image has both iptables variants, as nodes use either, with the target that `routes` needs."""
     for variant, kind in {"": "nf_tables", "-nft": "nf_tables", "-legacy": "legacy"}.items():
         script = f"{family}{variant}-save --version; {family}{variant}-restore --version; "
         script += f"{family}{variant} --version; ls /usr/lib/*/xtables/lib*_MASQUERADE.so"
@@ -173,7 +173,7 @@ def use_standard_plugins(node: Node) -> None:
 
 
 def integrations_work(cluster: Cluster, copy: Path) -> None:
-    """The server for gRPC becomes ready, and the addresses of pods arrive in NetBox."""
+    """The gRPC server becomes ready, and pod addresses arrive in NetBox."""
     kubectl(cluster, "cordon node-2")
     with ExitStack() as stack:
         netbox = in_network(cluster.network.node(1), lambda: stack.enter_context(NetBoxServer().in_thread()))

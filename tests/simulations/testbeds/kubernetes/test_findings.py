@@ -52,7 +52,7 @@ def test_a_sound_network_has_nothing_wrong() -> None:
 
 
 def test_an_address_that_two_pods_have_is_found() -> None:
-    """The finding names both pods and their nodes."""
+    """An address that two pods have is reported with both pods and their nodes."""
     twin = OTHER._replace(address=ONE.address)
 
     assert "default/other on node-2 and default/one on node-1 both have 10.0.0.1" in wrong_addresses(
@@ -61,14 +61,14 @@ def test_an_address_that_two_pods_have_is_found() -> None:
 
 
 def test_an_address_that_two_daemons_have_allocated_is_found() -> None:
-    """This is an error even before both pods are Ready."""
+    """An address that two daemons have allocated is an error even before both pods are Ready."""
     allocated = {"node-1": ["10.0.0.1", "10.0.0.2"], "node-2": ["10.0.0.2"]}
 
     assert ["10.0.0.2 is allocated on node-1 and on node-2"] == given_twice(allocated)
 
 
 def test_an_address_of_another_node_must_be_lent() -> None:
-    """Such an address is an error unless its owner reports that it is lent to the pod's node."""
+    """A pod with another node's address is an error, unless the owner has lent it to the pod's node."""
     moved = ONE._replace(address="10.0.0.130")
     first = replace(NODES["node-1"], allocated={"10.0.0.130": "cni/pods/a/eth0"})
     owner = replace(NODES["node-2"], lent=(run_of("10.0.0.130", "node-1"),))
@@ -78,7 +78,7 @@ def test_an_address_of_another_node_must_be_lent() -> None:
 
 
 def test_an_address_that_its_daemon_does_not_know_is_found() -> None:
-    """This is an error, because the daemon could allocate the address again."""
+    """A pod address that its daemon does not know is an error, because it could be allocated again."""
     ignorant = NODES | {"node-1": replace(NODES["node-1"], allocated={})}
 
     assert ["the daemon of node-1 has not allocated 10.0.0.1, which default/one has"] == wrong_addresses(
@@ -87,14 +87,14 @@ def test_an_address_that_its_daemon_does_not_know_is_found() -> None:
 
 
 def test_an_allocation_without_a_pod_is_found() -> None:
-    """The finding names the address, the node and the key."""
+    """An allocation without a pod is reported with the address, the node and the key."""
     assert ["10.0.0.129 is allocated on node-2 to cni/pods/b/eth0, and no pod there has it"] == without_pod(
         [ONE], NODES
     )
 
 
 def test_a_route_to_the_wrong_node_is_found() -> None:
-    """A missing route is found too."""
+    """Both a route to the wrong node and a missing route are reported."""
     lost = NODES | {"node-1": replace(NODES["node-1"], next_hops={"10.0.0.1": SELF})}
 
     assert [
@@ -103,7 +103,7 @@ def test_a_route_to_the_wrong_node_is_found() -> None:
 
 
 def test_packets_for_a_lent_address_go_by_way_of_its_owner() -> None:
-    """Other nodes send packets to the owner, which forwards them to the pod's node."""
+    """Other nodes send packets for a lent address to its owner, which forwards them to the pod's node."""
     moved = ONE._replace(address="10.0.0.130")
     hops = {"node-1": SELF, "node-2": "192.0.2.11", "node-3": "192.0.2.12"}
     lent = {"node-2": (run_of("10.0.0.130", "node-1"),)}

@@ -78,7 +78,7 @@ def user(tmp_path: Path) -> Iterator[User]:
 
 @contextlib.contextmanager
 def pinging(user: User) -> Iterator[None]:
-    """The pod of each running node pings that of the next one meanwhile, and no ping may be lost."""
+    """While the context is open, each running node's pod pings the next one's, and no ping may be lost."""
     nodes = {node.name for node in user.nodes}
     pods = [pod for pod in observe.pods(user.cluster) if "/pods-" in pod.name and pod.node in nodes]
     assert len(pods) == len(nodes)
@@ -93,7 +93,7 @@ def create_objects(user: User) -> None:
 
 
 def belongings(user: User) -> dict[str, object]:
-    """What no step may change: objects of the user, the cluster's identity, and the addresses of pods."""
+    """What no step may change: the user's objects, the cluster's identity, and the pod addresses."""
     objects = user.run("kubectl get weavepool/fast weavereservation/printers -o json")
     return {
         "objects": [(item["metadata"]["uid"], item["spec"]) for item in json.loads(objects)["items"]],
@@ -106,7 +106,7 @@ def belongings(user: User) -> dict[str, object]:
 
 
 def key(user: User) -> str:
-    """The key of the cluster."""
+    """The cluster's encryption key."""
     return user.run("kubectl -n kube-system get secret weaveipam-gossip -o jsonpath={.data.keyring}")
 
 
@@ -119,7 +119,11 @@ def new_pod_starts(user: User, node: str) -> None:
 
 
 def test_a_release_is_installed_changed_and_removed(user: User) -> None:
-    """Pods lose no ping and no address, also while a node is off, and the nodes are clean in the end."""
+    """
+    Installing, changing and removing a release loses no ping and no address, even while a node is off.
+
+    The nodes are clean in the end.
+    """
     page = sections()
     user.run(f"{page['Install'][0]}{ROLLOUT}")
     cluster_is_closed(user)
@@ -196,7 +200,7 @@ def start_server(user: User, name: str, node: str, address: str = "") -> list[st
 
 
 def test_what_is_in_git_is_what_runs(user: User) -> None:
-    """Each change of values takes effect by itself, and so does the way back. No ping is lost."""
+    """Each change of the values takes effect automatically, as does reverting it. No ping is lost."""
     first, second, ipv6, lan = "10.32.0.0/13", "10.48.0.0/16", "fd00:32::/64", "192.0.2.200-192.0.2.219"
     cluster = "kubectl -n kube-system get configmap weaveipam-cluster -o jsonpath={.data.cluster}"
     daemons = "kubectl -n kube-system get pod -l app.kubernetes.io/name=weaveipam -o jsonpath={..containerID}"
@@ -279,7 +283,7 @@ def new_pods_are_reachable(user: User) -> None:
 
 
 def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
-    """Pods lose no ping and no address, and new pods start while the releases are mixed."""
+    """An upgrade and a rollback lose no ping and no address, and pods start while releases are mixed."""
     upgrade, rollback = sections()["Upgrade"]
     load_previous_release(user)
     user.run(f"cd previous; helm install weaveipam deploy/helm/weaveipam -n kube-system; {ROLLOUT}")
@@ -313,7 +317,7 @@ def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:
 
 
 def test_the_previous_release_is_adopted(user: User) -> None:
-    """Its daemons are upgraded with no ping lost, and its key can be replaced afterwards."""
+    """Helm adopts and upgrades the previous release with no ping lost, and the key can then be rotated."""
     load_previous_release(user)
     user.run("sed -i s/10.32.0.0.13/10.244.0.0\\\\/16/ previous/deploy/presets/own/config.toml")
     user.run(f"kubectl apply -k previous/deploy/presets/own; {ROLLOUT}")

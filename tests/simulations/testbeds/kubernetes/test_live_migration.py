@@ -215,7 +215,11 @@ def assert_remaining(user: User, text: str) -> None:
 
 
 def test_old_and_new_pods_reach_each_other_at_every_step(user: User) -> None:
-    """This includes a node with pods of both networks, a rollback, reboots, and Weave Net's ports."""
+    """
+    Old and new pods reach each other at every step of the migration.
+
+    This includes a node with pods of both networks, a rollback, reboots, and Weave Net's ports.
+    """
     first, second = user.nodes
     for node in user.nodes:
         start_old_network(node)

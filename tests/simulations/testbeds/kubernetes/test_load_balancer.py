@@ -155,7 +155,7 @@ def check_host_port(cluster: Cluster, pods: set[str]) -> None:
 
 
 def check_findings(cluster: Cluster) -> None:
-    """The cluster has none."""
+    """Checks that the cluster has no findings."""
     inside = ["--namespace=kube-system", "exec", "daemonset/weaveipam", "--container=weaveipam", "--"]
     for option in ("--all", "--network"):
         kubectl(cluster, *inside, "weaveipam", "check", option)
@@ -163,7 +163,7 @@ def check_findings(cluster: Cluster) -> None:
 
 @contextmanager
 def open_requests(cluster: Cluster) -> Iterator[None]:
-    """Begins a request at each address, and expects its answer afterwards."""
+    """Begins a request at each address, and expects its response afterwards."""
     with ExitStack() as stack:
         connections = []
         for address in ADDRESSES:
@@ -177,7 +177,7 @@ def open_requests(cluster: Cluster) -> Iterator[None]:
 
 
 def check_open_connections(cluster: Cluster) -> None:
-    """They last while the weaveipam pod of their node is replaced, and when their address moves."""
+    """Open connections survive the replacement of their node's weaveipam pod, and a move of their address."""
 
     def names() -> list[str]:
         return [node.name for node in holders(cluster.nodes, ADDRESSES[0])]
@@ -200,7 +200,11 @@ def check_open_connections(cluster: Cluster) -> None:
 
 
 def test_a_client_outside_reaches_the_pods(cluster: Cluster) -> None:
-    """Also with the policy `Local`, and after a power cut of its node while the API server is down."""
+    """
+    An external client reaches the pods of a Service, also with the policy `Local`.
+
+    It still does after the announcing node loses power while the API server is down.
+    """
     pods, outside = serve(cluster), cluster.network.control
     check_reach(cluster, set(pods))
     check_host_port(cluster, set(pods))
@@ -256,7 +260,7 @@ def serve_echo(cluster: Cluster, addresses: list[str]) -> None:
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("cluster", ["iptables"], indirect=True)
 def test_connections_survive_a_scale_up_and_a_new_node(cluster: Cluster) -> None:
-    """No address moves, and one TCP connection to each still works five minutes later."""
+    """After a scale-up and a new node, no address moves, and a TCP connection to each lasts five minutes."""
     addresses = [f"192.0.2.{number}" for number in range(200, 208)]
     serve_echo(cluster, addresses)
 

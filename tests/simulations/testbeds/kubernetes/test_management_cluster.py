@@ -95,7 +95,7 @@ def pool(addresses: str) -> str:
 
 @pytest.fixture
 def management() -> Iterator[Management]:
-    """Two nodes with the plugins `bridge` and `host-local`, and the definitions of Cluster API."""
+    """Two nodes with the plugins `bridge` and `host-local`, and the CRDs of Cluster API."""
     remove_leftovers()
     cluster = Cluster(f"management-{os.getpid()}")
     try:
@@ -140,7 +140,7 @@ def test_claims_are_served_through_failures_and_a_new_installation(management: M
 
 @pytest.mark.timeout(900)
 def test_the_provider_serves_claims_through_an_upgrade(management: Management) -> None:
-    """To upgrade, clusterctl deletes all components but the namespace and the definitions."""
+    """Claims are served across an upgrade, in which clusterctl deletes all but the namespace and CRDs."""
     objects = provider.components(Image.parse("weaveipam"))
     kept = {"Namespace", "CustomResourceDefinition"}
     replaced = yaml.safe_dump_all(item for item in objects if item["kind"] not in kept)

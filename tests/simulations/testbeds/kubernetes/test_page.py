@@ -67,7 +67,7 @@ def the_web_ui_opens(user: User) -> None:
 @pytest.mark.skipif(not (ROOT / "deploy" / "kubernetes").exists(), reason="the manifests are not here")
 @pytest.mark.usefixtures("kubernetes_machine")
 def test_the_kubectl_plugin(tmp_path: Path) -> None:
-    """It works through the real kubectl."""
+    """The `kubectl weaveipam` plugin works through the real kubectl."""
     cluster = Cluster("test-page")
     try:
         cluster.start(1, lambda _: None, with_image=True)

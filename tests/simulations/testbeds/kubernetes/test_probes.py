@@ -1,4 +1,4 @@
-"""Probes from inside a network namespace, and counts of those without an answer."""
+"""Probes from inside a network namespace, and counts of those without a reply."""
 
 from __future__ import annotations
 

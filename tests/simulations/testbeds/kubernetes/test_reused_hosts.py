@@ -110,7 +110,7 @@ def restore_machine(cluster: Cluster, node: Node, address: str) -> None:
 
 
 def join_reused_host(cluster: Cluster, node: Node) -> None:
-    """The node is Ready immediately because of its old conflist, but its daemon cannot reach the API yet."""
+    """Joins a host that its old conflist makes Ready, although its daemon cannot reach the API yet."""
     node.boot()
     node.start_kubelet()
     cluster.wait_registered([node.number])

@@ -34,7 +34,7 @@ def test_every_kind_of_fault_comes_before_any_comes_again() -> None:
 
 
 def test_two_nodes_have_no_outages() -> None:
-    """They have no majority while one is off."""
+    """A two-node cluster gets no outage faults, because it has no majority while one node is off."""
     assert FAULTS.keys() - OUTAGES.keys() == set(draw(replace(PLAN, nodes=2)))
 
 
@@ -79,7 +79,7 @@ def test_a_small_run_holds() -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("kubernetes_machine")
 def test_the_programs_of_kubernetes_are_enough(tmp_path: Path) -> None:
-    """With only them, nodes run the machine's containerd: 1.6 on Debian 12, and 1.7 on Debian 13."""
+    """With only the Kubernetes binaries, nodes run the host's containerd: 1.6 on Debian 12, 1.7 on 13."""
     if shutil.which("containerd") is None:
         pytest.skip("programs are missing: apt-get install containerd")
     for name in KUBERNETES_PROGRAMS:
@@ -108,7 +108,7 @@ def test_pods_outlast_a_wrong_image() -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("kubernetes_machine")
 def test_a_node_joins_after_a_scale_down_to_one() -> None:
-    """The taint of the autoscaler is enough to make the node that stays the only elector."""
+    """After a scale-down to one node, another can join: the autoscaler's taint leaves a single elector."""
     if not (ROOT / "deploy" / "kubernetes").exists():
         pytest.skip("the manifests are not here")
     cluster = Cluster(f"down-{os.getpid()}")
@@ -129,5 +129,5 @@ def test_a_node_joins_after_a_scale_down_to_one() -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.usefixtures("kubernetes_machine")
 def test_a_node_joins_after_most_electors_have_vanished() -> None:
-    """It runs a pod within two minutes and with no command, although both controllers were lost too."""
+    """After most electors and both controllers vanish, a new node runs a pod within two minutes, unaided."""
     assert "after the loss of the nodes" in run("vanish")

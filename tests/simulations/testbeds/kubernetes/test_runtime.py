@@ -14,7 +14,7 @@ from simulations.testbeds.kubernetes.programs import node_plugins
 
 @pytest.mark.usefixtures("kubernetes_machine")
 def test_nodes_have_the_plugins_that_containerd_2_needs() -> None:
-    """It can call plugins in version 1.1.0. If this is skipped, the reason names the older containerd."""
+    """Containerd 2 can call the nodes' plugins with CNI 1.1.0. A skip's reason names the older containerd."""
     if runtime.version().startswith("1."):
         pytest.skip(f"nodes run containerd {runtime.version()}; `make kubernetes` installs containerd 2")
 
@@ -25,7 +25,7 @@ def test_nodes_have_the_plugins_that_containerd_2_needs() -> None:
 
 @pytest.mark.slow
 def test_without_a_mirror_nothing_is_installed(tmp_path: Path) -> None:
-    """The message says which containerd the nodes use instead, and why."""
+    """Without a mirror, the message reports which containerd the nodes use instead, and why."""
     done = subprocess.run(
         [sys.executable, "-m", runtime.__name__, tmp_path],
         check=False,

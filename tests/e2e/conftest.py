@@ -18,7 +18,7 @@ BuildCluster = Callable[..., Cluster]
 
 @pytest.fixture(scope="session")
 def program() -> Path:
-    """The built CNI program."""
+    """The built CNI plugin."""
     try:
         return program_path()
     except ConfigError as error:

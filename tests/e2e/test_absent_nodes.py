@@ -1,4 +1,4 @@
-"""Messages of real daemons while nodes are off. The commands that they print are run."""
+"""What real daemons report while nodes are down. The tests run the commands that the messages suggest."""
 
 from __future__ import annotations
 
@@ -68,7 +68,11 @@ def switch_off(cluster: Cluster, *names: str) -> None:
 
 
 def test_a_change_names_the_owner_and_goes_on_when_it_is_back(trio: Cluster) -> None:
-    """The message comes long before the timeout. Meanwhile another change is made without a word."""
+    """
+    A pool change that waits for a dead owner names it early, and continues when the owner returns.
+
+    The message comes long before the timeout, and an unrelated change succeeds meanwhile.
+    """
     a, _, c = trio.daemons.values()
     switch_off(trio, "c")
 
@@ -84,7 +88,7 @@ def test_a_change_names_the_owner_and_goes_on_when_it_is_back(trio: Cluster) -> 
 
 
 def test_a_closed_identity_waits_only_for_its_addresses(build_cluster: Callable[..., Cluster]) -> None:
-    """All commands show it, and the suggested command ends both removals."""
+    """All commands show a removal that waits for a dead member, and the suggested command removes both."""
     cluster = build_cluster("a", "b", "c", "d")
     a = cluster.daemons["a"]
     switch_off(cluster, "c", "d")
@@ -107,7 +111,11 @@ def test_a_closed_identity_waits_only_for_its_addresses(build_cluster: Callable[
 
 
 def test_each_message_has_the_command_that_works(trio: Cluster) -> None:
-    """It names the earlier identity of a running daemon and the survivors. That daemon is not called dead."""
+    """
+    Each message suggests a working removal, with a running daemon's earlier identity and the survivors.
+
+    The running daemon is not reported as dead.
+    """
     a, b, _ = trio.daemons.values()
     of_c = next(run["range"] for run in a.ask("GET", "/v1/ring") if run["owner"] == "c")
     earlier = f"b#{b.ask('GET', '/v1/status')['incarnation']}"
@@ -136,7 +144,7 @@ def test_each_message_has_the_command_that_works(trio: Cluster) -> None:
 def test_a_change_of_keys_locks_nobody_out_silently(
     trio: Cluster, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A rotation names the dead member and makes no step without it, until the suggested command has run."""
+    """A key rotation names a dead member and does not advance until the suggested command has run."""
     a = trio.daemons["a"]
     assert a.plan.keyring is not None
     ring = KeyringFile(a.plan.keyring).read()

@@ -77,7 +77,7 @@ class Host:
             ip("-n", self.space, "addr", verb, address, "dev", "eth0", *(["nodad"] if ":" in address else []))
 
     def allocate(self, key: str) -> Any:
-        """The answer to a request for an address."""
+        """The response to a request for an address."""
         return self.api.ask("POST", "/v1/allocations", {"key": key})
 
     def sees(self, other: Host) -> tuple[str, str]:
@@ -87,7 +87,7 @@ class Host:
         return found["state"], found["endpoint"]
 
     def events(self) -> list[str]:
-        """The events in its log, in order."""
+        """The events in the daemon's log, in order."""
         return [json.loads(line)["event"] for line in (self.directory / "log").read_text().splitlines()]
 
 
@@ -139,7 +139,7 @@ def test_a_host_without_an_address_serves_and_joins_later(hosts: tuple[Host, Hos
     ],
 )
 def test_peers_follow_a_changed_address(hosts: tuple[Host, Host], bind: str, places: list[str]) -> None:
-    """This holds for new DHCP leases, for a return to the old one, and after a time without an address."""
+    """Peers follow a host to a new DHCP address and back, and also after a time without any address."""
     first, second = hosts
     first.address("add", places[0].format(1))
     second.address("add", places[0].format(2))
@@ -167,7 +167,7 @@ def test_peers_follow_a_changed_address(hosts: tuple[Host, Host], bind: str, pla
 def test_no_address_of_the_pod_network_is_advertised(
     hosts: tuple[Host, Host], bind: str, length: int
 ) -> None:
-    """The daemon waits for an address of the host, although the kernel would send from one of these."""
+    """A daemon waits for a host address, even if the kernel would send from a pod network address."""
     host, _ = hosts
     place = "fd09:{}::1" if "[" in bind else "10.9.{}.1"
     for number, name in enumerate(("weaveipam0", "veth0123abcd", "kube-ipvs0", "pods0"), 1):
@@ -183,7 +183,11 @@ def test_no_address_of_the_pod_network_is_advertised(
 
 
 def test_the_address_of_a_probe_is_not_advertised(hosts: tuple[Host, Host]) -> None:
-    """IPv6 ignores the scope `host`, and sends from a deprecated address if it has no other."""
+    """
+    A daemon does not advertise the address that a probe has put on `lo`.
+
+    IPv6 ignores the scope `host`, and sends from a deprecated address if it has no other.
+    """
     host, _ = hosts
     ip("-n", host.space, "addr", "add", "fd32::5", "dev", "lo", "valid_lft", "600", "preferred_lft", "0")
     ip("-n", host.space, "-6", "route", "add", "default", "dev", "eth0")

@@ -84,13 +84,13 @@ def connect(cluster: RoutedCluster, host: str) -> str:
 
 
 def unreached(places: dict[str, str]) -> list[tuple[str, str]]:
-    """The pairs of pods of which the second one does not answer, by address."""
+    """The pairs of pods in which the second does not reply to the first, by address."""
     pairs = permutations(places, 2)
     return [(sender, target) for sender, target in pairs if not ping_once(places[sender], target, 5)]
 
 
 def test_old_and_new_pods_reach_each_other(cluster: RoutedCluster, tmp_path: Path) -> None:
-    """While Calico's tunnel exists, its routes count. After that, packets go where pods were imported."""
+    """Old and new pods reach each other through Calico's tunnel, and afterwards by the imported addresses."""
     places = {OLD[host]: connect(cluster, host) for host in OLD}
     source = tmp_path / "calico.json"
     blocks = [

@@ -53,7 +53,7 @@ def command(cluster: AnnouncingCluster, name: str, *words: str) -> str:
 
 
 def settled(cluster: AnnouncingCluster, address: str, names: tuple[str, ...] = NAMES) -> str:
-    """Waits until these nodes choose one of them, it alone has the address, and it answers. Returns it."""
+    """Waits until these nodes elect one that alone has the address and responds, and returns that node."""
 
     def look() -> str | None:
         answers = [cluster.daemons[name].ask("GET", "/v1/announcements")["addresses"] for name in names]
@@ -68,9 +68,9 @@ def settled(cluster: AnnouncingCluster, address: str, names: tuple[str, ...] = N
 @pytest.mark.slow
 def test_another_node_takes_over(cluster: AnnouncingCluster) -> None:
     """
-    The client reaches both addresses again after their node is killed, while the API server is away.
+    The client reaches both addresses again after their node is killed while the API server is down.
 
-    Only the port of the Service answers there.
+    Only the Service's port responds at those addresses.
     """
     cluster.allow(RIGHTS)
     cluster.start(*NAMES)
@@ -101,7 +101,7 @@ def test_another_node_takes_over(cluster: AnnouncingCluster) -> None:
 
 @pytest.mark.slow
 def test_calico_keeps_the_address_of_the_node(cluster: AnnouncingCluster) -> None:
-    """Addresses that its default method could choose wait for a safe method, or avoid `kube-lb0`."""
+    """A Service address that Calico could autodetect waits for a safe method, or avoids `kube-lb0`."""
     far, daemon = "198.51.100.7", cluster.daemons["node-1"]
 
     def run_calico(name: str, **variables: str) -> None:
@@ -143,7 +143,11 @@ def test_calico_keeps_the_address_of_the_node(cluster: AnnouncingCluster) -> Non
 
 @pytest.mark.nightly
 def test_rights_restarts_and_remote_addresses(cluster: AnnouncingCluster) -> None:
-    """Nodes follow rights, labels and endpoints. Addresses end with their daemon, and can be removed."""
+    """
+    Announcements follow RBAC permissions, labels and endpoints.
+
+    Service addresses end with their daemon, and can be removed.
+    """
     cluster.start(*NAMES)
     cluster.wait(
         lambda: "apply deploy/services" in command(cluster, "node-1", "announcements"), "it says why"
@@ -180,7 +184,7 @@ def test_rights_restarts_and_remote_addresses(cluster: AnnouncingCluster) -> Non
 
 
 def check_remote_addresses(cluster: AnnouncingCluster) -> None:
-    """They are on all nodes, or on those with endpoints, and in the table for a BGP daemon."""
+    """Checks that remote addresses are on all nodes, or on those with endpoints, and exported for BGP."""
 
     def exported() -> set[str]:
         return {route["dst"] for route in cluster.ip("node-1", "route", "show", "table", TABLE)}

@@ -148,7 +148,7 @@ def test_a_backup_survives_the_loss_of_every_disk(form: Form, tmp_path: Path, na
 
 
 def test_local_keys_return_to_their_node_or_are_renamed(form: Form, tmp_path: Path) -> None:
-    """Three nodes have the same key. It returns to each node that exists, and the third copy is renamed."""
+    """A local key that three nodes had returns to each node that exists, and the third copy is renamed."""
     old, file = form("abc"), tmp_path / "backup.json"
     had = [allocate(daemon, key="vm", durable=True) for daemon in old]
     run(old[0], "backup", file)
@@ -163,7 +163,7 @@ def test_local_keys_return_to_their_node_or_are_renamed(form: Form, tmp_path: Pa
 
 
 def test_an_incomplete_backup_is_not_written(form: Form, tmp_path: Path) -> None:
-    """While a member is down, the command fails, names the member, and keeps the earlier file."""
+    """While a member is down, `backup` fails, names the member, and keeps the earlier file."""
     (a, _, c), file = form("abc"), tmp_path / "backup.json"
     allocate(c, key="vm", durable=True)
     run(a, "backup", file)
@@ -188,7 +188,11 @@ def test_dense_addresses_move_between_daemons_in_blocks(form: Form, tmp_path: Pa
 
 @pytest.mark.parametrize("names", ["abc", "a"])
 def test_idle_names_survive_snapshots_of_all_hosts(form: Form, names: str) -> None:
-    """Every elector takes a new identity, but keeps its records of names until the old ones are removed."""
+    """
+    After all hosts roll back, each elector keeps its name records until the old identities are removed.
+
+    Every elector takes a new identity.
+    """
     daemons = form(names)
     for daemon in daemons:
         for name in ("idle", "released"):
@@ -216,7 +220,7 @@ def test_idle_names_survive_snapshots_of_all_hosts(form: Form, names: str) -> No
 
 
 def test_the_snapshot_of_one_host_does_not_revive_a_released_name(form: Form, tmp_path: Path) -> None:
-    """The restored elector still has its record of the name, but the other electors know the release."""
+    """A released name stays released although a restored elector has its record, because the others know."""
     a, b, _ = form("abc")
     for name in ("kept", "released"):
         allocate(a, key="vm", sticky=True, name=name)
@@ -252,7 +256,7 @@ def holds(daemon: Daemon) -> dict[str, list[str]]:
 
 
 def write_backup(file: Path, pool: dict[str, Any], keys: dict[str, tuple[str, str]]) -> None:
-    """Writes the backup of another cluster. `keys` is as the result of `places`."""
+    """Writes the backup of another cluster. `keys` has the format that `places` returns."""
     records = [
         read_record({"key": key, "node": node, "addresses": [{"range": address}], "durable": True})
         for key, (node, address) in keys.items()
@@ -261,7 +265,7 @@ def write_backup(file: Path, pool: dict[str, Any], keys: dict[str, tuple[str, st
 
 
 def test_a_file_of_an_earlier_release_is_restored_whole(form: Form, tmp_path: Path) -> None:
-    """0.4.0 wrote this file. One command returns every allocation to its node, so a new backup equals it."""
+    """One command restores a file of 0.4.0 with each allocation on its node, so a new backup equals it."""
     original, again = Path(__file__).parents[1] / "cli" / "backup" / "format-1.json", tmp_path / "again.json"
     first, *_ = form("abc")
 
@@ -278,7 +282,11 @@ def test_a_file_of_an_earlier_release_is_restored_whole(form: Form, tmp_path: Pa
 def test_waiting_clients_get_no_address_of_the_backup(
     form: Form, tmp_path: Path, *, pool_exists: bool
 ) -> None:
-    """This holds during the restore and after it is killed, also if the pool was restored before."""
+    """
+    No client gets an address from the backup during a restore, or after the restore is killed.
+
+    This also holds if the pool was restored before.
+    """
     daemons, file = form("abc"), tmp_path / "backup.json"
     pool = {"name": "vms", "ranges": ["10.40.0.0/20"]}
     keys = {f"vm{it}": ("abc"[it // 1300], f"10.40.{it // 256}.{it % 256}") for it in range(2, 3900)}
@@ -298,7 +306,7 @@ def test_waiting_clients_get_no_address_of_the_backup(
 
 
 def test_a_held_block_is_collected_from_several_owners(form: Form, tmp_path: Path) -> None:
-    """Each daemon owns a third of the pool at first."""
+    """Blocks are restored although they span owners, because each daemon starts with a third of the pool."""
     (a, _, _), file = form("abc"), tmp_path / "backup.json"
     keys = {"low": ("c", "10.32.0.64/26"), "high": ("a", "10.32.0.128/26"), "one": ("b", "10.32.0.16/28")}
     write_backup(file, {"name": "pods", "ranges": ["10.32.0.0/24"]}, keys)
@@ -309,7 +317,11 @@ def test_a_held_block_is_collected_from_several_owners(form: Form, tmp_path: Pat
 
 
 def test_a_key_on_another_node_is_reported_and_moved_on_request(form: Form, tmp_path: Path) -> None:
-    """This is the state after a restore into a cluster that its node had not joined yet."""
+    """
+    A restore reports a key that exists on the wrong node, and moves it when `--node` is given.
+
+    A restore leaves this state if the key's node has not joined the cluster yet.
+    """
     (a, b), file = form("ab"), tmp_path / "backup.json"
     write_backup(file, {"name": "pods", "ranges": ["10.32.0.0/24"]}, {"vm": ("b", "10.32.0.9")})
     allocate(a, key="vm", address="10.32.0.9", durable=True)
@@ -323,7 +335,7 @@ def test_a_key_on_another_node_is_reported_and_moved_on_request(form: Form, tmp_
 
 
 def test_a_key_is_not_moved_without_a_quorum(form: Form, tmp_path: Path) -> None:
-    """The pool could not hold the address between the release and the claim."""
+    """A restore moves no key without a quorum, as the pool could not hold its address during the move."""
     (a, b, c, _), file = form("abcd"), tmp_path / "backup.json"
     write_backup(file, {"name": "pods", "ranges": ["10.32.0.0/24"]}, {"vm": ("d", "10.32.0.9")})
     allocate(c, key="vm", address="10.32.0.9", durable=True)
@@ -337,7 +349,7 @@ def test_a_key_is_not_moved_without_a_quorum(form: Form, tmp_path: Path) -> None
 
 
 def test_a_per_node_pool_is_restored_into_a_smaller_cluster(form: Form, tmp_path: Path) -> None:
-    """A key whose node lacks its block stays held, and the dry run says so."""
+    """In a `per_node` pool, a key whose node lacks its block stays held, and the dry run predicts that."""
     (a, b), file = form("ab"), tmp_path / "backup.json"
     keys = {"a": ("a", "10.42.0.2"), "gone": ("c", "10.42.0.66"), "misplaced": ("a", "10.42.0.34")}
     write_backup(file, {"name": "vms", "ranges": ["10.42.0.0/24"], "per_node": ["/27"]}, keys)
@@ -356,7 +368,11 @@ def test_a_per_node_pool_is_restored_into_a_smaller_cluster(form: Form, tmp_path
 
 
 def test_nodes_take_the_blocks_of_their_restored_keys(form: Form, tmp_path: Path) -> None:
-    """The blocks are not in the order of the names, and a node without keys avoids that of an absent node."""
+    """
+    Nodes take the blocks of their restored keys, even if the blocks are not in the order of the names.
+
+    A node without keys avoids the block of an absent node.
+    """
     (a, b, c), file = form("abc"), tmp_path / "backup.json"
     keys = {"on-a": ("a", "10.42.0.130"), "on-c": ("c", "10.42.0.2"), "gone": ("d", "10.42.0.34")}
     write_backup(file, {"name": "vms", "ranges": ["10.42.0.0/24"], "per_node": ["/27"]}, keys)
@@ -370,7 +386,11 @@ def test_nodes_take_the_blocks_of_their_restored_keys(form: Form, tmp_path: Path
 
 
 def test_the_keys_of_a_member_that_is_down_stay_held(form: Form, tmp_path: Path) -> None:
-    """So do the addresses that it owns. The dry run predicts both, and a later restore finishes the job."""
+    """
+    A restore holds the addresses of a dead member's keys, and the addresses that the member owns.
+
+    The dry run predicts both, and a later restore finishes the job.
+    """
     (a, _, c), file = form("abc"), tmp_path / "backup.json"
     keys = {"good": ("a", "10.32.0.5"), "on-c": ("c", "10.32.0.6"), "owned-by-c": ("a", "10.32.0.250")}
     write_backup(file, {"name": "pods", "ranges": ["10.32.0.0/24"]}, keys)
@@ -400,7 +420,11 @@ def kill_and_wait(daemon: Daemon, witness: Daemon) -> None:
 
 @pytest.mark.parametrize(("names", "down"), [("abc", 2), ("ab", 0), ("ab", 1)])
 def test_replicas_replace_a_member_that_is_down(form: Form, tmp_path: Path, names: str, down: int) -> None:
-    """The file names the member, and has its durable allocations and names, but not what it has released."""
+    """
+    A backup from replicas names a dead member and has its durable allocations and sticky names.
+
+    It does not contain what the member has released.
+    """
     daemons, whole, file = form(names), tmp_path / "whole.json", tmp_path / "backup.json"
     lost, other = daemons[down], daemons[down - 1]
     allocate(other, key="elsewhere", durable=True)
@@ -425,7 +449,7 @@ def test_replicas_replace_a_member_that_is_down(form: Form, tmp_path: Path, name
 
 
 def test_replicas_are_read_in_pages_and_need_a_quorum(form: Form, tmp_path: Path) -> None:
-    """A minority of the electors may lack records, so it is no source for a backup."""
+    """A backup from replicas needs a quorum, because a minority of the electors may lack records."""
     (a, b, c), file = form("abc"), tmp_path / "backup.json"
     keys = {f"vm{it}": ("c", f"10.40.{it // 256}.{it % 256}") for it in range(2, PAGE + 100)}
     write_backup(file, {"name": "vms", "ranges": ["10.40.0.0/20"]}, keys)
@@ -439,7 +463,7 @@ def test_replicas_are_read_in_pages_and_need_a_quorum(form: Form, tmp_path: Path
 
 
 def test_a_cluster_wide_key_is_released_through_any_daemon(form: Form) -> None:
-    """While its holder is down, the command fails instead of leaking the address."""
+    """Any daemon releases a cluster-wide key, but fails rather than leak it while the holder is down."""
     a, b, c = form("abc")
     for daemon in (b, c):
         allocate(daemon, key=f"vm/{daemon.name}", durable=True, cluster_key=True)

@@ -1,4 +1,4 @@
-"""The configuration of BIRD in the manual exports remote addresses to a router, which is a BIRD too."""
+"""The manual's BIRD configuration exports remote addresses to a router, which also runs BIRD."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def bird(namespace: str | None, text: str, file: Path) -> Iterator[None]:
 
 
 def test_routes_come_and_go(own_api_server: ApiServer, tmp_path_factory: pytest.TempPathFactory) -> None:
-    """The router has a route for each address of a Service and no other, and reaches it only by this."""
+    """The router has routes for exactly the Service addresses, and reaches them only by those routes."""
     directory = tmp_path_factory.mktemp("bird")
     with (
         AnnouncingCluster(directory, own_api_server.kubeconfig, 1, "test") as cluster,

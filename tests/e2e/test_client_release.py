@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_exactly_the_given_allocation_is_released(trio: Cluster) -> None:
-    """Neither another daemon's key of the same name is, nor the newer address of the key."""
+    """Releasing an allocation frees neither the same key on another daemon nor the key's newer address."""
     a, b, _ = (Client(daemon.socket) for daemon in trio.daemons.values())
     old, other = a.allocate("web"), b.allocate("web")
 
@@ -32,7 +32,7 @@ def test_exactly_the_given_allocation_is_released(trio: Cluster) -> None:
 
 
 def test_a_cluster_wide_key_is_released_at_any_daemon(trio: Cluster) -> None:
-    """A plain key of another daemon is not."""
+    """Any daemon releases a cluster-wide key, but not an ordinary key of another daemon."""
     a, b, _ = (Client(daemon.socket) for daemon in trio.daemons.values())
     a.allocate("shared", cluster_key=True, wait=30)
     a.allocate("plain")
@@ -42,7 +42,11 @@ def test_a_cluster_wide_key_is_released_at_any_daemon(trio: Cluster) -> None:
 
 
 def test_a_holder_that_is_off_is_an_error(trio: Cluster) -> None:
-    """A daemon that is alone still releases its own allocations, also twice."""
+    """
+    A release fails while the allocation's holder is down.
+
+    A daemon that is alone still releases its own allocations, even twice.
+    """
     a, b, _ = (Client(daemon.socket) for daemon in trio.daemons.values())
     own, away = a.allocate("own", cluster_key=True, wait=30), b.allocate("away")
     for name in "bc":
@@ -59,7 +63,7 @@ def test_a_holder_that_is_off_is_an_error(trio: Cluster) -> None:
 
 
 def test_the_driver_for_docker_releases_without_other_members(trio: Cluster) -> None:
-    """It seeks no key elsewhere, so hosts that are off do not delay a repeated release."""
+    """The Docker driver looks for no key on other hosts, so dead hosts do not delay a repeated release."""
     Client(trio.daemons["b"].socket).allocate("shared", cluster_key=True, wait=30)
 
     async def release() -> object:

@@ -1,4 +1,4 @@
-"""`weaveipam routes` keeps real pods from the ports of real daemons."""
+"""`weaveipam routes` blocks real pods from the ports of real daemons."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def connects(cluster: RoutedCluster, sender: str, node: str) -> bool:
 
 
 def test_pods_do_not_reach_daemons(program: Path, tmp_path: Path) -> None:
-    """Nodes do, and the tunnel carries the packets of pods. `routes --remove` opens the ports again."""
+    """Pods cannot reach the daemons' ports until `routes --remove`, but nodes can, and the tunnel works."""
     with RoutedCluster(tmp_path, program, {"a": (0, 1), "b": (1, 1)}, ["10.32.0.0/24"]) as cluster:
         cluster.start()
         near, far = cluster.add_pod("a"), cluster.add_pod("b")

@@ -62,7 +62,7 @@ class Operator:
         return self._kubectl(*words[1:])
 
     def _clusterctl(self, command: str, provider: str) -> str:
-        """Does to the objects of a provider what clusterctl does. `init` merges into existing definitions."""
+        """Changes a provider's objects as clusterctl does. `init` merges into existing CRDs."""
         if command == "init":
             for item in foreign_definitions(provider):
                 self._kubectl(
@@ -79,7 +79,7 @@ def labels_of(provider: str) -> dict[str, str]:
 
 
 def program(provider: str) -> Iterator[dict[str, Any]]:
-    """The other program. While it does not run, its webhook refuses all changes of pools."""
+    """The objects of the other IPAM provider. While it does not run, its webhook rejects all pool changes."""
     about = {"name": f"{provider}-system", "namespace": "default", "labels": labels_of(provider)}
     pod = {"metadata": {"labels": {"a": "b"}}, "spec": {"containers": [{"name": "manager", "image": "none"}]}}
     spec = {"selector": {"matchLabels": {"a": "b"}}, "template": pod}
@@ -106,7 +106,7 @@ def program(provider: str) -> Iterator[dict[str, Any]]:
 
 
 def foreign_definitions(provider: str) -> Iterator[dict[str, Any]]:
-    """The definitions of pools, as the other program has installed them: it converts an older version."""
+    """The pool CRDs as the other provider installs them, with conversion from an older version."""
     file = {"in-cluster": "cluster-api.yaml", "metal3": "metal3.yaml"}[provider]
     for item in yaml.safe_load_all((ROOT / "deploy" / "claims" / file).read_text()):
         if item["kind"] == "CustomResourceDefinition":
@@ -165,12 +165,12 @@ spec: {address: 10.8.0.77, prefix: 24, claim: {name: metal}, pool: {name: metal}
 
 @pytest.fixture
 def kubeconfig(own_api_server: ApiServer) -> Path:
-    """An API server of its own, because the page replaces definitions and controllers."""
+    """A dedicated API server, because the guide replaces CRDs and controllers."""
     return own_api_server.kubeconfig
 
 
 def test_users_of_both_programs_switch_and_go_back(kubeconfig: Path, tmp_path: Path) -> None:
-    """Each claim has the same address before, meanwhile and afterwards."""
+    """Each claim keeps its address before, during and after a switch from another provider and back."""
     kubectl = Kubectl(kubeconfig, ROOT)
     replicas = Replicas(kubectl, kubeconfig, tmp_path)
     operator = Operator(kubectl, replicas)
@@ -218,7 +218,7 @@ def test_users_of_both_programs_switch_and_go_back(kubeconfig: Path, tmp_path: P
 
 @pytest.mark.nightly
 def test_a_new_user_installs_and_removes_everything(kubeconfig: Path, tmp_path: Path) -> None:
-    """Without pools, the definitions can be deleted too, and nothing waits."""
+    """Without pools, an uninstall can delete the CRDs too, and nothing blocks it."""
     kubectl = Kubectl(kubeconfig, ROOT)
     replicas = Replicas(kubectl, kubeconfig, tmp_path)
     operator = Operator(kubectl, replicas)
@@ -237,7 +237,11 @@ def test_a_new_user_installs_and_removes_everything(kubeconfig: Path, tmp_path: 
 
 
 def test_pools_may_have_an_empty_gateway(kubeconfig: Path) -> None:
-    """Templates write one if their variable is not set, and the in-cluster provider accepts it."""
+    """
+    A pool may have an empty gateway, which the in-cluster provider accepts too.
+
+    Templates write an empty gateway if their variable is not set.
+    """
     kubectl = Kubectl(kubeconfig, ROOT)
     kubectl("apply", "-f", "deploy/claims/cluster-api.yaml")
     kubectl("wait", "--for=condition=Established", "crd", "--all")

@@ -1,4 +1,4 @@
-"""Commands that ask the whole cluster, with real daemons."""
+"""Commands that query the whole cluster, with real daemons."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def test_any_node_shows_who_has_an_address(trio: Cluster) -> None:
     ],
 )
 def test_a_mistaken_look_up_names_the_right_one(trio: Cluster, subject: str, status: int, hint: str) -> None:
-    """Addresses are often copied with their prefix length, and pods without their namespace."""
+    """`lookup` suggests the right command for common mistakes, such as a prefix length or no namespace."""
     ran = run(trio, "a", "lookup", subject)
 
     assert (status, "", True) == (ran.returncode, ran.stdout, ran.stderr.endswith(hint))
@@ -70,12 +70,12 @@ def test_a_mistaken_look_up_names_the_right_one(trio: Cluster, subject: str, sta
     ],
 )
 def test_a_look_up_explains_addresses_without_clients(trio: Cluster, address: str, answer: str) -> None:
-    """An address that is set apart is not simply free."""
+    """`lookup` distinguishes excluded and gateway addresses from free ones."""
     assert f"in use  {answer}" == run(trio, "a", "lookup", address).stdout.splitlines()[0]
 
 
 def test_allocations_of_other_nodes_are_listed(trio: Cluster) -> None:
-    """Without an option, the command lists only allocations of its own daemon."""
+    """Without an option, `allocations` lists only the allocations of its own daemon."""
     allocate_for_pod(trio, "b")
     ask(trio, "a", "allocate", "--key", "k")
 
@@ -92,7 +92,7 @@ def test_allocations_of_other_nodes_are_listed(trio: Cluster) -> None:
 
 
 def test_release_names_the_node_and_works_there(trio: Cluster) -> None:
-    """Without `--node`, the command changes nothing on other nodes."""
+    """Without `--node`, `release` changes nothing on other nodes."""
     address = allocate_for_pod(trio, "b")
     key = ("release", "--key", "cni/web/eth0")
     named = run(trio, "a", *key)
@@ -124,7 +124,7 @@ def test_release_names_the_network_of_a_key(trio: Cluster) -> None:
 
 
 def test_a_cluster_key_gets_the_same_answer_on_any_node(trio: Cluster) -> None:
-    """If another node has the key, the answer names that node."""
+    """A cluster-wide key gets the same response on any node, which names the node that has the key."""
     first, second = (ask(trio, node, "allocate", "--key", "database", "--cluster-key") for node in "ab")
 
     assert first["addresses"] == second["addresses"]
@@ -132,7 +132,7 @@ def test_a_cluster_key_gets_the_same_answer_on_any_node(trio: Cluster) -> None:
 
 
 def test_pools_and_ring_count_the_whole_cluster(trio: Cluster) -> None:
-    """Tables show the totals. In JSON, the released fields still count one daemon."""
+    """`pools` and `ring` show cluster totals in tables. The released JSON fields still count one daemon."""
     allocate_for_pod(trio, "b")
     table, wide = (run(trio, "a", "pools", *more).stdout.splitlines() for more in ((), ("-o", "wide")))
     (pool,) = ask(trio, "a", "pools")
@@ -152,7 +152,7 @@ def test_pools_and_ring_count_the_whole_cluster(trio: Cluster) -> None:
 
 
 def test_every_daemon_is_checked(trio: Cluster) -> None:
-    """The report has each duplicate address once, and each silent daemon once."""
+    """A check of all daemons reports each duplicate address once, and each unreachable daemon once."""
     assert [] == ask(trio, "a", "check", "--all")
     address = allocate_for_pod(trio, "c")
     trio.daemons["c"].kill()
@@ -179,7 +179,7 @@ def test_every_daemon_is_checked(trio: Cluster) -> None:
 
 
 def test_status_shows_the_quorum(trio: Cluster) -> None:
-    """The verdict comes first. A daemon without a quorum is still ready, so the exit status stays 0."""
+    """`status` prints its verdict first, and exits with 0 without a quorum, as the daemon is still ready."""
     a, b, c = trio.daemons.values()
     a.wait(lambda: run(trio, "a", "status").stdout.split()[:2] == ["status", "OK"], "healthy")
     assert [member["elector"] for member in ask(trio, "a", "peers")] == [True] * 3
@@ -196,7 +196,11 @@ def test_status_shows_the_quorum(trio: Cluster) -> None:
 
 
 def test_silent_members_are_named(trio: Cluster) -> None:
-    """One sentence on standard error names them. The command does not claim that their addresses are free."""
+    """
+    One sentence on standard error names the unreachable members.
+
+    The command does not claim that their addresses are free.
+    """
     address = allocate_for_pod(trio, "c")
     assert "in use  no\n" in run(trio, "a", "lookup", "10.32.0.9").stdout
     trio.daemons["c"].kill()

@@ -71,7 +71,7 @@ def plural(kind: str) -> str:
 
 
 def definition(group: str, version: str, kind: str, scope: str) -> Object:
-    """The definition of a kind whose objects can have any fields."""
+    """The CRD of a kind whose objects can have any fields."""
     free = {"type": "object", "x-kubernetes-preserve-unknown-fields": True}
     schema = {"type": "object", "properties": {"spec": free}}
     names = {"plural": plural(kind), "singular": kind.lower(), "kind": kind, "listKind": f"{kind}List"}
@@ -104,7 +104,7 @@ def kubectl(api_server: ApiServer) -> Callable[..., str]:
 
 @pytest.fixture
 def objects(kubectl: Callable[..., str]) -> Callable[..., str]:
-    """`kubectl`, while the objects exist."""
+    """The `kubectl` function, with the objects created for the duration of the test."""
     kinds = [definition(*defined) for defined in DEFINED]
     names = [f"crd/{kind['metadata']['name']}" for kind in kinds]
     space = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "db"}}
@@ -135,7 +135,11 @@ def given(cluster: Cluster, name: str) -> dict[str, str]:
 def test_pods_of_calico_move(
     build_cluster: Callable[..., Cluster], objects: Callable[..., str], api_server: ApiServer
 ) -> None:
-    """Each node takes its own pods. Deleting a pod releases its address, and new pods get free ones."""
+    """
+    Each node imports its own Calico pods.
+
+    Deleting a pod releases its address, and new pods get free addresses.
+    """
     cluster = build_cluster("a", "b")
     words = ("calico", "--cni-network", "demo")
     access = {"KUBECONFIG": str(api_server.kubeconfig)}
@@ -175,7 +179,7 @@ def test_pods_of_whereabouts_move(
     program: Path,
     tmp_path: Path,
 ) -> None:
-    """The CNI program can take the place of the one of whereabouts, with the same configuration."""
+    """The CNI plugin can replace the whereabouts plugin, with the same configuration."""
     cluster = build_cluster("a", "b")
     status, answer, _ = imported(cluster, "a", "whereabouts", KUBECONFIG=str(api_server.kubeconfig))
     assert (0, 1, {"": 1}) == (status, answer["taken"], answer["elsewhere"])

@@ -1,4 +1,4 @@
-"""Each daemon answers HTTP requests about the whole cluster."""
+"""Any daemon serves HTTP requests about the whole cluster."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def test_any_daemon_finds_and_releases(trio: Cluster) -> None:
 
 
 def test_a_lost_daemon_is_named(trio: Cluster) -> None:
-    """While a daemon is down, answers say that they are incomplete."""
+    """While a daemon is down, responses are marked as incomplete."""
     trio.daemons["b"].kill()
 
     for path in ("lookup/k", "allocations"):

@@ -22,7 +22,7 @@ KILLS = 6
 
 
 class Load:
-    """Containers that start and stop on one host: up to 16 at once, as fast as the CNI program answers."""
+    """Containers that start and stop on one host, up to 16 concurrently, as fast as the CNI plugin allows."""
 
     def __init__(self, runtime: HostRuntime, label: str, chance: random.Random) -> None:
         self.runtime = runtime
@@ -117,7 +117,7 @@ def test_a_lost_store_means_a_new_incarnation(trio: Cluster, *, corrupt: bool) -
 
 @pytest.mark.essential("cni")
 def test_a_deletion_with_the_daemon_down_is_kept(build_cluster: Callable[..., Cluster]) -> None:
-    """The DEL succeeds. The daemon applies the spooled deletion before its first request."""
+    """A DEL succeeds while the daemon is down, and the daemon applies it before its first request."""
     cluster = build_cluster("a")
     daemon, runtime = cluster.daemons["a"], cluster.runtimes["a"]
     runtime.add("c1")

@@ -85,7 +85,11 @@ def remove_earlier_identity(daemon: Daemon, incarnation: str, *flags: str) -> No
 
 @pytest.mark.parametrize("kind", ["Acquaintance", "Born", "Chartered", "Identity", "Owned"])
 def test_keys_keep_their_addresses(start: Start, kind: str) -> None:
-    """Whichever other record is hit, no other key gets them, even after the old identity is removed."""
+    """
+    Keys keep their addresses whichever other kind of record is damaged.
+
+    No other key gets those addresses, even after the old identity is removed.
+    """
     a, b, _ = start("abc")
     before, incarnation = allocate(a, KEYS), a.ask("GET", "/v1/status")["incarnation"]
     sticky = use_name(a, "db")
@@ -120,7 +124,7 @@ def test_a_lost_durable_allocation_returns_from_its_replica(start: Start) -> Non
 
 
 def test_check_reports_the_damage_until_the_file_is_removed(start: Start) -> None:
-    """The electors return the lost allocation. The finding survives a restart, and all members show it."""
+    """`check` reports the damage on all members, even after a restart. The electors return the allocation."""
     a, b, _ = start("abc")
     before = allocate(a, KEYS)
     path = flip_bit(a, "Leased")
@@ -145,7 +149,7 @@ def test_check_reports_the_damage_until_the_file_is_removed(start: Start) -> Non
     "kinds", [("Identity", "Owned"), ("Owned", "Owned"), ("Chartered",), ("Born",)], ids="-".join
 )
 def test_a_cluster_of_one_recovers(start: Start, kinds: tuple[str, ...]) -> None:
-    """It keeps its pools and idle names unless its configuration is hit, also when damage recurs."""
+    """A single daemon keeps its pools and idle names unless its configuration is damaged, even repeatedly."""
     (a,) = start("a")
     before, sticky = allocate(a, KEYS), use_name(a, "db")
     for kind in kinds:
@@ -184,7 +188,7 @@ def acknowledge_after_restart(daemon: Daemon, kind: str) -> str:
 
 
 def test_check_reports_a_flipped_bit_in_the_journal(start: Start) -> None:
-    """SQLite drops all later commits, and a single host has no replica of them."""
+    """`check` reports a damaged journal, as SQLite drops all later commits and one host has no replica."""
     (a,) = start("a")
     allocate(a, {"unrelated": "pods", **KEYS})
     a.kill()
@@ -199,7 +203,7 @@ def test_check_reports_a_flipped_bit_in_the_journal(start: Start) -> None:
 
 
 def test_check_reports_a_removal_of_most_electors(start: Start) -> None:
-    """The survivor may have missed records."""
+    """`check` reports the removal of a majority of the electors, as the survivor may have missed records."""
     a, b, c = start("abc")
     use_name(b, "db")
     b.kill()

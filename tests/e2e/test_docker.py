@@ -107,7 +107,11 @@ def wait_equal(host: DockerHost) -> None:
 
 
 def reconcile(host: DockerHost) -> None:
-    """Lets a quick driver repair all differences. No container starts meanwhile, so it is never too quick."""
+    """
+    Runs the driver with a short interval to repair all differences.
+
+    No container starts meanwhile, so the short interval is safe.
+    """
     host.driver.close()
     host.driver.start(interval_s=1)
     wait_equal(host)
@@ -202,7 +206,7 @@ def test_the_examples_of_the_page_work(build: Build) -> None:
     "dockerd", [pytest.param(DOCKERD, marks=pytest.mark.essential("docker")), NEW_DOCKERD], indirect=True
 )
 def test_a_running_container_keeps_its_address(build: Build) -> None:
-    """A late release does not free it, and the driver allocates it again if an operator has released it."""
+    """A running container keeps its address after a late release, and regains it if an operator frees it."""
     (host,) = build("a")
     host.daemon.ask("POST", "/v1/pools", {"name": "near", "ranges": ["192.168.7.128/25"]})
     if host.docker("version --format {{.Server.Version}}") < "27":
@@ -227,7 +231,11 @@ def test_a_running_container_keeps_its_address(build: Build) -> None:
 
 @pytest.mark.slow
 def test_a_restarted_container_is_reachable_immediately(build: Build) -> None:
-    """It keeps its address, its neighbor's ARP cache stays valid, and the history has its name."""
+    """
+    A restarted container keeps its address, so its neighbour's ARP cache stays valid.
+
+    The history shows the container's name.
+    """
     (host,) = build("a")
     host.docker(f"{CREATE} {OPTIONS} lan")
     inherited = ""
@@ -252,7 +260,11 @@ def test_a_restarted_container_is_reachable_immediately(build: Build) -> None:
 
 @pytest.mark.slow
 def test_containers_come_back_when_the_daemon_is_late(build: Build) -> None:
-    """One with a restart policy gets its address again while another host is off. Stopped ones stay so."""
+    """
+    If the daemon starts late, a container with a restart policy regains its address.
+
+    This works while another host is down, and stopped containers stay stopped.
+    """
     host, other = build("a", "b")
     host.docker(f"{CREATE} lan")
     before = run(host, "web", "--restart always")
@@ -274,7 +286,7 @@ def test_containers_come_back_when_the_daemon_is_late(build: Build) -> None:
 
 @pytest.mark.slow
 def test_uninstall_waits_for_containers(build: Build) -> None:
-    """The store stays while dockerd shows a container, or while dockerd is down and the store has one."""
+    """Uninstalling keeps the store while dockerd shows a container, or is down while the store has one."""
     (host,) = build("a")
     host.docker(f"{CREATE} lan")
     run(host, "web")
@@ -294,7 +306,11 @@ def test_uninstall_waits_for_containers(build: Build) -> None:
 
 @pytest.mark.nightly
 def test_a_network_is_created_while_the_other_host_is_off(build: Build) -> None:
-    """Containers start, and the auxiliary addresses of the absent host are allocated when it is back."""
+    """
+    A network can be created and start containers while another host is down.
+
+    That host's auxiliary addresses are allocated when it returns.
+    """
     a, b = build("a", "b")
     b.close()
     a.docker(f"{CREATE} --subnet 10.7.0.0/28 --aux-address low=10.7.0.2 --aux-address high=10.7.0.14 lan")
@@ -337,7 +353,7 @@ def test_a_host_boots_in_any_order(build: Build, order: tuple[str, ...]) -> None
 
 @pytest.mark.nightly
 def test_live_restore_keeps_addresses_and_a_stop_releases_them(build: Build) -> None:
-    """Containers that outlive dockerd keep their allocations. Those that it stops lose them at once."""
+    """Containers that outlive dockerd keep their allocations, and those it stops lose them immediately."""
     (host,) = build("a")
     host.docker(f"{CREATE} {OPTIONS} lan")
     run(host, "stopped")
@@ -361,7 +377,11 @@ def test_live_restore_keeps_addresses_and_a_stop_releases_them(build: Build) -> 
 
 @pytest.mark.nightly
 def test_addresses_that_dockerd_does_not_release_are_collected(build: Build) -> None:
-    """This happens if the driver is down, and if a container gets IPv4 but no IPv6. Bridges work too."""
+    """
+    The driver collects the addresses that dockerd fails to release, also on bridge networks.
+
+    Such leaks occur while the driver is down, and when a container gets IPv4 but no IPv6.
+    """
     (host,) = build("a")
     host.docker("network create --ipam-driver weaveipam --ipam-opt pool=pods --ipv6 --subnet fd07::/64 lan")
     kept = run(host, "kept", "--ip6 fd07::7")
@@ -379,7 +399,11 @@ def test_addresses_that_dockerd_does_not_release_are_collected(build: Build) -> 
 
 @pytest.mark.nightly
 def test_a_command_can_be_repeated_if_the_driver_was_killed_in_it(build: Build) -> None:
-    """The error says so, because dockerd repeats its call without the content."""
+    """
+    If the driver is killed during a Docker command, the error advises repeating the command.
+
+    Dockerd's own retry cannot succeed, because it repeats the call without the body.
+    """
     (host,) = build("a")
     host.docker(f"{CREATE} lan")
     reconcile(host)

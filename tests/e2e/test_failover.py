@@ -1,4 +1,4 @@
-"""The node of a Service is drained, upgraded, busy or off, while a client uses both families."""
+"""A Service's node is drained, upgraded, busy or powered off, while a client uses both families."""
 
 from __future__ import annotations
 
@@ -47,12 +47,12 @@ def cluster(
 
 
 def entries(cluster: AnnouncingCluster, name: str) -> list[dict[str, Any]]:
-    """What a daemon says about the addresses."""
+    """A daemon's announcement entries for the Service addresses."""
     return list(cluster.daemons[name].ask("GET", "/v1/announcements")["addresses"])
 
 
 def wait_for_only(cluster: AnnouncingCluster, name: str) -> None:
-    """Waits until all daemons choose a node, and it alone has the addresses and answers."""
+    """Waits until all daemons choose a node, and it alone has the addresses and responds."""
 
     def is_so() -> bool:
         chosen = [entry["chosen"] for other in NAMES for entry in entries(cluster, other)]
@@ -64,7 +64,7 @@ def wait_for_only(cluster: AnnouncingCluster, name: str) -> None:
 
 
 def wait_for_waiting(cluster: AnnouncingCluster) -> None:
-    """Waits until another node is chosen, and has found that the first one still answers."""
+    """Waits until another node is chosen, and has found that the first one still responds."""
 
     def is_so() -> bool:
         found = [(entry["node"], "still answers" in entry["why"]) for entry in entries(cluster, SECOND)]
@@ -81,7 +81,7 @@ def check_busy(cluster: AnnouncingCluster) -> None:
 
 
 def check_upgrade(cluster: AnnouncingCluster) -> None:
-    """They stay while its pod ends, while it has none, and while the new one is not ready."""
+    """Checks that the addresses stay while the node's weaveipam pod ends, is missing, or is not ready."""
     cluster.set_pod(FIRST, is_ready=False)
     wait_for_waiting(cluster)
     cluster.routes[FIRST].close()
@@ -99,7 +99,7 @@ def has_logged(cluster: AnnouncingCluster, name: str, pattern: str) -> bool:
 
 
 def wait_for_probes(cluster: AnnouncingCluster) -> None:
-    """Waits until each node has an answer of both others."""
+    """Waits until each node has had a probe reply from both others."""
     pairs = list(permutations(NAMES, 2))
     cluster.wait(
         lambda: all(has_logged(cluster, a, f"node-answers.*{b}") for a, b in pairs), "the probes run"
@@ -107,7 +107,7 @@ def wait_for_probes(cluster: AnnouncingCluster) -> None:
 
 
 def check_another_node_cut_off(cluster: AnnouncingCluster) -> None:
-    """A node that hears nobody chooses itself, and takes nothing."""
+    """Checks that an isolated node elects itself, but takes no address."""
     wait_for_probes(cluster)
     with cluster.lab.gap(THIRD):
         cluster.wait(lambda: has_logged(cluster, THIRD, "address-not-announced.*no neighbour"), "it says why")
@@ -119,7 +119,7 @@ def check_another_node_cut_off(cluster: AnnouncingCluster) -> None:
 @pytest.mark.parametrize("cluster", ["lan"], indirect=True)
 @pytest.mark.slow
 def test_no_connection_fails(cluster: AnnouncingCluster) -> None:
-    """The addresses move only in a drain, and then with their connections."""
+    """No connection fails, because the addresses move only in a drain, and then with their connections."""
     with cluster.callers(ADDRESSES) as callers:
         cluster.wait(lambda: callers.are_answered(FIRST), "connections are open")
         cluster.move_endpoints("web", [SECOND, THIRD])
@@ -147,7 +147,7 @@ def test_no_connection_fails(cluster: AnnouncingCluster) -> None:
     ids=["alone", "with a watcher"],
 )
 def test_probes_notice_a_power_cut(cluster: AnnouncingCluster, lost: tuple[str, ...]) -> None:
-    """Gossip is slow here. The addresses move, and stay there when the node returns."""
+    """Probes move the addresses after a power cut although gossip is slow, and they do not move back."""
     wait_for_probes(cluster)
     for name in lost:
         cluster.kill(name)
@@ -162,7 +162,7 @@ def test_probes_notice_a_power_cut(cluster: AnnouncingCluster, lost: tuple[str, 
 
 @pytest.mark.nightly
 def test_a_node_that_answers_only_arp(cluster: AnnouncingCluster) -> None:
-    """Another node takes its addresses, and it lets them go."""
+    """A node that replies only to ARP gives up its addresses, and another node takes them."""
     wait_for_probes(cluster)
     cluster.drop_ip(FIRST)
 

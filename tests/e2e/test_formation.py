@@ -29,7 +29,7 @@ def test_three_daemons_form_one_ring(trio: Cluster) -> None:
 
 
 def test_one_daemon_forms_alone(build_cluster: Callable[..., Cluster]) -> None:
-    """A daemon that is its own only seed is ready at once, and owns all addresses."""
+    """A daemon that is its own only seed is ready immediately, and owns all addresses."""
     cluster = build_cluster("a")
 
     assert {run["owner"] for run in cluster.rings()[0]} == {"a"}
@@ -39,7 +39,7 @@ def test_one_daemon_forms_alone(build_cluster: Callable[..., Cluster]) -> None:
 def test_a_newcomer_joins_and_allocates(
     trio: Cluster, program: Path, relay: Relay, tmp_path: Path, start_daemon: Callable[[DaemonPlan], Daemon]
 ) -> None:
-    """A daemon that is no seed joins the existing cluster, and gets addresses when it needs them."""
+    """A daemon that is not a seed joins the existing cluster, and gets addresses when it needs them."""
     plan = plan_cluster(["a", "b", "c", "d"], relay, tmp_path, ("pods=10.32.0.0/24",))[3]
     newcomer = start_daemon(replace(plan, seeds=()))
     newcomer.wait_ready()
@@ -55,7 +55,7 @@ def test_a_newcomer_joins_and_allocates(
 def test_a_second_daemon_on_the_same_data_refuses_to_run(
     build_cluster: Callable[..., Cluster], start_daemon: Callable[[DaemonPlan], Daemon]
 ) -> None:
-    """The second process exits at once and says why. The first process is not affected."""
+    """A second daemon on the same data directory exits with the reason, and the first is not affected."""
     cluster = build_cluster("a")
     first = cluster.daemons["a"]
     second = start_daemon(first.plan)
@@ -68,7 +68,7 @@ def test_a_second_daemon_on_the_same_data_refuses_to_run(
 def test_a_second_daemon_with_a_name_in_use_is_told_so(
     trio: Cluster, relay: Relay, tmp_path: Path, start_daemon: Callable[[DaemonPlan], Daemon]
 ) -> None:
-    """The second daemon does not become ready and says why. The first daemon is not affected."""
+    """A second daemon with a name in use stays unready and reports why, and the first is not affected."""
     plan = plan_cluster(["a", "b", "c", "d"], relay, tmp_path, ())[3]
     double = start_daemon(replace(plan, name="a", directory=tmp_path / "double", seeds=()))
     double.wait(lambda: "name-in-use" in double.log_tail(1000), "told that its name is in use")
@@ -81,7 +81,7 @@ def test_a_second_daemon_with_a_name_in_use_is_told_so(
 
 
 def test_sigterm_ends_a_daemon_in_good_order(build_cluster: Callable[..., Cluster]) -> None:
-    """The exit status is 0, the sockets are deleted, and the next start has all allocations."""
+    """On SIGTERM a daemon deletes its sockets and exits with 0, and the next start has all allocations."""
     cluster = build_cluster("a")
     daemon, runtime = cluster.daemons["a"], cluster.runtimes["a"]
     runtime.add("c1")

@@ -1,4 +1,4 @@
-"""A working daemon receives bytes that are no valid packets."""
+"""A working daemon receives bytes that are not valid packets."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ class Garbage:
 
 
 def test_adds_go_on_under_a_flood_of_garbage(trio: Cluster) -> None:
-    """The daemon answers each ADD and counts the invalid packets."""
+    """Under a flood of invalid packets, the daemon counts them and still responds to each ADD."""
     trio.wait_agreed()
     with Garbage(trio.daemons["a"].plan.place.bind) as garbage:
         for n in range(40):

@@ -1,4 +1,4 @@
-"""At a real API server, Helm keeps the objects of users and the data of daemons, and takes none of others."""
+"""Helm with a real API server keeps users' objects and daemons' data, and takes over no foreign object."""
 
 from __future__ import annotations
 
@@ -81,12 +81,12 @@ class Administrator(Shell):
             )
 
     def contents(self, *names: str) -> list[Any]:
-        """The identity and the content of some objects."""
+        """The UID and the content of some objects."""
         items = self.get(" ".join(names))["items"]
         return [(item["metadata"]["uid"], *map(item.get, ("data", "spec", "webhooks"))) for item in items]
 
     def left(self) -> set[str]:
-        """The names of weaveipam's objects, except definitions."""
+        """The names of weaveipam's objects, except CRDs."""
         kinds = "daemonset,deployment,service,configmap,secret,lease,role,clusterrole,serviceaccount"
         names = self.run(f"kubectl get {kinds} --all-namespaces -o name").split()
         return {name for name in names if "/weaveipam" in name}
@@ -100,7 +100,7 @@ def user(own_api_server: ApiServer, tmp_path: Path) -> Administrator:
 
 
 def change_the_chart(user: Administrator) -> None:
-    """Makes it the chart of a later release, with other definitions and another DaemonSet."""
+    """Turns the chart into that of a later release, with other CRDs and another DaemonSet."""
     for name, old, new in (
         ("kubernetes/objects.yaml", "name: Ranges", "name: Networks"),
         ("kubernetes/daemonset.yaml", "maxUnavailable: 10%", "maxUnavailable: 20%"),
@@ -117,7 +117,7 @@ def first_column(user: Administrator) -> str:
 
 
 def test_objects_and_data_stay_through_the_life_of_a_release(user: Administrator) -> None:
-    """They stay through upgrades, rollbacks, a switch that is turned off, and a new installation."""
+    """Objects and data survive upgrades, rollbacks, disabling a feature, and a new installation."""
     assert 'pods: ["10.32.0.0/13"]' in user.follow("Install")
     user.run(f"{UPGRADE} {CLAIMS}")
     user.create(POOLS, OBJECTS)
@@ -159,7 +159,11 @@ def test_objects_and_data_stay_through_the_life_of_a_release(user: Administrator
 
 
 def test_the_previous_release_is_adopted(user: Administrator) -> None:
-    """Configuration, data and objects stay, the rest is upgraded, and later upgrades have no conflicts."""
+    """
+    Adopting the previous release keeps configuration, data and objects, and upgrades the rest.
+
+    Later upgrades have no conflicts.
+    """
     check_out(PREVIOUS, user.checkout / "previous", "deploy")
     user.run("sed -i s/10.32.0.0/10.64.0.0/ previous/deploy/presets/own/config.toml")
     user.run("kubectl apply -k previous/deploy/presets/own")
@@ -184,7 +188,7 @@ def test_the_previous_release_is_adopted(user: Administrator) -> None:
 
 
 def test_the_values_of_the_previous_chart_can_be_reused(user: Administrator) -> None:
-    """Helm then passes none of the new defaults."""
+    """An upgrade works with the previous chart's values, although Helm then passes no new default."""
     check_out(PREVIOUS, user.checkout / "previous", "deploy")
     user.run(f"cd previous; {INSTALL} --set distribution=k3s,grpc.enabled=true")
     user.write(WRITTEN)
@@ -197,7 +201,7 @@ def test_the_values_of_the_previous_chart_can_be_reused(user: Administrator) -> 
 
 
 def test_a_pipeline_prunes_and_keeps_the_data(user: Administrator) -> None:
-    """Objects go with their switch, and the key and the cluster stay."""
+    """A pipeline prunes the objects of a disabled feature, but keeps the encryption key and the cluster."""
     user.run("echo 'services: {enabled: true}' > values.yaml")
     user.follow("Argo CD and Flux")
     user.write(WRITTEN)
@@ -212,7 +216,7 @@ def test_a_pipeline_prunes_and_keeps_the_data(user: Administrator) -> None:
 
 
 def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -> None:
-    """The range of the distribution is refused."""
+    """The chart rejects the default range of MicroK8s while Calico runs, and accepts another range."""
     daemons = "sed s/weaveipam-uninstall/calico-node/ deploy/kubernetes/uninstall/daemonset.yaml"
     user.run(f"{daemons} | kubectl create -f -")
 
@@ -221,7 +225,7 @@ def test_microk8s_needs_other_addresses_while_calico_runs(user: Administrator) -
 
 
 def test_an_adoption_drops_no_setting(user: Administrator) -> None:
-    """The chart names what its values lack. With them, it adopts all parts, and their definitions."""
+    """An adoption fails and names the missing values. With those values, it adopts all parts and CRDs."""
     user.run(r"sed -i -E 's/^# (components:|  - ..\/keys)/\1/' deploy/presets/own/kustomization.yaml")
     user.run("sed -i s,../../kubernetes,../microk8s, deploy/presets/own/kustomization.yaml")
     user.run("kubectl apply -k deploy/presets/own; kubectl apply -f deploy/claims/metal3.yaml")
@@ -243,7 +247,7 @@ def test_an_adoption_drops_no_setting(user: Administrator) -> None:
 
 
 def test_what_others_own_is_left_alone(user: Administrator) -> None:
-    """This holds for the definitions of other programs, another release, and a network of the user's own."""
+    """The chart leaves alone other programs' CRDs, another release, and the user's own network."""
     user.run("sed '/app.kubernetes.io.name/d' deploy/claims/metal3.yaml > theirs.yaml")
     user.run("kubectl create -f theirs.yaml --selector clusterctl.cluster.x-k8s.io")
     user.run("kubectl apply -f deploy/daemonset.yaml")
@@ -271,7 +275,11 @@ def container_names(user: Administrator) -> list[str]:
 
 
 def test_an_add_on_can_change_its_features_but_not_its_mode(user: Administrator) -> None:
-    """Neither Helm nor kubectl can turn it into a pod network. `routes` outlasts Services by one upgrade."""
+    """
+    Neither Helm nor kubectl can turn an add-on into a pod network.
+
+    After Services are disabled, the `routes` container stays for one more upgrade.
+    """
     assert "beside your pod network" in user.run(f"{INSTALL} {ADD_ON}")
     assert ["weaveipam", "routes"] == container_names(user)
     user.run(f"{UPGRADE} --set services.enabled=false,secondaryNetworks.enabled=true")
@@ -290,7 +298,7 @@ def test_an_add_on_can_change_its_features_but_not_its_mode(user: Administrator)
 
 
 def test_a_pod_network_cannot_become_an_add_on(user: Administrator) -> None:
-    """Helm and kubectl both leave the workloads unchanged."""
+    """Neither Helm nor kubectl turns a pod network into an add-on, and the workloads stay unchanged."""
     user.run(INSTALL)
     before = user.contents(*WORKLOADS)
 
@@ -300,7 +308,7 @@ def test_a_pod_network_cannot_become_an_add_on(user: Administrator) -> None:
 
 
 def test_weave_net_needs_other_ports(user: Administrator) -> None:
-    """The default ports are refused, and those in the advice are accepted."""
+    """Beside Weave Net, the chart rejects the default ports, and accepts those that it recommends."""
     daemons = "sed s/weaveipam-uninstall/weave-net/ deploy/kubernetes/uninstall/daemonset.yaml"
     user.run(f"{daemons} | kubectl create -f -")
 

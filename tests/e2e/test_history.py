@@ -31,7 +31,7 @@ def told(client: Client, subject: str) -> list[tuple[str, str | None, str | None
 
 
 def test_any_daemon_knows_who_had_an_address(trio: Cluster) -> None:
-    """It names a member that is off, whose history is back after its start."""
+    """Any daemon serves the history, and names a member that is down, whose entries return when it starts."""
     a, b, c = (Client(daemon.socket) for daemon in trio.daemons.values())
     first = b.allocate("first", labels=POD)
     address = str(first.addresses[0].address)
@@ -59,7 +59,7 @@ def test_any_daemon_knows_who_had_an_address(trio: Cluster) -> None:
 
 
 def test_it_accepts_what_logs_contain(build_cluster: Callable[..., Cluster]) -> None:
-    """It finds addresses with ports, Services and Podman containers, but an exact key comes first."""
+    """`history` finds addresses with ports, Services and Podman containers, but an exact key comes first."""
     socket = build_cluster("a").daemons["a"].socket
     client, command = Client(socket), ("--socket", socket, "history")
     client.claim("k1", "10.32.0.9", labels={"namespace": "shop", "service": "front"})
@@ -78,7 +78,7 @@ def test_it_accepts_what_logs_contain(build_cluster: Callable[..., Cluster]) -> 
 
 
 def test_an_empty_result_has_its_true_reason(trio: Cluster) -> None:
-    """Only a node that has left is blamed for taking its history along."""
+    """An empty history is attributed to a departed node only if a node has really left."""
     a = trio.daemons["a"]
     command = ("--socket", a.socket, "history")
 
@@ -93,7 +93,7 @@ def test_an_empty_result_has_its_true_reason(trio: Cluster) -> None:
 
 
 def test_a_pod_without_its_namespace_does_not_look_unknown(build_cluster: Callable[..., Cluster]) -> None:
-    """The command says how to ask for the pod, unless it has found a key or got an address."""
+    """`history` explains how to query a pod with its namespace, unless it found a key or got an address."""
     socket = build_cluster("a").daemons["a"].socket
     Client(socket).allocate("first", labels=POD)
     command = ("--socket", socket, "history")
@@ -106,7 +106,7 @@ def test_a_pod_without_its_namespace_does_not_look_unknown(build_cluster: Callab
 
 
 def test_a_date_is_a_whole_local_day(build_cluster: Callable[..., Cluster]) -> None:
-    """This holds for `at` and for `until`."""
+    """A date means a whole local day, both for `at` and for `until`."""
     client = Client(build_cluster("a").daemons["a"].socket)
     since = client.allocate("first").since
     assert since is not None
@@ -119,7 +119,7 @@ def test_a_date_is_a_whole_local_day(build_cluster: Callable[..., Cluster]) -> N
 
 
 def test_the_plus_of_an_offset_needs_no_escape(build_cluster: Callable[..., Cluster]) -> None:
-    """A time without an offset is still refused."""
+    """The plus sign of a time's UTC offset needs no escape, but a time without an offset is rejected."""
     daemon = build_cluster("a").daemons["a"]
     since = Client(daemon.socket).allocate("first").since
     assert since is not None
@@ -133,7 +133,7 @@ def test_the_plus_of_an_offset_needs_no_escape(build_cluster: Callable[..., Clus
 
 
 def test_it_says_why_an_allocation_ended(build_cluster: Callable[..., Cluster]) -> None:
-    """An idle sticky name is no user of its address."""
+    """The history shows why an allocation ended, and does not count an idle sticky name as a user."""
     cluster = build_cluster("a")
     client, runtime = Client(cluster.daemons["a"].socket), cluster.runtimes["a"]
     client.allocate("brief", ttl=1)
@@ -150,7 +150,7 @@ def test_it_says_why_an_allocation_ended(build_cluster: Callable[..., Cluster]) 
 def test_the_log_has_every_beginning_and_end(
     relay: Relay, tmp_path: Path, start_daemon: Callable[[DaemonPlan], Daemon]
 ) -> None:
-    """Neither the level nor the limit for repeated events drops one, also without a history."""
+    """Each allocation and release is logged, whatever the level or rate limit, even without a history."""
     config = tmp_path / "config.toml"
     config.write_text('log_allocations = true\nlog_level = "error"\nhistory_days = 0\n')
     (plan,) = plan_cluster(["a"], relay, tmp_path, ("pods=10.32.0.0/24",))
@@ -171,7 +171,7 @@ def test_the_log_has_every_beginning_and_end(
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount a small file system")
 def test_a_full_disk_costs_the_history_first(relay: Relay, tmp_path: Path) -> None:
-    """The allocations succeed."""
+    """On a full disk the daemon drops the history first, so that allocations still succeed."""
     (plan,) = plan_cluster(["a"], relay, tmp_path, ("pods=10.32.0.0/24",))
     data = plan.directory / "data"
     data.mkdir(parents=True)

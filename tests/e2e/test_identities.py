@@ -22,9 +22,9 @@ def run(at: Daemon, *arguments: str) -> subprocess.CompletedProcess[str]:
 
 def test_a_daemon_is_removed_that_died_just_now(trio: Cluster) -> None:
     """
-    `check` says how to remove the identity of a lost disk.
+    The removal of a daemon that has just died succeeds only when its current identity owns nothing.
 
-    Then the daemon is killed. Its removal succeeds only when its current identity owns nothing.
+    Before the daemon is killed, `check` explains how to remove the identity of its lost disk.
     """
     trio.wait_agreed()
     a, _, c = trio.daemons.values()
@@ -49,7 +49,7 @@ def test_a_daemon_is_removed_that_died_just_now(trio: Cluster) -> None:
 
 
 def test_a_daemon_that_runs_is_not_said_to_be_removed(trio: Cluster) -> None:
-    """Only an earlier identity was removed, so the command fails. The daemon goes on as before."""
+    """Removing a running daemon fails after removing only its earlier identity, and the daemon continues."""
     trio.wait_agreed()
     a, _, c = trio.daemons.values()
     c.kill()

@@ -19,7 +19,7 @@ from simulations.testbeds.hosts.relay import Relay
 def test_idle_names_are_freed_on_all_nodes(
     relay: Relay, tmp_path: Path, start_daemon: Callable[[DaemonPlan], Daemon]
 ) -> None:
-    """Names in use and those of claims stay. A node that is off keeps only its own."""
+    """Idle names are freed on all running nodes, but names in use and the names of claims stay."""
     a, b, c = map(start_daemon, plan_cluster("abc", relay, tmp_path, ("pods=10.32.0.0/24",)))
     places = {"shop/db-0": a, "shop/db-1": b, "shopping/db-0": b, "vm": c, "ipamclaim:shop/vm": a}
     for name, daemon in places.items():

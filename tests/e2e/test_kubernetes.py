@@ -45,9 +45,9 @@ MANIFESTS = Path(__file__).parents[2] / "deploy" / "kubernetes"
 @pytest.mark.root
 def test_a_cluster_begins_through_the_api_server(tmp_path: Path) -> None:
     """
-    No seed is set.
+    A cluster forms through the API server without any seed.
 
-    The cluster survives the loss of its founder's disk, of the object, and of the API server.
+    It survives the loss of its founder's disk, of its Kubernetes object, and of the API server.
     """
     missing = [name for name in PROGRAMS if name not in find_programs(os.environ)]
     if missing or os.geteuid() != 0:
@@ -148,7 +148,7 @@ class Stage:
             time.sleep(0.2)
 
     def status(self, name: str) -> dict[str, Any]:
-        """The output of `weaveipam status`, or "" if the daemon does not answer."""
+        """The output of `weaveipam status`, or "" if the daemon does not respond."""
         told = forks.run("--socket", self._folder / name / "api.sock", "status", "-o", "json").stdout
         return json.loads(told) if told else {}
 
@@ -214,7 +214,7 @@ class Stage:
         return str(made["metadata"]["uid"])
 
     def add(self, name: str, uid: str) -> str:
-        """Call the CNI program on node-2 for a pod, as its runtime does: its address, or the error."""
+        """Call the CNI plugin on node-2 for a pod, as its runtime does. Returns the address, or the error."""
         pod = f"K8S_POD_NAMESPACE=default;K8S_POD_NAME={name};K8S_POD_UID={uid}"
         environ = {"CNI_COMMAND": "ADD", "CNI_CONTAINERID": uid, "CNI_IFNAME": "eth0", "CNI_PATH": "/"}
         environ |= {"CNI_NETNS": "/run/netns/x", "CNI_ARGS": f"IgnoreUnknown=1;{pod}"}
@@ -325,7 +325,7 @@ def choose_addresses(stage: Stage) -> str:
 
 
 def hibernate(stage: Stage, server: ApiServer, folder: Path, before: str) -> str:
-    """Replace all nodes at once. They form a new cluster without help, and the controller notices it."""
+    """Replace all nodes together. They form a new cluster without help, and the controller notices it."""
     said = MANIFESTS, server.kubeconfig.read_text()
     kubeconfig = folder / "controller.kubeconfig"
     kubeconfig.write_text(stage.administer(lambda client: install_controller(client, *said)))

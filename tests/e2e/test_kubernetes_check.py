@@ -1,5 +1,5 @@
 """
-`check`, the metrics and the page see what does not work in Kubernetes, and their cures work.
+`check`, the metrics and the web UI detect problems in Kubernetes, and the suggested remedies work.
 
 Like `test_kubernetes.py`, this file is also the program that runs in a separate network and mount namespace.
 """
@@ -40,7 +40,7 @@ NEEDED = (*PROGRAMS, "kubectl")
 @pytest.mark.slow
 @pytest.mark.root
 def test_check_sees_kubernetes(tmp_path: Path) -> None:
-    """Each cause is one finding, with a cure that fits the state and works."""
+    """Each cause gives one finding, with a remedy that fits the state and works."""
     missing = [name for name in NEEDED if not shutil.which(name, path=search_path())]
     if missing or not find_programs(os.environ):
         pytest.skip(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(missing)}; see `make kubernetes`")
@@ -53,7 +53,7 @@ def test_check_sees_kubernetes(tmp_path: Path) -> None:
 
 
 def search_path() -> str:
-    """Where programs are."""
+    """The search path for programs."""
     return os.pathsep.join(filter(None, (os.environ.get("KUBEBUILDER_ASSETS"), os.environ["PATH"])))
 
 
@@ -95,7 +95,7 @@ class Stage:
         self._running[name] = forks.start([*command, *flags], place / "log", environ)
 
     def install_controller(self) -> None:
-        """Creates its objects."""
+        """Creates the controller's objects and its kubeconfig."""
         text = self.administer(install_controller, MANIFESTS, self._server.kubeconfig.read_text())
         (self.folder / "controller.kubeconfig").write_text(text)
 
@@ -136,7 +136,7 @@ class Stage:
 
 
 def first_command(detail: str) -> str:
-    """The first command of a cure."""
+    """The first command of a remedy."""
     return detail.split("`")[1]
 
 
@@ -165,7 +165,7 @@ def no_controller_no_key(stage: Stage) -> None:
 
 
 def full_pool(stage: Stage) -> None:
-    """The Service that waits is part of the finding about its pool."""
+    """Checks that a Service that waits for a full pool is part of the finding about that pool."""
     stage.run("kubectl create service loadbalancer late --tcp=80")
     stage.expect("service-pending", words="pool lan has no free IPv4 address", everywhere=False)
     stage.expect("pool-full", words="default/late")
@@ -174,7 +174,7 @@ def full_pool(stage: Stage) -> None:
 
 
 def duplicate_addresses(stage: Stage) -> None:
-    """Only `--all` compares pods and Services with the allocations, also those at other daemons."""
+    """Checks that only `--all` compares pods and Services with the allocations of all daemons."""
     stage.run("weaveipam claim --key=a 10.32.0.9")
     forks.run("--socket", stage.socket("node-2"), "claim", "--key=b", "10.32.0.10").check_returncode()
     pods = {"one": "10.32.0.9", "two": "10.32.0.9", "fine": "10.32.0.10", "lost": "10.32.0.11"}
@@ -209,7 +209,7 @@ def wrong_pool(stage: Stage) -> None:
 
 
 def silent_node(stage: Stage) -> None:
-    """The advice follows the Node and the pod, and is given once for both families."""
+    """Checks that the advice for a dead daemon follows its Node and pod, once for both families."""
     stage.administer(set_pod, "weaveipam", "node-3", NO_IMAGE)
     stage.kill("node-3")
     detail = stage.expect("no-answer", "owner-away", words=IMAGE)["no-answer"]
@@ -247,7 +247,7 @@ async def reported(socket: Path) -> set[str] | None:
 
 
 async def wait_for_page(stage: Stage, *texts: str) -> None:
-    """Waits until the page shows some texts."""
+    """Waits until the web UI shows some texts."""
     with serving_ui(stage.socket()) as address:
         async with browsing(stage.folder / f"browser-{time.monotonic_ns()}") as page:
             await page.open(address)

@@ -77,7 +77,7 @@ def test_leave_waits_until_all_is_handed_over(trio: Cluster) -> None:
 
 @contextmanager
 def leaving_slowly(trio: Cluster) -> Iterator[None]:
-    """In this context, a is leaving and the others are paused."""
+    """A context in which daemon a is leaving and the others are paused."""
     a, *others = trio.daemons.values()
     pids = [other.pid for other in others if other.pid is not None]
     trio.wait_agreed()
@@ -93,11 +93,7 @@ def leaving_slowly(trio: Cluster) -> Iterator[None]:
 
 
 def test_an_interrupted_leave_goes_on(trio: Cluster) -> None:
-    """
-    The command is interrupted and the daemon killed.
-
-    After a restart the daemon goes on leaving, and exits.
-    """
+    """A daemon continues to leave and then exits, even after the command is interrupted and it is killed."""
     a = trio.daemons["a"]
     a.ask("POST", "/v1/allocations", {"key": "claim", "durable": True})
     before = held(trio, "a")

@@ -41,7 +41,7 @@ def kubectl(api_server: ApiServer) -> Kubectl:
 
 @pytest.fixture
 def replicas(api_server: ApiServer, kubectl: Kubectl, tmp_path: Path) -> Iterator[Replicas]:
-    """No pod runs yet."""
+    """The controller replicas, none of which runs yet."""
     made = Replicas(kubectl, api_server.kubeconfig, tmp_path)
     yield made
     made.end()
@@ -62,7 +62,7 @@ def claims(first: int, last: int) -> str:
 
 
 def test_replicas_replace_each_other(kubectl: Kubectl, replicas: Replicas) -> None:
-    """A leader is paused at its work and goes on later; another one is lost with its store."""
+    """Claims get unique addresses although one leader is paused mid-work and another loses its store."""
     kubectl("apply", "-f", "-", typed=POOL)
 
     def leader() -> str:

@@ -1,4 +1,4 @@
-"""Real daemons and the CNI program take over containers from host-local."""
+"""Real daemons and the CNI plugin take over containers from host-local."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def keys(cluster: Cluster, name: str) -> list[str]:
 def test_running_containers_move_from_host_local(
     build_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
-    """Containers keep their addresses. CHECK, ADD, DEL and GC of the CNI program work for them."""
+    """Imported containers keep their addresses, and CHECK, ADD, DEL and GC work for them."""
     cluster = build_cluster("a", "b", pool="10.32.0.0/24,fd00::/64")
     results = {container: given(tmp_path / "networks", container) for container in ("c1", "c2", "c3", "c4")}
     addresses = {name: [ip["address"].partition("/")[0] for ip in results[name]["ips"]] for name in results}
@@ -75,7 +75,7 @@ def test_running_containers_move_from_host_local(
 @pytest.mark.root
 @pytest.mark.skipif(why_no_namespaces() is not None, reason=f"{why_no_namespaces()}")
 def test_a_pod_of_the_bridge_plugin_moves(program: Path, tmp_path: Path) -> None:
-    """Only the IPAM type of the conflist changes. It then serves old and new pods."""
+    """After only its IPAM type is changed, a bridge conflist serves both old and new pods."""
     ipam = {"type": "host-local", "dataDir": str(tmp_path / "networks"), "subnet": "10.32.0.0/24"}
     bridge = {"type": "bridge", "bridge": "mig0", "isGateway": True, "ipam": ipam}
     with Lab() as lab:
@@ -112,7 +112,7 @@ def test_a_pod_of_the_bridge_plugin_moves(program: Path, tmp_path: Path) -> None
 def test_addresses_of_a_daemon_that_is_gone_are_told_at_once(
     build_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
-    """Available owners grant their addresses. The answer lists each address whose owner is unreachable."""
+    """An import gets addresses from reachable owners, and lists each one whose owner is unreachable."""
     cluster = build_cluster("a", "b")
     cluster.wait_agreed()
     (far,) = (entry for entry in cluster.daemons["a"].ask("GET", "/v1/ring") if entry["owner"] == "b")

@@ -1,4 +1,4 @@
-"""A virtual machine migrates between hosts with real daemons, by calls of the CNI program."""
+"""A virtual machine migrates between hosts with real daemons, through calls of the CNI plugin."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Hosts:
         self.program = program
 
     def call(self, verb: str, name: str, pod: str) -> tuple[str, ...]:
-        """Calls the CNI program, and returns the addresses in its output."""
+        """Calls the CNI plugin, and returns the addresses in its output."""
         arguments = f"IgnoreUnknown=1;K8S_POD_NAMESPACE=ns;K8S_POD_NAME={pod}"
         attachment = Attachment(f"id-{pod}", f"/var/run/netns/{pod}", args=arguments)
         ipam = {"type": "weaveipam", "socket": str(self.cluster.daemons[name].cni_socket), "sticky": True}

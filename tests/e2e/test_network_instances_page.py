@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.sources]
 
 @pytest.fixture
 def kubeconfig(own_api_server: ApiServer) -> Path:
-    """An API server of its own, because `deploy/management` replaces the controller of other tests."""
+    """A dedicated API server, because `deploy/management` replaces the controller of other tests."""
     return own_api_server.kubeconfig
 
 

@@ -1,4 +1,4 @@
-"""Objects, gRPC and files follow the same rules of nesting, and share their answers."""
+"""Kubernetes objects, gRPC and files follow the same nesting rules, and share their allocations."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ FRONTS = ("files", "calls", "objects")
 
 
 class Response(NamedTuple):
-    """What a document gets. An instance has no prefix."""
+    """The result for a document. A network instance has no prefix."""
 
     prefix: str | None = None
     refusal: str | None = None
@@ -60,7 +60,7 @@ def beside(daemon: Daemon, *words: str, **environ: str) -> Iterator[None]:
 
 @pytest.fixture(scope="module")
 def daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Daemon]:
-    """One daemon for all fronts."""
+    """One daemon for all three front ends."""
     directory = tmp_path_factory.mktemp("plans")
     plan = DaemonPlan(name="a", directory=directory, place=own_place(), pools=("pods=10.32.0.0/24",))
     with Daemon(plan) as running:
@@ -127,7 +127,7 @@ def calls(daemon: Daemon) -> Iterator[Front]:
 
 @pytest.fixture(scope="module")
 def kubectl(daemon: Daemon, any_kubeconfig: Path) -> Iterator[Kubectl]:
-    """An API server with the definitions and a controller."""
+    """An API server with the CRDs and a controller."""
     admin = Kubectl(any_kubeconfig)
     admin("apply", "-f", str(DEPLOY / "nephio"))
     admin("wait", "--for=condition=Established", "crd", "--all")
@@ -156,7 +156,7 @@ def settled(kubectl: Kubectl, documents: list[Document]) -> list[Response]:
 
 @pytest.fixture(scope="module")
 def objects(kubectl: Kubectl) -> Front:
-    """Objects at the API server."""
+    """The front end that creates objects at the API server."""
 
     def carry_out(documents: list[Document]) -> list[Response]:
         kubectl("create", "-f", "-", typed=yaml.safe_dump_all(documents))
@@ -166,7 +166,7 @@ def objects(kubectl: Kubectl) -> Front:
 
 
 def check(front: Front, chosen: list[Case]) -> None:
-    """Runs cases through a front, and compares the answers with the table."""
+    """Runs cases through a front end, and compares the responses with the table."""
     assert {answer.refusal for answer in front([case.instance for case in chosen])} == {None}
     existing = front([case.existing for case in chosen])
     assert {answer.refusal for answer in existing} == {None}
@@ -183,7 +183,7 @@ def check(front: Front, chosen: list[Case]) -> None:
 
 
 def remove(name: str, chosen: list[Case], request: pytest.FixtureRequest) -> None:
-    """Deletes the instances of some cases, because each change of a pool costs more with many pools."""
+    """Deletes the instances of some cases, because each pool change costs more with many pools."""
     daemon = request.getfixturevalue("daemon")
     if name == "objects":
         documents = [item for case in chosen for item in (case.new, case.existing, case.instance)]
@@ -204,7 +204,7 @@ def remove(name: str, chosen: list[Case], request: pytest.FixtureRequest) -> Non
 def test_each_front_follows_both_tables(
     name: str, side: str, family: int, request: pytest.FixtureRequest
 ) -> None:
-    """An accepted document gets its prefix, and a refused one gets sentences."""
+    """Each front end gives an accepted document its prefix, and a rejected one an explanation."""
     chosen = cases(name, side, family)
     assert len(chosen) == 24
     check(request.getfixturevalue(name), chosen)
@@ -214,7 +214,7 @@ def test_each_front_follows_both_tables(
 @pytest.mark.slow
 @pytest.mark.parametrize("name", FRONTS)
 def test_each_front_accepts_and_refuses(name: str, request: pytest.FixtureRequest) -> None:
-    """This is one accepted and one refused case of each table."""
+    """Each front end handles one accepted and one rejected case of each table correctly."""
     tables = (cases(f"{name}-day", "below", 4), cases(f"{name}-day", "above", 6))
     chosen = [{case.accepted: case for case in table}[wanted] for table in tables for wanted in (True, False)]
     check(request.getfixturevalue(name), chosen)
@@ -224,7 +224,7 @@ def test_each_front_accepts_and_refuses(name: str, request: pytest.FixtureReques
 def test_filled_claims_keep_their_addresses(
     daemon: Daemon, files: Front, calls: Front, kubectl: Kubectl
 ) -> None:
-    """Objects and gRPC give the answers that are in the file, although the claims arrive in another order."""
+    """Objects and gRPC return the addresses in the filled file, although claims arrive in another order."""
     inside = {"networkInstance": {"name": "site"}}
     claims = [
         document("IPClaim", f"host{number}", **inside, selector={"matchLabels": {"net": "a"}})

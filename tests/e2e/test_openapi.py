@@ -85,7 +85,7 @@ def test_the_file_is_current() -> None:
     [("examples,fuzzing", 8), pytest.param("examples,coverage,fuzzing", 25, marks=pytest.mark.nightly)],
 )
 def test_all_answers_are_described(served: Served, tmp_path: Path, phases: str, examples: int) -> None:
-    """No answer is an error 500 or outside the document, and requests outside it are refused."""
+    """No response is a 500 or violates the OpenAPI document, and requests that violate it are rejected."""
     (tmp_path / "openapi.json").write_text(json.dumps(closed(DOCUMENT)))
     (tmp_path / "schemathesis.toml").write_text(SETTINGS)
 
@@ -104,7 +104,7 @@ def test_all_answers_are_described(served: Served, tmp_path: Path, phases: str, 
     find_spec("openapi_python_client") is None, reason="openapi-python-client is not installed"
 )
 def test_a_generated_client_allocates(served: Served, tmp_path: Path) -> None:
-    """The daemon serves the file, and a client needs nothing else."""
+    """A client generated only from the document that the daemon serves can allocate an address."""
     assert served.daemon.ask("GET", "/v1/openapi.json") == DOCUMENT
     (tmp_path / "openapi.json").write_text(json.dumps(DOCUMENT))
     (tmp_path / "generator.yaml").write_text("post_hooks: []\n")

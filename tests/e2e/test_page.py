@@ -1,4 +1,4 @@
-"""The page in a real browser, with real daemons."""
+"""The web UI in a real browser, with real daemons."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def page(tmp_path: Path) -> AsyncIterator[Page]:
 
 @pytest.mark.essential("page")
 async def test_an_operator_sees_the_cluster(trio: Cluster, page: Page) -> None:
-    """The page shows pools, members and the pod of an address. A link leads to the same view."""
+    """The web UI shows pools, members and the pod of an address. A link leads to the same view."""
     ask = trio.daemons["b"].ask
     labels = {"namespace": "shop", "pod": "web-0"}
     address = ask("POST", "/v1/allocations", {"key": "k", "labels": labels})["addresses"][0]["address"]
@@ -91,7 +91,7 @@ async def test_an_operator_sees_who_had_an_address(trio: Cluster, page: Page) ->
 
 
 async def test_the_search_needs_no_exact_key(trio: Cluster, page: Page) -> None:
-    """It finds a part of a name, and an address from a log. A Podman container has no namespace."""
+    """The search finds a part of a name, and an address from a log. A Podman container has no namespace."""
     body = {"key": "cni/podman/4f2a/eth0", "address": "10.32.0.18", "labels": {"pod": "frontend"}}
     trio.daemons["b"].ask("POST", "/v1/allocations", body)
     with serving_ui(trio.daemons["a"].socket) as url:
@@ -125,7 +125,7 @@ async def test_the_keyboard_reaches_an_address(trio: Cluster, page: Page) -> Non
 
 
 async def test_a_cut_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
-    """While a member is unreachable, the page says so, with the addresses that are unavailable."""
+    """While a member is unreachable, the web UI reports that, with the addresses that are unavailable."""
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
         await page.wait_text("healthy", "#verdict")
@@ -166,7 +166,11 @@ async def test_the_map_and_the_members_fit_the_window(tmp_path: Path, page: Page
 async def test_transfers_do_not_crowd_out_other_events(
     build_cluster: Callable[..., Cluster], page: Page
 ) -> None:
-    """A dead member and a full pool stay in sight. Hundreds of transfers are one line, which a key opens."""
+    """
+    Events about a dead member and a full pool stay visible among hundreds of transfers.
+
+    The transfers are folded into one line, which Enter opens.
+    """
     cluster = build_cluster("a", "b", "c", pool="10.32.0.0/22")
     a, b, c = cluster.daemons.values()
     a.ask("POST", "/v1/pools", {"name": "small", "ranges": ["10.40.0.0/30"]})  # a gateway, and one more
@@ -193,7 +197,7 @@ async def test_transfers_do_not_crowd_out_other_events(
 
 
 async def test_a_drain_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
-    """The page says that a member is leaving, and what it waits for."""
+    """The web UI reports that a member is leaving, and what it waits for."""
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
         await page.wait_text("healthy", "#verdict")
@@ -208,7 +212,7 @@ async def test_a_drain_is_told(trio: Cluster, relay: Relay, page: Page) -> None:
 
 
 async def test_a_stopped_daemon_is_no_quiet_cluster(trio: Cluster, page: Page) -> None:
-    """The page keeps its data, and says that the daemon does not answer until it is back."""
+    """While the daemon is stopped, the web UI keeps its data and reports that the daemon does not respond."""
     with serving_ui(trio.daemons["a"].socket) as url:
         await page.open(url)
         await page.wait_text("healthy", "#verdict")
@@ -220,7 +224,7 @@ async def test_a_stopped_daemon_is_no_quiet_cluster(trio: Cluster, page: Page) -
 
 
 async def test_the_address_works_once(trio: Cluster) -> None:
-    """A second browser gets no cookie, a foreign host gets no answer, and the page changes nothing."""
+    """A second browser gets no cookie, a foreign host gets no response, and the web UI changes nothing."""
     with serving_ui(trio.daemons["a"].socket) as url:
         base, _, token = url.partition("#token=")
         jars = [aiohttp.CookieJar(unsafe=True) for _ in range(2)]
@@ -235,7 +239,7 @@ async def test_the_address_works_once(trio: Cluster) -> None:
 
 @asynccontextmanager
 async def forwarded(host: str, port: int) -> AsyncIterator[int]:
-    """Another port that leads to this one, like `kubectl port-forward`."""
+    """A second port that forwards to the given one, like `kubectl port-forward`."""
 
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         while data := await reader.read(1 << 16):

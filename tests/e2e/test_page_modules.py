@@ -1,4 +1,4 @@
-"""The calculations of the page's modules, in a real browser."""
+"""The calculations in the web UI's JavaScript modules, in a real browser."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def addresses() -> list[str]:
 
 
 async def test_addresses_are_those_of_python(tmp_path: Path) -> None:
-    """The page reads and writes addresses as Python does, and ranges as the API does."""
+    """The web UI parses and formats addresses as Python does, and ranges as the API does."""
     ranges = [
         "10.0.0.0/8",
         "0.0.0.0/0",
@@ -67,7 +67,7 @@ async def test_addresses_are_those_of_python(tmp_path: Path) -> None:
 
 
 async def test_pools_for_names_are_recognised(tmp_path: Path) -> None:
-    """Other pools that are reserved as a whole are shown."""
+    """The web UI recognizes the internal pool for names, but shows other fully reserved pools."""
     pools = [{"name": "names", "ranges": ["100::/64"]}, {"name": "kept", "ranges": ["fd00::/64"]}]
     counts = [{"name": pool["name"], "family": 6, "size": 2**64 - 1, "reserved": 2**64 - 1} for pool in pools]
     expression = "x[1].map(count => Object.assign(new m.Model(), {pools: x[0]}).isForNames(count))"
@@ -76,7 +76,7 @@ async def test_pools_for_names_are_recognised(tmp_path: Path) -> None:
 
 
 async def test_the_busiest_pool_opens_first(tmp_path: Path) -> None:
-    """The map stays on that pool when another one overtakes it."""
+    """The map opens on the busiest pool, and stays there when another pool overtakes it."""
     rounds = [[{"name": "a", "used": used}, {"name": "b", "used": 5}] for used in (0, 9)]
     expression = "(model => x.map(counts => (model.setCounts(counts), model.poolOf({}).name)))(new m.Model())"
     async with showing(MadeCluster(3), tmp_path) as page:
@@ -84,7 +84,7 @@ async def test_the_busiest_pool_opens_first(tmp_path: Path) -> None:
 
 
 async def test_shares_tell_members_apart(tmp_path: Path) -> None:
-    """A thousandth has two digits, and nothing is 100% while anything is missing."""
+    """Percentages keep two decimals for tiny shares, and never round up to 100%."""
     shares = [[0, 10], [1, 10**6], [9, 10**4], [52, 10**4], [999, 1000], [5, 5]]
     async with showing(MadeCluster(3), tmp_path) as page:
         texts = await call(page, "words", "x.map(([part, whole]) => m.percent(part, whole))", shares)
@@ -92,7 +92,7 @@ async def test_shares_tell_members_apart(tmp_path: Path) -> None:
 
 
 async def test_ages_do_not_jump(tmp_path: Path) -> None:
-    """A slow answer does not make a member's state younger. Another state has another beginning."""
+    """A slow response does not make a member's state look younger, but a new state gets a new start time."""
     answers = [[10_000, 5.0], [12_500, 6.8], [14_000, 9.2], [16_000, 0.5]]
     setting = """(() => { const model = new m.Model(); return x.map(([now, age]) => {
       model.setMembers([{name: "a", incarnation: "1", seconds_in_state: age}], now);
@@ -102,7 +102,7 @@ async def test_ages_do_not_jump(tmp_path: Path) -> None:
 
 
 async def test_the_ownership_chart_is_drawn_if_it_changes(tmp_path: Path) -> None:
-    """As time goes on it is drawn again when the difference can be seen, and at once for a new owner."""
+    """The ownership chart is redrawn once the difference is visible, and immediately for a new owner."""
     drawing = """(() => {
       const past = new m.History(), colours = {}, box = document.querySelector("#history");
       const data = {parts: [{family: 4, start: 0n, stop: 256n, owner: "a"}],
@@ -234,7 +234,7 @@ STORIES: list[tuple[dict[str, Any], list[str]]] = [
 
 
 async def test_the_cluster_is_told_in_sentences(tmp_path: Path) -> None:
-    """There are sentences for removals, drains, partitions and full pools, the most serious first."""
+    """The web UI summarizes removals, drains, partitions and full pools, the most serious first."""
     async with showing(MadeCluster(3), tmp_path) as page:
         for model, expected in STORIES:
             told = await call(page, "story", "m.sentences(x).map(s => `${s.level} ${s.text}`)", model)
@@ -262,7 +262,7 @@ async def test_equal_events_are_one(tmp_path: Path) -> None:
 
 
 async def test_routine_events_displace_no_others(tmp_path: Path) -> None:
-    """The page folds the daemon's routine events. However many arrive, an earlier event stays."""
+    """The web UI folds routine events, so an earlier event stays however many of them arrive."""
     adding = """(() => { const events = new m.Events(), at = "2026-01-01T00:00:00Z";
       events.add([{at, event: "member-dead", text: "c is away."}]);
       for (const event of x.routine) events.add(Array.from({length: x.each}, (_, id) => ({id, at, event})));
@@ -277,7 +277,7 @@ async def test_routine_events_displace_no_others(tmp_path: Path) -> None:
 
 
 async def test_a_busy_pool_is_few_events(tmp_path: Path) -> None:
-    """Addresses in transfer are not reported as unreachable, and a mark that is passed often is one line."""
+    """Addresses in transfer are not reported as unreachable, and a threshold crossed often is one line."""
     counts = [{**POOL, "used": 79}, {**POOL, "used": 80, "unreachable": 1}] * 3
     counting = """(() => { const events = new m.Events();
       for (const pool of x) events.count([pool], []);

@@ -1,4 +1,4 @@
-"""The page with hundreds of members in a real browser. The data are invented."""
+"""The web UI with hundreds of members in a real browser, using synthetic data."""
 
 from __future__ import annotations
 
@@ -17,11 +17,7 @@ pytestmark = [
 
 
 async def test_a_cut_through_300_members(tmp_path: Path) -> None:
-    """
-    One sentence covers all silent members.
-
-    They come first in the table, which can be sorted and filtered.
-    """
+    """Unreachable members share one sentence, and come first in a table that can be sorted and filtered."""
     async with showing(MadeCluster(300, "cut"), tmp_path) as page:
         await page.wait_text("node-002, node-005, node-008 and 97 others became unreachable", "#story")
         await page.wait_text(
@@ -39,7 +35,7 @@ async def test_a_cut_through_300_members(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("nodes", [50, 300])
 async def test_many_members_fit_the_window(tmp_path: Path, nodes: int) -> None:
-    """At 1400 by 900, the map, a tile of each member, and the first silent ones need no scrolling."""
+    """At 1400 by 900, the map, a tile for each member, and the first unreachable ones need no scrolling."""
     async with showing(MadeCluster(nodes, "cut"), tmp_path) as page:
         await page.look(1400, 900)
         await page.wait_text("became unreachable", "#story")
@@ -75,7 +71,7 @@ async def test_a_found_address_is_marked_again(tmp_path: Path) -> None:
 
 
 async def test_the_keyboard_keeps_its_place(tmp_path: Path) -> None:
-    """A range or a pool that is chosen by keyboard has the focus afterwards, although it is drawn anew."""
+    """A range or a pool that is chosen by keyboard keeps the focus, although it is redrawn."""
     focused = "document.activeElement.innerText"
     async with showing(MadeCluster(300), tmp_path) as page:
         for shown in ("10.32.0.0/12", "10.32.0.0/16"):  # a key does nothing before the map is drawn
@@ -107,7 +103,7 @@ async def test_a_damaged_link_shows_the_pool(tmp_path: Path, text: str) -> None:
 
 @pytest.mark.parametrize("width", [320, 390, 1280])
 async def test_long_names_fit(tmp_path: Path, width: int) -> None:
-    """The page does not scroll sideways, not even on a phone."""
+    """Long names do not make the web UI scroll sideways, even on a phone."""
     async with showing(MadeCluster(12, "long"), tmp_path) as page:
         await page.look(width, 800, phone=width < 600)
         assert await page.evaluate("document.documentElement.scrollWidth") <= width

@@ -1,4 +1,4 @@
-"""A relay partitions real daemons. Both sides go on, and no address is allocated twice."""
+"""A relay partitions real daemons. Both sides continue, and no address is allocated twice."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.mark.essential("agent")
 def test_both_sides_allocate_and_converge(trio: Cluster, relay: Relay) -> None:
-    """During a cut each daemon allocates, and one needs more than its own addresses. Later all agree."""
+    """Both sides of a partition allocate, one of them beyond its own addresses, and later all agree."""
     trio.wait_agreed()
     relay.cut("c")
     jobs = [("a", f"a{n}") for n in range(110)] + [("b", f"b{n}") for n in range(20)]
@@ -31,7 +31,7 @@ def test_both_sides_allocate_and_converge(trio: Cluster, relay: Relay) -> None:
 
 
 def test_a_heal_carries_what_was_granted_during_the_cut(trio: Cluster, relay: Relay) -> None:
-    """The isolated side learns which ranges were transferred meanwhile. The ring has no gap."""
+    """After a partition, the isolated side learns which ranges were transferred, and the ring has no gap."""
     trio.wait_agreed()
     relay.cut("c")
     for n in range(100):
@@ -46,7 +46,7 @@ def test_a_heal_carries_what_was_granted_during_the_cut(trio: Cluster, relay: Re
 
 
 def test_three_cuts_in_a_row(trio: Cluster, relay: Relay) -> None:
-    """Each daemon is cut off once while all allocate and release. There are no duplicates, and all agree."""
+    """Isolating each daemon in turn under load causes no duplicates, and all agree in the end."""
     for name in trio.daemons:
         trio.wait_agreed()
         relay.cut(name)

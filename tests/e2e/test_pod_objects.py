@@ -1,5 +1,5 @@
 """
-Pods and IPAMClaims of a real API server, with real daemons, the controller and the CNI program.
+Pods and IPAMClaims of a real API server, with real daemons, the controller and the CNI plugin.
 
 Like `test_kubernetes.py`, this file is also the program that runs in a separate network and mount namespace.
 """
@@ -160,7 +160,7 @@ class Host:
         self.administer(delete)
 
     def run(self, name: str, *, cached: bool = True) -> str:
-        """Create a pod and its network namespace, and call the CNI program. Returns its address."""
+        """Create a pod and its network namespace, and call the CNI plugin. Returns the pod's address."""
         uid = self.create(name)
         subprocess.run(["ip", "netns", "add", name], check=True)
         address = self.call("ADD", name, uid)
@@ -171,7 +171,7 @@ class Host:
         return address.partition("/")[0]
 
     def call(self, verb: str, name: str, uid: str, interface: str = "eth0") -> str:
-        """Call the CNI program for a pod. Returns its address and prefix length, or the error."""
+        """Call the CNI plugin for a pod. Returns its address and prefix length, or the error."""
         pod = f"K8S_POD_NAMESPACE=default;K8S_POD_NAME={name};K8S_POD_UID={uid}"
         environ = {"CNI_COMMAND": verb, "CNI_CONTAINERID": name, "CNI_IFNAME": interface, "CNI_PATH": "/"}
         environ |= {"CNI_NETNS": f"/var/run/netns/{name}", "CNI_ARGS": f"IgnoreUnknown=1;{pod}"}
@@ -204,7 +204,7 @@ class Host:
 
 
 def compare(host: Host) -> None:
-    """Pods disappear, and others have addresses that nobody has allocated."""
+    """Check that vanished pods are released, and that pods with unallocated addresses are reported."""
     host.start()
     used = {name: host.run(name) for name in ("stays", "forced", "lost")}
     host.run("elsewhere", cached=False)

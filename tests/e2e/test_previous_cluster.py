@@ -77,7 +77,7 @@ def findings(daemon: Daemon) -> dict[str, str]:
 def test_machines_keep_their_addresses_after_a_restore(
     relay: Relay, tmp_path: Path, start_daemon: StartDaemon
 ) -> None:
-    """The file includes the replicas of other hosts, and restoring it leaves the new pod CIDR in force."""
+    """The export includes other hosts' replicas, and restoring it leaves the new pod CIDR in force."""
     first, *others = start_cluster("abc", relay, tmp_path, start_daemon)
     machines = {
         "local": allocate(first, "local", pools=["vms"], durable=True),
@@ -104,7 +104,7 @@ def test_machines_keep_their_addresses_after_a_restore(
 def test_addresses_are_held_from_the_start_until_they_are_dropped(
     relay: Relay, tmp_path: Path, start_daemon: StartDaemon
 ) -> None:
-    """The CIDR is the same as before. A restart does not bring back a hold that an operator has cleared."""
+    """With an unchanged CIDR, old addresses are held, and a restart does not bring back a cleared hold."""
     (old,) = start_cluster("a", relay, tmp_path, start_daemon)
     address = allocate(old, "vm", durable=True)
 
@@ -124,7 +124,7 @@ def test_addresses_are_held_from_the_start_until_they_are_dropped(
 def test_pods_services_and_tunnels_leave_nothing_to_restore(
     relay: Relay, tmp_path: Path, start_daemon: StartDaemon
 ) -> None:
-    """They have ended with their Kubernetes cluster."""
+    """Pod, Service and tunnel addresses are not exported, as they ended with their Kubernetes cluster."""
     (old,) = start_cluster("a", relay, tmp_path, start_daemon)
     allocate(old, "pod")
     allocate(old, "routes/a/ipv4", durable=True)
@@ -137,7 +137,7 @@ def test_pods_services_and_tunnels_leave_nothing_to_restore(
 def test_an_export_of_the_current_cluster_is_discarded(
     relay: Relay, tmp_path: Path, start_daemon: StartDaemon
 ) -> None:
-    """A clone finds such a file when it joins the cluster of its original, which has the allocations."""
+    """A clone discards its export when it joins its original's cluster, which still has the allocations."""
     (daemon,) = start_cluster("a", relay, tmp_path, start_daemon)
     allocate(daemon, "vm", durable=True)
     (file,) = export_state(daemon, OLD_CIDR)

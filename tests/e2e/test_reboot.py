@@ -33,7 +33,7 @@ class RebootedPlan(DaemonPlan):
 def test_pods_end_with_the_boot(
     tmp_path: Path, relay: Relay, program: Path, start_daemon: Callable[[DaemonPlan], Daemon]
 ) -> None:
-    """The pods' addresses are free before the next pod starts. A restart of the daemon alone frees none."""
+    """A reboot frees the pod addresses before the next pod starts, but a daemon restart frees none."""
     boot = tmp_path / "boot_id"
     boot.write_text(f"{uuid.uuid4()}\n")
     plan = RebootedPlan(

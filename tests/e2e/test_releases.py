@@ -1,4 +1,4 @@
-"""Real daemons of the previous release share a cluster with these, and older ones leave their data."""
+"""Compatibility with real daemons of the previous release, and with the data that older ones leave."""
 
 from __future__ import annotations
 
@@ -55,25 +55,25 @@ class Host(Daemon):
         return str(self.ask("POST", "/v1/allocations", body)["addresses"][0]["address"])
 
     def use(self, name: str) -> str:
-        """The address of a sticky name. It waits for the name again afterwards."""
+        """The address of a sticky name, which is idle again afterwards."""
         address = self.allocate(f"pod-{name}", name=name, sticky=True)
         self.ask("DELETE", f"/v1/allocations/pod-{name}")
         return address
 
     def held(self) -> dict[str, str]:
-        """The addresses of its keys."""
+        """The addresses of the daemon's keys."""
         return {item["key"]: item["addresses"][0]["address"] for item in self.ask("GET", "/v1/allocations")}
 
     def pools(self) -> set[str]:
-        """The names of its pools."""
+        """The names of the daemon's pools."""
         return {pool["name"] for pool in self.ask("GET", "/v1/pools")}
 
     def stored(self) -> set[str]:
-        """The kinds of records in its store."""
+        """The kinds of records in the daemon's store."""
         return {type(record).__name__ for record in self._records()}
 
     def replicas(self) -> set[str]:
-        """The keys of the allocations that it stores as an elector."""
+        """The keys of the allocations that the daemon stores as an elector."""
         names = (record.name for record in self._records() if isinstance(record, StoredName))
         return {name.kept.key for name in names if name.kept}
 
@@ -86,7 +86,7 @@ class Host(Daemon):
         return opened.records
 
     def events(self, name: str) -> list[Any]:
-        """The entries of its log with this event."""
+        """The entries of the daemon's log with this event."""
         entries = (json.loads(line) for line in self.log.read_text().splitlines() if line.endswith("}"))
         return [entry for entry in entries if entry["event"] == name]
 
@@ -163,7 +163,11 @@ def identities(at: Host) -> set[tuple[str, str]]:
 def test_a_cluster_is_shared_with_the_previous_release(
     make_hosts: MakeHosts, previous: Path, seeds: str, old: str
 ) -> None:
-    """Either release forms it, creates pools and moves names. Names outlast the removal of their node."""
+    """
+    In a mixed cluster, either release can form the cluster, create pools and move names.
+
+    Names survive the removal of their node.
+    """
     a, b, c = hosts = make_hosts(seeds)
     run({host: previous if host.name in old else None for host in hosts})
     create_pool(a, 1, hosts)
@@ -221,7 +225,7 @@ def test_histories_are_shared_with_the_previous_release(make_hosts: MakeHosts, p
 
 
 def test_a_daemon_goes_back_to_the_previous_release(make_hosts: MakeHosts, previous: Path) -> None:
-    """It keeps its identity, allocations and names."""
+    """A daemon that is rolled back to the previous release keeps its identity, allocations and names."""
     a, b, c = hosts = make_hosts("abc")
     run(dict.fromkeys(hosts))
     names = {name: host.use(name) for name, host in zip("xyz", hosts, strict=True)}
@@ -245,7 +249,11 @@ def test_a_daemon_goes_back_to_the_previous_release(make_hosts: MakeHosts, previ
 
 
 def test_the_history_outlasts_a_time_with_0_2(make_hosts: MakeHosts, sources_of: SourcesOf) -> None:
-    """The stored order of free addresses gives out none that 0.2.0 has allocated meanwhile."""
+    """
+    The history survives a rollback to 0.2.0, and no address that 0.2.0 allocated is reused afterwards.
+
+    The stored order of free addresses still lists such an address.
+    """
     a, _, _ = make_hosts("a")
     run({a: None})
     a.ask("POST", "/v1/pools", {"name": "quick", "ranges": ["10.6.0.0/29"], "cooldown": 1})
@@ -267,7 +275,7 @@ def test_the_history_outlasts_a_time_with_0_2(make_hosts: MakeHosts, sources_of:
 def test_exactly_the_given_allocation_is_released_with_the_previous_release(
     make_hosts: MakeHosts, previous: Path
 ) -> None:
-    """That release can have the allocation, get the request, or both."""
+    """Exactly the given allocation is released if the previous release has it, gets the request, or both."""
     a, b, _ = make_hosts("ab")
     run({a: None, b: previous})
     new, old = Client(a.socket), Client(b.socket)
@@ -298,7 +306,11 @@ def test_exactly_the_given_allocation_is_released_with_the_previous_release(
 def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
     make_hosts: MakeHosts, sources_of: SourcesOf
 ) -> None:
-    """That release does not restate the addresses that come with a name."""
+    """
+    A name that moved under 0.2.0 keeps its address after the upgrade.
+
+    That release does not restate the addresses that come with a name.
+    """
     a, b, c = hosts = make_hosts("abc")
     run(dict.fromkeys(hosts, sources_of(RELEASE_0_2)))
     address = a.use("db")
@@ -311,7 +323,11 @@ def test_a_name_that_0_2_has_received_is_whole_after_the_upgrade(
 
 @pytest.mark.parametrize("commit", [LATE_0_1, RELEASE_0_2, RELEASE_0_3, PREVIOUS])
 def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: SourcesOf, commit: str) -> None:
-    """They keep identities, allocations and names. Afterwards a majority decides, and has the names."""
+    """
+    Daemons upgraded together keep identities, allocations and names.
+
+    Afterwards a majority makes decisions, and has the names.
+    """
     a, b, c = hosts = make_hosts("abc")
     run(dict.fromkeys(hosts, sources_of(commit)))
     a.ask("POST", "/v1/pools", {"name": "names", "ranges": ["100::/64"]})
@@ -343,7 +359,7 @@ def test_all_daemons_are_upgraded_together(make_hosts: MakeHosts, sources_of: So
 def test_a_skipped_release_is_named(
     make_hosts: MakeHosts, sources_of: SourcesOf, commit: str, advice: str
 ) -> None:
-    """The upgraded daemon logs which release to install first, and both daemons continue to allocate."""
+    """A daemon that skipped a release logs which one to install first, and both daemons still allocate."""
     a, b, _ = make_hosts("ab")
     run(dict.fromkeys((a, b), sources_of(commit)))
     b.run(None)
@@ -357,7 +373,11 @@ def test_a_skipped_release_is_named(
 def test_durable_allocations_of_0_3_are_replicated_after_the_upgrade(
     make_hosts: MakeHosts, sources_of: SourcesOf
 ) -> None:
-    """That release stored no replicas. The daemon is lost after all daemons were upgraded together."""
+    """
+    Durable allocations of 0.3.0, which stored no replicas, survive a daemon's loss after the upgrade.
+
+    All daemons are upgraded together.
+    """
     a, b, c = hosts = make_hosts("abc")
     run(dict.fromkeys(hosts, sources_of(RELEASE_0_3)))
     had = {"vm": a.allocate("vm", durable=True), "vip": a.allocate("vip", durable=True, cluster_key=True)}
@@ -370,7 +390,11 @@ def test_durable_allocations_of_0_3_are_replicated_after_the_upgrade(
 
 
 def test_durable_allocations_survive_a_rolling_upgrade(make_hosts: MakeHosts, previous: Path) -> None:
-    """The daemons are upgraded one by one, with decisions in between. Then the first one is lost."""
+    """
+    Durable allocations survive a rolling upgrade, and then the loss of the first daemon.
+
+    Decisions are made between the steps of the upgrade.
+    """
     a, b, c = hosts = make_hosts("abc")
     run(dict.fromkeys(hosts, previous))
     had = {"vm": a.allocate("vm", durable=True), "vip": a.allocate("vip", durable=True, cluster_key=True)}
@@ -389,7 +413,7 @@ def test_durable_allocations_survive_a_rolling_upgrade(make_hosts: MakeHosts, pr
 def test_a_restore_holds_addresses_beside_a_daemon_of_0_4(
     make_hosts: MakeHosts, previous: Path, tmp_path: Path
 ) -> None:
-    """That daemon assigns no held address, and its own command restores the keys that it cannot be sent."""
+    """A 0.4 daemon assigns no held address, and its own command restores the keys that it cannot be sent."""
     a, b, old = make_hosts("abc")
     run({a: None, b: None, old: previous})
     nodes = {"10.40.0.1": "b", "10.40.0.2": "c"}

@@ -100,7 +100,7 @@ def test_all_daemons_read_one_file_at_once(cluster: Cluster, file: Path, tmp_pat
 
 
 def test_a_file_that_cannot_work_changes_nothing(cluster: Cluster, file: Path) -> None:
-    """The log and the answer have all mistakes, and the daemon keeps its configuration."""
+    """An invalid file changes nothing, and both the log and the response list all its mistakes."""
     one = cluster.daemons["a"]
     before = one.ask("GET", "/v1/config")
     file.write_text(MORE + 'limit = 0\nlabls = {}\n[[pool]]\nname = "x"\nranges = ["10.0.0.1/8"]')
@@ -122,7 +122,7 @@ def test_a_file_that_cannot_work_changes_nothing(cluster: Cluster, file: Path) -
 def test_pools_wait_for_most_electors_and_the_rest_does_not(
     cluster: Cluster, relay: Relay, file: Path
 ) -> None:
-    """While the others are cut off, the answer names them. Later the same reload does the rest."""
+    """A reload without a quorum names the unreachable members, and changes the pools when repeated later."""
     one = cluster.daemons["a"]
     relay.cut("a")
     file.write_text('log_level = "warning"\n' + MORE)
@@ -146,7 +146,11 @@ def test_pools_wait_for_most_electors_and_the_rest_does_not(
 
 
 def test_check_tells_of_a_file_that_differs(cluster: Cluster, file: Path) -> None:
-    """It is a notice, as an operator may have changed the pools by command. It ends with the reload."""
+    """
+    `check` notes a file that differs from the pools, until a reload.
+
+    It is only a notice, because an operator may have changed the pools by command.
+    """
     daemon = cluster.daemons["a"]
     file.write_text(POD.replace("10.32.0.0/24", "10.244.0.0/16") + MORE)
 

@@ -58,7 +58,7 @@ def test_the_space_of_a_killed_daemon_is_usable_again(trio: Cluster) -> None:
 
 
 def test_a_removal_waits_for_everybody_and_says_for_whom(trio: Cluster, relay: Relay) -> None:
-    """While a survivor is cut off, the command times out and names it. Later the removal is completed."""
+    """While a survivor is unreachable, a removal times out and names it. The removal completes later."""
     trio.wait_agreed()
     a, b, c = trio.daemons.values()
     relay.cut("b")
@@ -76,7 +76,7 @@ def test_a_removal_waits_for_everybody_and_says_for_whom(trio: Cluster, relay: R
 
 
 def test_a_daemon_that_is_there_is_removed_by_force_alone(trio: Cluster) -> None:
-    """The command refuses. With `--force` it asks for the name. The daemon then returns without addresses."""
+    """Removing a live daemon needs `--force` and its name. The daemon then returns without addresses."""
     trio.wait_agreed()
     a, b, c = trio.daemons.values()
     before = life(a, "c")
@@ -97,7 +97,7 @@ def test_a_daemon_that_is_there_is_removed_by_force_alone(trio: Cluster) -> None
 
 
 def test_durable_allocations_are_kept_until_the_operator_releases_them(trio: Cluster) -> None:
-    """The command says where they are, and `--release-durable` works at any later time."""
+    """A removal reports where durable allocations are kept, and `--release-durable` frees them later."""
     trio.wait_agreed()
     a, b, c = trio.daemons.values()
     had = {

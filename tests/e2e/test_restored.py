@@ -65,7 +65,7 @@ def wal(daemon: Daemon) -> Path:
 
 
 def test_a_restored_data_directory_gives_nothing_twice(trio: dict[str, Daemon], tmp_path: Path) -> None:
-    """The daemon notices the old data before it serves. Addresses allocated since the backup stay in use."""
+    """A daemon detects restored data before it serves, so addresses allocated since then stay in use."""
     a = trio["a"]
     give(a, "before")
     data, saved = a.plan.directory / "data", tmp_path / "saved"
@@ -86,7 +86,11 @@ def test_a_restored_data_directory_gives_nothing_twice(trio: dict[str, Daemon], 
 
 
 def test_a_marked_data_directory_gets_a_new_identity(trio: dict[str, Daemon]) -> None:
-    """The command refuses while the daemon runs. Repeated, it changes the identity once. Allocations stay."""
+    """
+    Marking a data directory changes the identity once, even if repeated, and keeps the allocations.
+
+    The command refuses while the daemon runs.
+    """
     a = trio["a"]
     address, before = give(a, "before"), a.ask("GET", "/v1/status")["incarnation"]
     data = a.plan.directory / "data"
@@ -120,7 +124,7 @@ def test_a_marked_data_directory_gets_a_new_identity(trio: dict[str, Daemon]) ->
 
 
 def test_a_log_without_its_end_is_found_out(trio: dict[str, Daemon]) -> None:
-    """The store opens without an error, but the other daemons know that its latest changes are missing."""
+    """A store with a truncated log opens without an error, but other daemons detect the missing changes."""
     a = trio["a"]
     give_witnessed(trio, "before")
     size = wal(a).stat().st_size
@@ -139,7 +143,7 @@ def test_a_log_without_its_end_is_found_out(trio: dict[str, Daemon]) -> None:
 def test_a_copied_data_directory_does_not_serve(
     trio: dict[str, Daemon], relay: Relay, tmp_path: Path, start_daemon: Callable[[DaemonPlan], Daemon]
 ) -> None:
-    """The copy takes a new identity and waits, because its name is in use. The original goes on."""
+    """A copied daemon takes a new identity and waits, because its name is in use. The original continues."""
     a = trio["a"]
     give_witnessed(trio, "before")
     other = plan_cluster(["a", "b", "c", "d"], relay, tmp_path, ())[3]

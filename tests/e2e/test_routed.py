@@ -93,7 +93,7 @@ def node(program: Path, kind: NetworkKind, tmp_path_factory: pytest.TempPathFact
 
 @pytest.fixture
 def server(node: Node) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """A pod that tells each client its address. It listens on its own port and on host port 80."""
+    """A pod that reports each client's address back to it. It listens on its own port and on host port 80."""
     mappings = [{"hostPort": 80, "containerPort": PORT, "protocol": "tcp"}]
     namespace, addresses = node.add(portMappings=mappings)
     pod = node.pods[-1]
@@ -130,7 +130,7 @@ def seen_as(namespace: str, address: str, port: int) -> str:
 
 @FAMILIES
 def test_pods_and_their_node_reach_each_other_at_once(node: Node, family: int) -> None:
-    """The first packet is answered in each direction. IPv6 does not wait for duplicate address detection."""
+    """The first packet between pod and node gets a reply each way, without waiting for IPv6 DAD."""
     (first, ours), (second, theirs) = node.add(), node.add()
 
     assert ping(node.namespace, theirs[family], timeout_s=0.2) is not None
@@ -140,7 +140,7 @@ def test_pods_and_their_node_reach_each_other_at_once(node: Node, family: int) -
 
 
 def test_later_interfaces_look_for_duplicates(node: Node) -> None:
-    """Only `eth0` skips this. Other interfaces may be on a segment with unknown hosts."""
+    """Only `eth0` skips duplicate address detection, as other interfaces may meet unknown hosts."""
     namespace, _ = node.add()
     settings = [f"/proc/sys/net/ipv6/conf/{name}/accept_dad" for name in ("default", "eth0")]
 
@@ -153,9 +153,9 @@ def test_a_service_is_reached_from_everywhere(
     node: Node, server: tuple[str, tuple[str, ...]], family: int
 ) -> None:
     """
-    With the rules of kube-proxy, another pod, the node and the pod itself reach it.
+    With kube-proxy's rules, another pod, the node and the pod itself reach a Service.
 
-    Pods keep their address.
+    Pods keep their source address.
     """
     own, addresses = server
     other, others = node.add()
@@ -177,7 +177,7 @@ def test_a_service_is_reached_from_everywhere(
 
 
 def test_a_host_port_leads_to_the_pod(node: Node, server: tuple[str, tuple[str, ...]]) -> None:
-    """Another pod, the node and the pod itself reach it. The port closes with the pod."""
+    """Another pod, the node and the pod itself reach a host port, which closes with the pod."""
     own, _ = server
     pod = node.pods[-1]
     other, _ = node.add()
@@ -226,7 +226,7 @@ def test_addresses_name_their_pod(node: Node) -> None:
 
 
 def test_a_pool_that_is_not_routed_is_named(program: Path, kind: NetworkKind, tmp_path: Path) -> None:
-    """If `weaveipam routes` leaves a pool out, nothing could reach its addresses."""
+    """ADD names a pool that `weaveipam routes` leaves out, because nothing could reach its addresses."""
     assert program.exists()
     with Lab() as lab:
         node = start(lab, tmp_path, kind, "pods=10.32.0.0/24", "lan=10.33.0.0/24")
@@ -240,7 +240,7 @@ def test_a_pool_that_is_not_routed_is_named(program: Path, kind: NetworkKind, tm
 
 
 def test_deleted_routes_to_a_pod_come_back(program: Path, kind: NetworkKind, tmp_path: Path) -> None:
-    """Also those that are lost while the process is down. `check` reports it when that recurs."""
+    """Deleted pod routes are restored, even if `routes` was down, and `check` reports repeated deletions."""
     assert program.exists()
     with Lab() as lab:
         node = start(lab, tmp_path, kind, "pods=10.32.0.0/24,fd00:32::/112")

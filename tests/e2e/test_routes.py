@@ -87,7 +87,7 @@ def unreached(cluster: RoutedCluster, pods: Sequence[Pod], size_bytes: int = 64)
 
 
 def reached_after(place: str, address: str, timeout_s: float = 5.0) -> float:
-    """The seconds until an address answers."""
+    """The seconds until an address replies."""
     began = time.monotonic()
     while not ping_once(place, address, 0.1):
         assert time.monotonic() - began < timeout_s, f"{address} is not reached"
@@ -235,7 +235,11 @@ def test_a_node_may_get_another_address(build: Build) -> None:
 
 
 def test_a_node_that_was_removed_by_mistake_comes_back(build: Build) -> None:
-    """Its pods keep their addresses, although others own them, and are reachable again. No packet loops."""
+    """
+    The pods of a wrongly removed node keep their addresses and become reachable again, without loops.
+
+    Other nodes own those addresses by then.
+    """
     cluster = build(ONE_SEGMENT)
     pods = [cluster.add_pod(host) for host in "abcb"]
     lent = pods[1].addresses[0]
@@ -271,7 +275,7 @@ def test_a_node_that_was_removed_by_mistake_comes_back(build: Build) -> None:
 def test_pods_can_start_once_routes_stand(
     build: Build, tmp_path: Path, flags: tuple[str, ...], plugin: str
 ) -> None:
-    """The process writes the runtime's network configuration then, and again if it is deleted."""
+    """`routes` writes the runtime's conflist once its routes are set, and again if the file is deleted."""
     written = tmp_path / "net.d" / "10-weaveipam.conflist"
     cluster = build({"a": (0, 1)}, DUAL[:1], ("--install-cni", *flags, "--conf-dir", str(written.parent)))
     cluster.daemons["a"].wait(written.exists, "with a network configuration")
@@ -315,7 +319,7 @@ def test_routes_of_others_stay_and_stale_ones_go(shared: RoutedCluster) -> None:
 
 
 def test_a_free_address_is_refused_at_once(shared: RoutedCluster) -> None:
-    """Connections to an address without a pod fail at once, whichever node owns the address."""
+    """Connections to an address without a pod fail immediately, whichever node owns the address."""
     pod = shared.add_pod("a")
 
     def connect(address: str) -> int:
@@ -341,7 +345,7 @@ def test_a_policy_that_drops_lets_pods_pass(shared: RoutedCluster) -> None:
 
 @needs_iptables
 def test_net_admin_is_enough(shared: RoutedCluster) -> None:
-    """The routes process needs no other capability."""
+    """The routes process needs no capability other than NET_ADMIN."""
     shared.routes["a"].close()
     run(shared, "a", *remove(shared, "a"))
     shared.routes["a"].start(["setpriv", "--bounding-set=-all,+net_admin", "--no-new-privs"])
@@ -354,7 +358,7 @@ def test_net_admin_is_enough(shared: RoutedCluster) -> None:
 
 @needs_iptables
 def test_remove_leaves_nothing(build: Build) -> None:
-    """After the process has stopped, the command removes all its changes. Before that, it refuses."""
+    """`routes --remove` refuses while the process runs, and removes all its changes once it has stopped."""
     cluster = build(TWO_SEGMENTS, DUAL)
     with pytest.raises(subprocess.CalledProcessError):
         run(cluster, "a", *remove(cluster, "a"))

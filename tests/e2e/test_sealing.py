@@ -1,4 +1,4 @@
-"""Real daemons with keys. Daemons without the key cannot join, and keys change while the cluster serves."""
+"""Encrypted gossip between real daemons. Joining needs the key, and keys rotate while the cluster serves."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def both_see(daemons: list[Daemon]) -> bool:
 
 @pytest.mark.parametrize("line", ["", OLD.text], ids=["no-key", "another-key"])
 def test_who_lacks_the_key_is_not_let_in(start: Start, line: str) -> None:
-    """The third daemon cannot join. Its log and the members' logs say why."""
+    """A daemon without the key cannot join, and both its log and the members' logs give the reason."""
     members = [start("a", NEW.text), start("b", NEW.text)]
     for daemon in members:
         daemon.wait_ready()
@@ -98,7 +98,7 @@ def test_who_lacks_the_key_is_not_let_in(start: Start, line: str) -> None:
 
 
 def test_a_cluster_gets_its_first_key_and_its_second(start: Start) -> None:
-    """Each change takes three steps. All daemons serve meanwhile, and no packet is refused."""
+    """Each key change takes three steps. All daemons serve meanwhile, and no packet is rejected."""
     daemons = [start("a", "plain"), start("b", "plain")]
     for daemon in daemons:
         daemon.wait_ready()
@@ -126,7 +126,7 @@ def test_a_cluster_gets_its_first_key_and_its_second(start: Start) -> None:
 
 @pytest.mark.parametrize("line", ["plain", OLD.text], ids=["no-key", "key"])
 def test_check_notices_a_missing_key(start: Start, line: str) -> None:
-    """The exit status and the output stay the same. `rotate` refuses a daemon with a key file."""
+    """`check` notes unencrypted gossip without failing, and `rotate` rejects a daemon with a key file."""
     daemons = [start("a", line), start("b", line)]
     for daemon in daemons:
         daemon.wait_ready()

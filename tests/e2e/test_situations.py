@@ -1,7 +1,7 @@
 """
-On the networks that people have, pods and clients reach each other, or `check` names the cause.
+On real-world networks, pods and clients reach each other, or `check` names the cause.
 
-The rows are in `tests/lib/support/situations`. Run one with `-k NAME`.
+Each situation is a row in `tests/lib/support/situations`. Run one with `-k NAME`.
 """
 
 from __future__ import annotations

@@ -80,14 +80,14 @@ def compare(shell: Shell, command: str, shown: str) -> None:
 
 
 def serve_page(shell: Shell, command: str) -> None:
-    """Run a command that serves the page until it is ended. Other tests open it in a browser."""
+    """Run a command that serves the web UI until it is ended. Other tests open the web UI in a browser."""
     address = shell.run(f"coproc UI {{ exec {command}; }}; head -n 1 <&${{UI[0]}}").strip()
     assert re.fullmatch(r"http://127\.0\.0\.1:\d+/#token=\S+", address)
     shell.run("kill $UI_PID")
 
 
 def test_every_command_prints_what_the_page_shows(shell: Shell) -> None:
-    """Only the ports differ from the page."""
+    """Each command prints what the tutorial shows, apart from the ports."""
     text = PAGE.read_text()
     for port in ("7001", "7002", "7003"):
         text = text.replace(f":{port}", f":{free_port()}")

@@ -106,7 +106,7 @@ class Node:
 
 @pytest.fixture(scope="module")
 def programs(program: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with the program under both names. Without sources or `cc`, it has no sanitizers."""
+    """A directory with the plugin under both names. Without sources or `cc`, it has no sanitizers."""
     directory = tmp_path_factory.mktemp("bin")
     if SOURCES and shutil.which("cc"):
         flags = ["-std=c11", "-g", "-fsanitize=address,undefined", "-fno-sanitize-recover=all"]
@@ -143,7 +143,7 @@ def node(daemon: Daemon, programs: Path, tmp_path: Path) -> Iterator[Node]:
 
 @pytest.mark.essential("main plugin")
 def test_a_pod_is_the_same_as_with_ptp(node: Node) -> None:
-    """The result, and the interfaces, addresses, routes and settings on both sides, are equal."""
+    """The result, interfaces, addresses, routes and settings on both sides equal those with `ptp`."""
 
     def described(kind: NetworkKind) -> list[str]:
         runtime, pod = node.runtime(kind), node.pod(args="IP=10.32.0.250,fd00:32::250")
@@ -169,7 +169,7 @@ def test_a_pod_is_the_same_as_with_ptp(node: Node) -> None:
 
 
 def test_the_host_keeps_its_own_routers(node: Node) -> None:
-    """It ignores advertisements of pods, and still accepts those of its uplink when it begins to forward."""
+    """The host ignores router advertisements from pods, but accepts its uplink's once it forwards."""
     run(node.namespace, "ip link add up0 up type veth; ip route add default dev up0")
     name = node.call("ADD", node.pod())["interfaces"][0]["name"]
 
@@ -192,7 +192,11 @@ def test_the_host_keeps_its_own_routers(node: Node) -> None:
     ],
 )
 def test_strict_settings_of_the_host_cut_no_pod_off(node: Node, kind: NetworkKind, settings: str) -> None:
-    """Pods reach each other, and the host reaches them from any address. They inherit its IPv4 settings."""
+    """
+    With strict host settings, pods reach each other, and the host reaches them from any address.
+
+    Pods inherit the host's IPv4 settings.
+    """
     pods = node.pod(), node.pod(), node.pod()
     run(node.namespace, "ip link set lo up; ip address add 192.0.2.1/32 dev lo")
     run(node.namespace, "cd /proc/sys/net; echo 1 | tee ipv4/ip_forward ipv6/conf/all/forwarding")
@@ -212,7 +216,7 @@ def test_strict_settings_of_the_host_cut_no_pod_off(node: Node, kind: NetworkKin
 
 @pytest.mark.parametrize("family", ["4", "6"])
 def test_one_family_is_enough(node: Node, family: str) -> None:
-    """The pod has only that default route. IPv6 works even if the runtime has disabled it."""
+    """A single-family pod has only that default route. IPv6 works even if the runtime has disabled it."""
     pod = node.pod()
     run(pod.netns, "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
     result = node.call("ADD", pod, ipam={"family": family})
@@ -224,7 +228,7 @@ def test_one_family_is_enough(node: Node, family: str) -> None:
 
 
 def test_routes_keep_their_attributes(node: Node) -> None:
-    """These are the attributes of version 1.1.0. DNS settings of the plugin override those of `ipam`."""
+    """Routes keep their CNI 1.1.0 attributes, and the plugin's DNS settings override those of `ipam`."""
     numbers = {"mtu": 1300, "advmss": 1200, "priority": 7, "table": 1000}
     routes = [{"dst": "192.0.2.9/24", **numbers}, {"dst": "198.51.100.0/24", "scope": 253}]
     pod, dns = node.pod(), {"nameservers": ["192.0.2.53"]}
@@ -238,7 +242,7 @@ def test_routes_keep_their_attributes(node: Node) -> None:
 
 
 def test_names_of_the_runtime_stay_text(node: Node) -> None:
-    """Quotes and other signs in the interface's name and the namespace's path come back as they were."""
+    """Quotes and other special characters in the interface name and namespace path are returned unchanged."""
     pod, path = node.pod(ifname='e"\\$(ä)'), node.directory / 'n","x":"\\\n%s'
     path.symlink_to(pod.netns)
     pod = replace(pod, netns=str(path))
@@ -265,7 +269,11 @@ def test_other_plugins_can_follow(node: Node) -> None:
 
 @pytest.mark.parametrize("order", [1, -1], ids=["rollback", "upgrade"])
 def test_either_chain_checks_and_deletes_the_pods_of_the_other(node: Node, order: int) -> None:
-    """The runtime uses its present configuration for old pods too. Their host ports are closed."""
+    """
+    Each plugin chain checks and deletes the other's pods, and closes their host ports.
+
+    The runtime uses its current configuration for old pods too.
+    """
     old, new = (NetworkKind.VETH, NetworkKind.ROUTED)[::order]
     pod = node.pod(capabilities=PORTS)
     result = node.runtime(old).add(pod)
@@ -280,7 +288,7 @@ def test_either_chain_checks_and_deletes_the_pods_of_the_other(node: Node, order
 
 
 def test_portmap_runs_only_for_host_ports(node: Node) -> None:
-    """Other pods start without it. A pod with host ports does not, and can be deleted."""
+    """Without `portmap`, pods start unless they have host ports, and a pod that failed can be deleted."""
     node.paths, pod = node.paths[:1], node.pod()
     node.call("ADD", pod, runtimeConfig={"portMappings": []})
     node.call("DEL", pod)
@@ -293,7 +301,7 @@ def test_portmap_runs_only_for_host_ports(node: Node) -> None:
 
 @pytest.mark.parametrize("family", ["4", "dual"])
 def test_check_asks_portmap(node: Node, family: str) -> None:
-    """A pod with a host port passes, also with an old `portmap`. If its rules are gone, that is an error."""
+    """CHECK passes for a pod with a host port, even with an old `portmap`, unless its rules are gone."""
     pod = node.pod()
     result = node.call("ADD", pod, runtimeConfig=PORTS, ipam={"family": family})
     node.call("CHECK", pod, runtimeConfig=PORTS, prevResult=result)
@@ -321,14 +329,14 @@ def test_check_asks_portmap(node: Node, family: str) -> None:
     ],
 )
 def test_a_failed_add_leaves_nothing(node: Node, keys: dict[str, Any], error: str) -> None:
-    """This holds for each step, without a DEL."""
+    """An ADD that fails at any step leaves nothing behind, even without a DEL."""
     with pytest.raises(PluginError, match=error):
         node.call("ADD", node.pod(), **keys)
     assert not node.remains()
 
 
 def test_a_failure_on_the_host_leaves_nothing(node: Node) -> None:
-    """Here the host has IPv6 disabled."""
+    """An ADD that fails because the host has IPv6 disabled leaves nothing behind."""
     run(node.namespace, "echo 1 > /proc/sys/net/ipv6/conf/all/disable_ipv6")
 
     with pytest.raises(PluginError, match="an address on the host"):
@@ -337,14 +345,14 @@ def test_a_failure_on_the_host_leaves_nothing(node: Node) -> None:
 
 
 def test_rules_of_a_failed_portmap_are_removed(node: Node) -> None:
-    """Here it has opened the port for IPv4 when it fails for IPv6."""
+    """If `portmap` opens the port for IPv4 and then fails for IPv6, its rules are removed."""
     with pytest.raises(PluginError, match="portmap has failed"):
         node.call("ADD", node.pod(), runtimeConfig=PORTS, conditionsV6=["--no-such-option"])
     assert not node.remains()
 
 
 def test_a_repeated_add_fails_and_changes_nothing(node: Node) -> None:
-    """The pod keeps its interface and its addresses."""
+    """A repeated ADD fails, and the pod keeps its interface and its addresses."""
     pod = node.pod()
     result = node.call("ADD", pod)
 
@@ -354,7 +362,11 @@ def test_a_repeated_add_fails_and_changes_nothing(node: Node) -> None:
 
 
 def test_the_host_is_never_taken_for_the_pod(node: Node) -> None:
-    """ADD refuses its namespace, and paths that are none. DEL succeeds, and leaves the host's interfaces."""
+    """
+    ADD rejects the host's namespace and paths that are not namespaces.
+
+    DEL succeeds for them, and leaves the host's interfaces alone.
+    """
     run(node.namespace, "ip link add eth0 type bridge")
     (node.directory / "file").touch()
     for path in ("/proc/self/ns/net", node.directory / "file", node.directory / "missing"):
@@ -379,7 +391,7 @@ def test_the_host_is_never_taken_for_the_pod(node: Node) -> None:
     ],
 )
 def test_check_finds_what_is_missing(node: Node, in_pod: str, on_host: str, error: str) -> None:
-    """The error names it, and DEL still removes the rest."""
+    """CHECK names the missing part of a pod's network, and DEL still removes the rest."""
     pod = node.pod()
     result = node.call("ADD", pod)
     run(pod.netns, in_pod)
@@ -392,7 +404,7 @@ def test_check_finds_what_is_missing(node: Node, in_pod: str, on_host: str, erro
 
 
 def test_del_without_the_namespace_deletes_the_hosts_end(node: Node) -> None:
-    """It does so only if name and MAC address are those of the result."""
+    """Without the namespace, DEL deletes the host's veth only if its name and MAC match the result."""
     pod = node.pod()
     result = node.call("ADD", pod)
     pod = replace(pod, netns="")
@@ -407,7 +419,11 @@ def test_del_without_the_namespace_deletes_the_hosts_end(node: Node) -> None:
 
 
 def test_gc_releases_forgotten_pods(node: Node) -> None:
-    """A new pod with such an address gets its route, even if the old namespace is still there."""
+    """
+    GC releases the addresses of unlisted pods.
+
+    A new pod with such an address gets its route, even if the old namespace is still there.
+    """
     kept, forgotten = node.pod(), node.pod(args="IP=10.32.0.251")
     results = [node.call("ADD", pod) for pod in (kept, forgotten)]
     node.call("GC", **{"cni.dev/valid-attachments": [{"containerID": kept.container_id, "ifname": "eth0"}]})
@@ -421,7 +437,11 @@ def test_gc_releases_forgotten_pods(node: Node) -> None:
 
 @pytest.mark.parametrize("nothing", [None, []], ids=["null", "empty"])
 def test_gc_with_an_empty_list_spares_connected_pods(node: Node, nothing: list[str] | None) -> None:
-    """CRI-O sends this at each start if Multus calls the network. It counts when no pod is connected."""
+    """
+    GC with an empty list takes effect only when no pod is connected.
+
+    CRI-O sends an empty list at each start if Multus calls the network.
+    """
     lists = dict.fromkeys(("cni.dev/valid-attachments", "cni.dev/attachments"), nothing)
     pod = node.pod()
     result = node.call("ADD", pod)
@@ -448,7 +468,11 @@ def vanish(node: Node, pod: Attachment, result: Mapping[str, Any]) -> None:
 
 @pytest.mark.parametrize("verb", ["ADD", "DEL", "GC"])
 def test_the_next_call_closes_the_ports_of_a_vanished_pod(node: Node, verb: str) -> None:
-    """A live pod keeps its ports, even if its interface on the host has another name now."""
+    """
+    The next call closes the host ports of a vanished pod.
+
+    A live pod keeps its ports, even if its interface on the host was renamed.
+    """
     live, gone = node.pod(), node.pod()
     kept, lost = (node.call("ADD", pod, runtimeConfig=PORTS) for pod in (live, gone))
     name = kept["interfaces"][0]["name"]
@@ -461,7 +485,7 @@ def test_the_next_call_closes_the_ports_of_a_vanished_pod(node: Node, verb: str)
 
 
 def test_the_next_pod_gets_the_port_of_a_vanished_one(node: Node) -> None:
-    """This also holds if it has the same container ID, and while other pods start."""
+    """A new pod gets a vanished pod's host port, even with the same container ID and while others start."""
     pod = node.pod()
     vanish(node, pod, node.call("ADD", pod, runtimeConfig=PORTS))
     pods = [replace(node.pod(), container_id=pod.container_id), node.pod(), node.pod()]
@@ -482,7 +506,11 @@ def test_the_next_pod_gets_the_port_of_a_vanished_one(node: Node) -> None:
 
 
 def test_gc_closes_the_ports_of_forgotten_pods(node: Node) -> None:
-    """It does so although their namespaces exist. Listed pods and those of other networks keep theirs."""
+    """
+    GC closes the ports of unlisted pods although their namespaces exist.
+
+    Listed pods and the pods of other networks keep their ports.
+    """
     listed = node.pod()
     kept = node.call("ADD", listed, runtimeConfig=PORTS)
     other = node.call("ADD", node.pod(), runtimeConfig=PORTS, name=f"other-{node.namespace}")
@@ -493,7 +521,11 @@ def test_gc_closes_the_ports_of_forgotten_pods(node: Node) -> None:
 
 
 def test_no_old_port_leads_to_the_next_user_of_an_address(node: Node) -> None:
-    """The old pod is still connected here. While `portmap` is missing, only the new user cannot start."""
+    """
+    The host ports of an old, still connected pod are closed before another pod gets its address.
+
+    While `portmap` is missing, only that new pod cannot start.
+    """
     old, paths = node.pod(args="IP=10.32.0.252"), node.paths
     gone = node.pod()
     node.call("ADD", old, runtimeConfig=PORTS)
@@ -511,7 +543,11 @@ def test_no_old_port_leads_to_the_next_user_of_an_address(node: Node) -> None:
 
 
 def test_without_the_daemon(node: Node) -> None:
-    """DEL disconnects the pod, and the daemon releases it later. STATUS fails only after its grace."""
+    """
+    Without the daemon, DEL disconnects the pod, and STATUS fails only after its grace period.
+
+    The daemon releases the address later.
+    """
     with start(node.lab, node.directory) as node.daemon:
         node.daemon.wait_ready()
         pod, ready = node.pod(), Path(f"{node.daemon.cni_socket}.ready")
@@ -561,7 +597,7 @@ def test_check_needs_no_daemon(node: Node, kind: NetworkKind) -> None:
 
 
 def test_a_second_interface_gets_only_the_address_that_it_asks_for(node: Node) -> None:
-    """The first one also gets an address of the other family."""
+    """A second interface gets only the requested address, while the first also gets the other family."""
     pod, ipam = node.pod(), {"pools": None, "family": None, "routes": None}
     first = node.call("ADD", pod, ipam=ipam, runtimeConfig={"ips": ["10.32.0.240"]})
     second = node.call("ADD", replace(pod, ifname="net1"), ipam=ipam, runtimeConfig={"ips": ["10.32.0.241"]})
@@ -581,7 +617,7 @@ def unrouted_lan(node: Node) -> Iterator[None]:
 
 
 def test_a_pool_without_routes_is_passed_over(node: Node) -> None:
-    """Ordinary pods start, although a pool for a second network comes first. A pod that names it does not."""
+    """Pods skip an unrouted pool that comes first, but a pod that specifies that pool does not start."""
     with start(node.lab, node.directory) as node.daemon:
         node.daemon.wait_ready()
         with unrouted_lan(node):
@@ -593,7 +629,11 @@ def test_a_pool_without_routes_is_passed_over(node: Node) -> None:
 
 
 def test_a_pool_without_routes_is_passed_over_after_a_reboot(node: Node) -> None:
-    """This needs no earlier pod, and no `weaveipam routes`. A pod that names the pool starts meanwhile."""
+    """
+    After a reboot, pods skip an unrouted pool without needing an earlier pod or `weaveipam routes`.
+
+    A pod that specifies the pool starts meanwhile.
+    """
     with start(node.lab, node.directory) as node.daemon:
         node.daemon.wait_ready()
         with unrouted_lan(node):

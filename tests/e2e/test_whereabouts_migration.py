@@ -102,7 +102,7 @@ def test_only_leaked_addresses_stay_reserved(trio: Cluster, program: Path) -> No
 
 
 def test_all_nodes_can_import_at_once(trio: Cluster, program: Path) -> None:
-    """No node's change of the reservations is lost."""
+    """If all nodes import concurrently, no node's change to the reservations is lost."""
     site = Site(trio, program)
     with ThreadPoolExecutor() as threads:
         assert [1, 1, 1] == list(
@@ -113,7 +113,7 @@ def test_all_nodes_can_import_at_once(trio: Cluster, program: Path) -> None:
 
 
 def test_a_repeated_import_restores_nothing(site: Site) -> None:
-    """The IPPool still lists the addresses that a DEL or the operator has freed."""
+    """A repeated import does not restore addresses that a DEL or the operator freed but the IPPool lists."""
     site.migrate("a", NAD, FULL, PODS[0])
     site.call("DEL", 8)
     site.run("a", "pool", "change", POOL, "--clear", "reserve")
@@ -126,14 +126,14 @@ def test_a_repeated_import_restores_nothing(site: Site) -> None:
 
 
 def test_a_running_pod_is_imported_without_its_reservation(site: Site) -> None:
-    """The operator may have cleared the reservations too early."""
+    """A running pod is imported even if the operator has cleared the reservations too early."""
     site.migrate("a", NAD, FULL)
     site.run("a", "pool", "change", POOL, "--clear", "reserve")
     assert 1 == site.migrate("a", NAD, FULL, PODS[0])["taken"]
 
 
 def test_a_pod_that_started_after_the_export_is_an_error(site: Site) -> None:
-    """Its address is reserved, and a newer export completes the import."""
+    """A pod newer than the export fails the import and has its address reserved, until a newer export."""
     answer = site.migrate("a", NAD, range_pool(CIDR, {}), PODS[0], status=1)
     assert ("Pod db/p8", ["10.10.0.8"]) == (answer["addresses"][0]["where"], site.reserved())
     assert 1 == site.migrate("a", NAD, FULL, PODS[0])["taken"]
@@ -162,7 +162,7 @@ def test_two_vlans_keep_the_same_range(site: Site) -> None:
 
 
 def test_a_vlan_with_pods_in_the_default_network_stays_there(site: Site) -> None:
-    """A new network would assign their addresses again."""
+    """A VLAN with pods in the default network stays there, as a new one would reassign their addresses."""
     site.migrate("a", NAD)
     site.call("ADD", 20, "red", network_name="red", range_start="10.10.0.9")
     assert 1 == site.migrate("a", *vlan("red", "net1"), pod("db/p8", "a", interface(8, "red")))["taken"]
@@ -170,7 +170,7 @@ def test_a_vlan_with_pods_in_the_default_network_stays_there(site: Site) -> None
 
 
 def test_a_nad_without_pods_shares_its_subnet_with_services(site: Site) -> None:
-    """Its pool has exactly its addresses. An overlap with the Service pool is left out."""
+    """A NAD without pods gets a pool of exactly its addresses, minus any overlap with the Service pool."""
     site.run("a", "pool", "create", "lb", "--range", "10.10.0.200-10.10.0.220", "--services", "local")
     assert ["created", "exists"] == [site.migrate("a", NAD)["pools"][0]["outcome"] for _ in range(2)]
     assert 4 == len({addresses_of(site.call("ADD", number))[0] for number in range(4)})
@@ -180,7 +180,11 @@ def test_a_nad_without_pods_shares_its_subnet_with_services(site: Site) -> None:
 
 
 def test_an_address_in_use_in_a_service_pool_is_an_error(site: Site) -> None:
-    """The import reserves that address in the imported pool once the overlap is removed."""
+    """
+    An address in use inside a Service pool fails the import.
+
+    Once the overlap is removed, the import reserves that address in the imported pool.
+    """
     site.migrate("a", nad_for(8, 9))
     site.run("a", "pool", "create", "lb", "--range", "10.10.0.11-10.10.0.20", "--services", "local")
     assert "assigns 10.10.0.11 to Services" in site.migrate("a", NAD, FULL, status=1)["pools"][0]["detail"]
@@ -190,14 +194,14 @@ def test_an_address_in_use_in_a_service_pool_is_an_error(site: Site) -> None:
 
 
 def test_a_service_pool_with_all_addresses_in_use_is_always_an_error(site: Site) -> None:
-    """The reservations that the failed import leaves there do not make a repeated import succeed."""
+    """The reservations that a failed import leaves in a Service pool do not make a repeat succeed."""
     site.run("a", "pool", "create", "lb", "--range", "10.10.0.1-10.10.0.20", "--services", "local")
     for _ in range(2):
         assert "to Services" in site.migrate("a", NAD, FULL, status=1)["pools"][0]["detail"]
 
 
 def test_the_pool_has_only_the_needed_addresses(site: Site) -> None:
-    """These are the ranges of the NADs and the addresses in use, with the prefix length of the subnet."""
+    """The pool has only the NADs' ranges and the addresses in use, with the prefix length of the subnet."""
     site.migrate("a", nad_for(30, 70, "web/lan"), nad_for(60, 80), FULL, PODS[0])
     assert ["10.10.0.8/30", "10.10.0.30-10.10.0.80"] == site.ranges()
     definition = site.run("a", "pool", "show", POOL)["definition"]
@@ -207,14 +211,18 @@ def test_the_pool_has_only_the_needed_addresses(site: Site) -> None:
 
 
 def test_an_ippool_without_a_nad_keeps_its_whole_subnet(site: Site) -> None:
-    """Its configuration may be a file on the nodes, so the controller must not shrink the pool."""
+    """
+    An IPPool without a NAD keeps its whole subnet, because its configuration may be a file on the nodes.
+
+    The controller must therefore not shrink the pool.
+    """
     site.migrate("a", FULL)
     assert [CIDR] == site.ranges()
     assert NAD_NAMESPACE_LABEL not in site.run("a", "pool", "show", POOL)["definition"]["labels"]
 
 
 def test_an_invalid_nad_gets_its_range_once_it_is_fixed(site: Site) -> None:
-    """Until then, its pool has only the addresses in use."""
+    """The pool of an invalid NAD has only the addresses in use, and gets its range once the NAD is fixed."""
     invalid = attachment_definition("db/lan", ipam=IPAM | {"rangeStrat": "10.10.0.5"})
     assert [] == site.migrate("a", invalid, status=1)["pools"]
     site.migrate("a", invalid, FULL, status=1)
@@ -257,7 +265,7 @@ def test_all_nodes_can_widen_the_pool_at_once(trio: Cluster, program: Path) -> N
     ids=["narrowed", "deleted", "old export"],
 )
 def test_an_import_after_a_shrink_restores_nothing(site: Site, nads: list[Object], ranges: list[str]) -> None:
-    """The IPPool still lists released addresses, both inside and outside the smaller pool."""
+    """An import after a shrink restores no released address that the IPPool lists, in or outside the pool."""
     site.migrate("a", NAD, FULL, PODS[0])
     site.call("DEL", 8)
     site.shrink("10.10.0.10/31")
@@ -266,7 +274,7 @@ def test_an_import_after_a_shrink_restores_nothing(site: Site, nads: list[Object
 
 
 def test_a_service_pool_can_take_released_addresses(site: Site) -> None:
-    """Their stale entries neither fail a repeated import, nor change the Service pool."""
+    """Stale entries inside a Service pool neither fail a repeated import nor change that pool."""
     site.migrate("a", nad_for(10, 11), FULL)
     site.shrink("10.10.0.10/31")
     site.run("a", "pool", "create", "lb", "--range", "10.10.0.2-10.10.0.9", "--services", "local")
@@ -276,7 +284,11 @@ def test_a_service_pool_can_take_released_addresses(site: Site) -> None:
 
 
 def test_the_address_of_a_running_pod_returns_to_the_pool(site: Site) -> None:
-    """The pool has lost the address if the operator cleared the reservations too early."""
+    """
+    An import returns a running pod's address to the pool.
+
+    The pool has lost the address if the operator cleared the reservations too early.
+    """
     site.migrate("a", nad_for(10, 11), FULL)
     site.shrink("10.10.0.10/31")
     assert 1 == site.migrate("a", nad_for(10, 11), FULL, PODS[0])["taken"]
@@ -284,7 +296,7 @@ def test_the_address_of_a_running_pod_returns_to_the_pool(site: Site) -> None:
 
 
 def test_the_defaults_file_keeps_its_effect(site: Site, tmp_path: Path) -> None:
-    """Only the type whereabouts reads it, and a damaged file is an error."""
+    """Only the plugin type `whereabouts` reads the defaults file, and a damaged file is an error."""
     site.migrate("a", NAD)
     file, routes = tmp_path / "whereabouts.conf", [{"dst": "10.20.0.0/16"}]
     file.write_text(json.dumps({"exclude": ["10.10.0.8/31"], "gateway": "10.10.0.10", "routes": routes}))

@@ -1,4 +1,4 @@
-"""A small allocator behind the plugin, the real program, and a server on a real socket."""
+"""Fixtures for the CNI tests: a small allocator, the real CNI binary, and a server on a real socket."""
 
 from __future__ import annotations
 
@@ -59,10 +59,10 @@ def pytest_asyncio_loop_factories(
 @dataclass
 class Allocator:
     """
-    Answers as the daemon does, with two pools: `blue` (10.1.0.0/16 and fd01::/64) and `red`.
+    Responds as the daemon does, with two pools: `blue` (10.1.0.0/16 and fd01::/64) and `red`.
 
-    All of `blue` but the first two addresses can be given; it names its first as the gateway.
-    `red` is 10.2.0.0/30 with nothing set aside and no gateway.
+    All addresses of `blue` except the first two can be allocated, and its first address is the gateway. `red`
+    is 10.2.0.0/30, with no excluded address and no gateway.
     """
 
     held: dict[str, Allocation] = field(default_factory=dict)
@@ -87,11 +87,11 @@ class Allocator:
 
     @property
     def changes(self) -> list[Request]:
-        """`asked` without listings."""
+        """The requests in `asked`, without the listings."""
         return [request for request in self.asked if not isinstance(request, GetAllocations)]
 
     async def ask(self, request: Request) -> Response:
-        """Answers a request of the plugin."""
+        """Responds to a request of the plugin."""
         self.asked.append(request)
         try:
             await self.gate.wait()
@@ -196,13 +196,13 @@ def variables(verb: str, container: str = "c1", **more: str) -> dict[str, str]:
 
 @pytest.fixture
 def conf() -> Callable[..., bytes]:
-    """`configuration`."""
+    """The function `configuration`, as a fixture."""
     return configuration
 
 
 @pytest.fixture
 def env() -> Callable[..., dict[str, str]]:
-    """`variables`."""
+    """The function `variables`, as a fixture."""
     return variables
 
 
@@ -218,7 +218,7 @@ def make_call() -> Callable[..., Call]:
 
 @pytest.fixture(scope="session")
 def program() -> Path:
-    """The CNI program for this machine. In a checkout it is built first."""
+    """The CNI binary for this machine. In a checkout it is built first."""
     if (ROOT / "cni" / "native" / "shim.c").exists():
         subprocess.run([sys.executable, ROOT / "hatch_build.py"], check=True)
     return program_path()
@@ -226,7 +226,7 @@ def program() -> Path:
 
 @dataclass
 class Host:
-    """The socket, spool and CNI program of one host. A daemon can serve there."""
+    """The socket, spool and CNI binary of one host. A daemon can serve there."""
 
     socket: Path
     program: Path
@@ -262,7 +262,7 @@ class Host:
     async def run(
         self, verb: str, stdin: bytes | None = None, container: str = "c1", **more: str
     ) -> tuple[int, Any]:
-        """The exit status of the CNI program, and its output as JSON; None without output."""
+        """The exit status of the CNI binary, and its output as JSON; None without output."""
         environ = {**variables(verb, container), "WEAVEIPAM_CNI_SOCKET": str(self.socket), **more}
         # With a pipe, a short timeout of the program could end before a busy test has written to it.
         with tempfile.TemporaryFile() as file:
@@ -291,7 +291,7 @@ async def host(tmp_path: Path, program: Path, plugin: Plugin, allocator: Allocat
 
 @pytest.fixture
 def until() -> Callable[[Callable[[], bool]], Awaitable[None]]:
-    """Waits until a condition is true, one turn of the loop after the other."""
+    """Waits until a condition is true, checking it after each turn of the event loop."""
 
     async def wait(holds: Callable[[], bool]) -> None:
         async with asyncio.timeout(PATIENCE_S):

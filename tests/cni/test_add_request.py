@@ -1,4 +1,4 @@
-"""From which pools a pod gets addresses if annotations choose them, as the allocator sees it."""
+"""The pools and addresses that the allocator is asked for when annotations choose them."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def test_annotations_count_before_the_configuration(
 
 
 def test_requested_addresses(conf: Conf) -> None:
-    """The pod gets exactly these. A gateway of the network is refused."""
+    """A pod gets exactly the addresses that it requests, but a gateway of the network is rejected."""
     ranged = conf(ipam={"type": "weaveipam", "subnet": "10.1.0.0/24"})
 
     def exact(addresses: str, **more: str) -> Mapping[str, str]:

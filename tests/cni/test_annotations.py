@@ -59,12 +59,12 @@ def chosen(choice: Choice) -> tuple[dict[int, tuple[str, ...]], tuple[str, ...],
 def test_annotations_of_pods(
     annotations: Mapping[str, str], pools: Mapping[int, tuple[str, ...]], addresses: tuple[str, ...]
 ) -> None:
-    """Those of other plugins have the meaning that they have there."""
+    """The annotations of other plugins have the same meaning as in those plugins."""
     assert (pools, addresses, ()) == chosen(read_annotations(found(annotations), "eth0"))
 
 
 def test_the_order_of_annotations() -> None:
-    """Those of the pod count before those of the namespace, and ours before others."""
+    """Pod annotations take precedence over namespace annotations, and ours over those of other plugins."""
     pod = {"cni.projectcalico.org/ipv4pools": '["calico"]', "weaveipam.io/sticky": "false"}
     namespace = {"weaveipam.io/pools": "of-namespace", "weaveipam.io/sticky": "true"}
 
@@ -79,7 +79,7 @@ def test_the_order_of_annotations() -> None:
 
 
 def test_names_that_never_return_keep_no_addresses() -> None:
-    """Each new pod of a Deployment has another name, also if its namespace is sticky."""
+    """A Deployment's pods keep no addresses, even in a sticky namespace, as each new pod has another name."""
     temporary = replace(POD, name_returns=False)
     for value, expected in (("true", ()), ("false", ("false",))):
         space = Namespace("shop", {}, {"weaveipam.io/sticky": value})
@@ -87,7 +87,11 @@ def test_names_that_never_return_keep_no_addresses() -> None:
 
 
 def test_other_interfaces_have_annotations_of_their_own() -> None:
-    """Their names come first. Annotations of other plugins are for the first interface."""
+    """
+    Annotations for a secondary interface start with its name.
+
+    Those of other plugins apply only to the first interface.
+    """
     pod = {"weaveipam.io/pools": "a", "net1.weaveipam.io/pools": "b", "ipam.cilium.io/ip-pool": "c"}
 
     assert {4: ("b",), 6: ("b",)} == chosen(read_annotations(found(pod), "net1"))[0]
@@ -115,7 +119,7 @@ def test_other_interfaces_have_annotations_of_their_own() -> None:
     ],
 )
 def test_wrong_annotations_are_refused(annotations: Mapping[str, str], message: str, remedy: str) -> None:
-    """The error names the annotation, its value, and what to write."""
+    """The error for an invalid annotation names the annotation, its value, and what to write."""
     with pytest.raises(CniError) as caught:
         read_annotations(found(annotations), "eth0")
 
@@ -125,13 +129,13 @@ def test_wrong_annotations_are_refused(annotations: Mapping[str, str], message: 
 
 
 def test_a_namespace_has_no_addresses() -> None:
-    """All its pods would ask for them."""
+    """A namespace cannot specify addresses, because all its pods would request them."""
     with pytest.raises(CniError, match=r"of namespace shop is 10\.0\.0\.9: it has no effect on a namespace"):
         read_annotations(found(namespace={"weaveipam.io/addresses": "10.0.0.9"}), "eth0")
 
 
 def test_wrong_addresses_are_refused() -> None:
-    """So are too many. Repeats do not matter."""
+    """Invalid addresses and too many addresses are rejected, and repeated addresses count once."""
     for text, problem in (("10.0.0.300", "is not an IPv4"), (",".join(["::1"] * 17), "at most 16")):
         setting = read_annotations(found({"weaveipam.io/addresses": text}), "eth0").addresses
         assert setting is not None
@@ -143,7 +147,7 @@ def test_wrong_addresses_are_refused() -> None:
 
 
 def test_calico_names_pools_by_their_range() -> None:
-    """The range must be one of the pool's."""
+    """Calico's annotation can select a pool by a CIDR, which must be one of the pool's ranges."""
     family, addresses, length = parse_cidr("10.0.0.0/24")
     pools = (Pool("a", "default", (PoolRange(family, addresses, length),)),)
     key = "cni.projectcalico.org/ipv4pools"
@@ -161,7 +165,7 @@ def test_calico_names_pools_by_their_range() -> None:
 
 @pytest.mark.sources
 def test_the_manual_lists_all_annotations() -> None:
-    """Users of other networks find theirs by name."""
+    """The manual lists every annotation, so that users of other plugins can find theirs by name."""
     page = (Path(__file__).parents[2] / "docs" / "kubernetes" / "pod-addresses.md").read_text()
 
     assert [] == [each.key for each in ANNOTATIONS if f"`{each.key}" not in page]

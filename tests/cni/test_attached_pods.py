@@ -44,7 +44,7 @@ def test_pods_are_named(tmp_path: Path) -> None:
 
 
 def test_pods_that_are_gone_do_not_count(tmp_path: Path) -> None:
-    """If the network namespace is gone, the runtime has lost its state, and only the result is left."""
+    """A pod whose network namespace is gone is not listed, because only its cached result is left."""
     cache(tmp_path, "c1", "web-1").unlink()
 
     assert attached_pods(tmp_path) == []
@@ -52,7 +52,7 @@ def test_pods_that_are_gone_do_not_count(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", ["", "{}", "[]", '{"config": "%"}', '{"config": "e30=", "result": 1}'])
 def test_other_files_are_ignored(tmp_path: Path, content: str) -> None:
-    """This holds for files in another format, and for incomplete ones."""
+    """Incomplete files and files in another format are ignored."""
     cache(tmp_path, "c1", "web-1")
     (tmp_path / "var/lib/cni/results/other").write_text(content)
 

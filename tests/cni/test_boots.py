@@ -18,7 +18,7 @@ MakeCall = Callable[..., Call]
 
 
 def test_the_kernel_names_the_boot(tmp_path: Path) -> None:
-    """The id is the same each time, and empty if the kernel has none."""
+    """The boot ID is the same each time, and empty if the kernel has none."""
     assert len(this_boot()) == 36
     assert this_boot() == this_boot()
     assert this_boot(tmp_path / "none") == ""
@@ -27,7 +27,7 @@ def test_the_kernel_names_the_boot(tmp_path: Path) -> None:
 async def test_the_first_call_releases_addresses_of_earlier_boots(
     allocator: Any, make_call: MakeCall
 ) -> None:
-    """Calls at the same time release them once. Each ADD has its boot, and deletions do not wait."""
+    """Concurrent first calls release old addresses once. Each ADD has its boot ID, and DELs do not wait."""
     reports: list[Report] = []
     await Plugin(allocator.ask).answer(make_call("ADD", container="old"))
     plugin = Plugin(Boots(allocator.ask, reports.append, "b2").ask)
@@ -44,7 +44,7 @@ async def test_the_first_call_releases_addresses_of_earlier_boots(
 
 
 async def test_a_daemon_that_is_not_ready_is_asked_again(allocator: Any, make_call: MakeCall) -> None:
-    """The next call tries to release the addresses again."""
+    """If the daemon is not ready, the next call tries again to release the addresses of earlier boots."""
     plugin = Plugin(Boots(allocator.ask, lambda _: None, "b2").ask)
     allocator.responses.append(Refusal(Reason.NOT_READY, "starting"))
     for container in ("c1", "c2", "c3"):

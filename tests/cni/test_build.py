@@ -1,4 +1,4 @@
-"""Building the CNI program, and the wheel that contains it."""
+"""Building the CNI binary, and the wheel that contains it."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def checkout(tmp_path: Path) -> Path:
 
 
 def test_the_program_runs_on_this_machine(program: Path) -> None:
-    """This holds for any compiler. The program has no symbols."""
+    """The binary runs on this machine and has no symbols, whichever compiler built it."""
     done = subprocess.run([program], env={"CNI_COMMAND": "VERSION"}, check=True, capture_output=True)
 
     assert b"supportedVersions" in done.stdout
@@ -63,7 +63,7 @@ def test_the_program_runs_on_this_machine(program: Path) -> None:
 @pytest.mark.skipif((ROOT / "cni").exists(), reason="programs of a release are in a wheel: make test WHEEL=1")
 @pytest.mark.parametrize("machine", MACHINES)
 def test_a_release_has_small_static_programs(machine: str) -> None:
-    """Each has less than 100 KiB, no interpreter, and no libraries."""
+    """Each release binary is smaller than 100 KiB, and needs no interpreter and no libraries."""
     elf = program_path(machine).read_bytes()
 
     assert MACHINES[machine] == struct.unpack_from("<H", elf, 18)[0]
@@ -95,7 +95,11 @@ def test_only_what_is_stale_is_built(checkout: Path) -> None:
 @pytest.mark.parametrize("linking", ["static", "dynamic"])
 @pytest.mark.skipif(shutil.which("cc") is None, reason="there is no cc")
 def test_the_program_is_static_if_possible(checkout: Path, tmp_path: Path, linking: str) -> None:
-    """Many distributions lack a static C library. The program then uses that of the machine."""
+    """
+    The binary is static if possible, and otherwise uses the machine's C library.
+
+    Many distributions lack a static C library.
+    """
     compiler = tmp_path / "compiler"
     refusal = 'case "$*" in *-static*) exit 1;; esac\n' if linking == "dynamic" else ""
     compiler.write_text(f'#!/bin/sh\n{refusal}exec cc "$@"\n')
@@ -108,7 +112,7 @@ def test_the_program_is_static_if_possible(checkout: Path, tmp_path: Path, linki
 
 @pytest.mark.sources
 def test_a_missing_compiler_is_named(checkout: Path) -> None:
-    """The build says what to install, and leaves no files."""
+    """Without a compiler, the build reports what to install, and leaves no files."""
     done = build(checkout, "import sys; sys.modules['ziglang'] = None", CC="/none")
 
     assert done.returncode == 1
@@ -127,7 +131,7 @@ def test_a_missing_compiler_is_named(checkout: Path) -> None:
 def test_the_build_asks_for_a_compiler_only_if_it_needs_one(
     environ: dict[str, str], needed: list[str]
 ) -> None:
-    """Installers then download 400 MB."""
+    """The build depends on a compiler package only if it needs one, because that is a 400 MB download."""
     pytest.importorskip("hatchling")
     code = (
         "from hatchling.build import *; print(get_requires_for_build_wheel(), get_requires_for_build_sdist())"

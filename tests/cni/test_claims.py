@@ -39,14 +39,14 @@ def pod(**annotations: Any) -> Pod:
     ],
 )
 def test_an_interface_has_the_claim_of_its_element(networks: Any, interface: str) -> None:
-    """Multus counts interfaces without a name, from 1."""
+    """An interface gets the claim of its network element. Multus numbers unnamed interfaces from 1."""
     assert ("shop", "vm1.blue", False) == claim_of(pod(networks=networks), interface)
     assert claim_of(pod(networks=networks), "net3") is None
     assert claim_of(pod(networks=networks), "eth0") is None
 
 
 def test_the_first_interface_has_its_own_annotation() -> None:
-    """Two pods of a virtual machine can use its claim."""
+    """The first interface has its own annotation, so two pods of a virtual machine can use its claim."""
     machine = pod(networks=[{"name": "red"}], first=[BLUE], machine="vm1")
     assert ("shop", "vm1.blue", True) == claim_of(machine, "eth0")
     assert claim_of(machine, "net1") is None
@@ -54,14 +54,14 @@ def test_the_first_interface_has_its_own_annotation() -> None:
 
 @pytest.mark.parametrize("networks", ["", "red,shop/blue@net1", "[", "{}", "[1]", '[{"name": "red"}]', "7"])
 def test_other_forms_name_no_claim(networks: str) -> None:
-    """Multus refuses wrong ones itself."""
+    """Other forms of the networks annotation specify no claim. Multus rejects invalid ones itself."""
     assert claim_of(pod(networks=networks, first=networks), "net1") is None
     assert claim_of(pod(networks=networks, first=networks), "eth0") is None
 
 
 @pytest.mark.parametrize("name", ["../pods/web", "a/b", "Blue", ".", "vm1?x=1"])
 def test_names_that_no_claim_can_have_are_refused(name: str) -> None:
-    """They would lead to other objects of the API server."""
+    """Invalid claim names are rejected, because they would lead to other objects on the API server."""
     with pytest.raises(CniError, match="of pod shop/web names the IPAMClaim") as caught:
         claim_of(pod(networks=[{"name": "blue", "ipam-claim-reference": name}]), "net1")
     assert Code.BAD_CONFIG == caught.value.code
@@ -76,7 +76,7 @@ def given(*addresses: tuple[Family, int]) -> Allocation:
 
 
 def test_a_pod_asks_for_the_addresses_of_its_claim(conf: Callable[..., bytes]) -> None:
-    """It does so if it has got others, and the configuration does not ask for particular ones."""
+    """A pod that got other addresses requests its claim's, unless the configuration has static ones."""
     request = read_request(conf(), ())
     v4, v6 = (Family.V4, 0x0A200001), (Family.V6, 1)
     both = given(v4, v6)

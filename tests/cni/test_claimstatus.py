@@ -34,13 +34,17 @@ def allocation(last: int) -> Allocation:
 
 @pytest.mark.slow
 async def test_claims_show_what_their_pods_got(api_server: ApiServer, allocator: Any) -> None:
-    """The claim can be created later. A pod that got nothing does not replace one that has the addresses."""
+    """
+    A claim's status shows its pod's addresses, even if the claim is created later.
+
+    A pod that got no address does not replace the pod that has them.
+    """
     reports: list[Report] = []
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:
         statuses = ClaimStatuses(client, allocator.ask, reports.append)
 
         async def shown(holds: Callable[[Any], bool]) -> Any:
-            """The status, as soon as it is so."""
+            """Waits until the claim has the expected status, and returns it."""
             async with asyncio.timeout(30):
                 while True:
                     status = (await client.get(IPAM_CLAIMS, KEY[1], KEY[0])).get("status") or {}

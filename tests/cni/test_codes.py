@@ -10,14 +10,14 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 
 @pytest.mark.parametrize("reason", list(Reason))
 def test_every_refusal_says_once_what_helps(reason: Reason) -> None:
-    """The details give advice, unless the daemon's message always ends with it."""
+    """The details of each error give advice, unless the daemon's message always ends with that advice."""
     error = refused(Refusal(reason, "no"))
     assert "no" == error.message
     assert bool(error.details) == (reason not in {Reason.IN_USE, Reason.NOT_OWNER})
 
 
 def test_an_address_in_no_pool_is_a_mistake_in_the_configuration() -> None:
-    """ADD fails as for a wrong range. CHECK fails because the container has no address."""
+    """For an address in no pool, ADD fails as for a wrong range, and CHECK as for a missing address."""
     refusal = Refusal(Reason.NOT_FOUND, "10.9.9.9 is in no pool")
     assert Code.BAD_CONFIG is refused(refusal, named=True).code
     assert Code.NOTHING_HELD is refused(refusal).code

@@ -31,23 +31,35 @@ RELEASED = """\
 
 
 def test_the_bridge_is_as_released() -> None:
-    """Each byte is the same, so that earlier releases recognise the file."""
+    """The bridge example is identical to the released file, so that earlier releases recognize it."""
     assert Example(SOCKET).content().decode() == RELEASED
 
 
 @pytest.mark.parametrize("network", NetworkKind)
 def test_no_runtime_calls_status_by_default(network: NetworkKind) -> None:
-    """Without the daemon it would fail, and Kubernetes would evict running pods."""
+    """
+    No example offers CNI 1.1.0 by default, so runtimes do not call STATUS.
+
+    STATUS would fail without the daemon, and Kubernetes would evict running pods.
+    """
     assert b"1.1.0" not in Example(SOCKET, network=network).content()
 
 
 def test_all_callers_choose_the_same_version() -> None:
-    """Thin Multus names `cniVersion` to the runtime, but returns a result in the latest of `cniVersions`."""
+    """
+    All callers choose the same CNI version from an example.
+
+    Thin Multus reports `cniVersion` to the runtime, but returns a result in the latest of `cniVersions`.
+    """
     assert "cniVersions" not in Example(SOCKET, network=NetworkKind.VETH).document()
 
 
 def test_an_upgrade_withdraws_an_offer_of_1_1_0_that_nobody_asked_for() -> None:
-    """The file of the release that always made it is an example without it. One on request keeps it."""
+    """
+    The file of the release that always offered CNI 1.1.0 is read as an example without that offer.
+
+    A file that offers 1.1.0 on request keeps the offer.
+    """
     main = {"type": "weaveipam-veth", "mtu": 1450, "statusGraceSeconds": 300}
     routes = [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}]
     ipam = {"type": "weaveipam", "socket": "/run/x/cni.sock", "routes": routes}
@@ -65,7 +77,7 @@ def test_an_upgrade_withdraws_an_offer_of_1_1_0_that_nobody_asked_for() -> None:
 
 
 def test_routed_pods_have_a_way_out() -> None:
-    """`ptp` masquerades nothing, and sets default routes. `portmap` and the CNI program follow it."""
+    """`ptp` masquerades nothing, and sets default routes. `portmap` and the CNI plugin follow it."""
     document = Example(SOCKET, ["blue"], NetworkKind.ROUTED, 1450).document()
     ptp, portmap, settle = document["plugins"]
 
@@ -86,7 +98,7 @@ def test_routed_pods_have_a_way_out() -> None:
 @pytest.mark.parametrize("network", NetworkKind)
 @pytest.mark.parametrize("mtu", [None, 1400])
 def test_examples_are_recognized(network: NetworkKind, mtu: int | None) -> None:
-    """This holds for each kind of network, and any socket, pools and MTU, but for no changed file."""
+    """Examples are recognized with any network kind, socket, pools and MTU, but changed files are not."""
     example = Example(SOCKET, ["blue", "green"], network, mtu)
 
     assert example == read_example(example.content())
@@ -97,11 +109,11 @@ def test_examples_are_recognized(network: NetworkKind, mtu: int | None) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"\0\0\n"])
 def test_a_file_without_content_is_an_example(content: bytes) -> None:
-    """A power cut can empty it."""
+    """An empty file counts as an example, because a power cut can empty the file."""
     assert is_example(content)
 
 
 @pytest.mark.parametrize("content", [b"[]", b"{}", b'{"plugins": [{"ipam": 3}]}', b"\xff"])
 def test_other_files_are_no_examples(content: bytes) -> None:
-    """This holds for any content."""
+    """A file with any other content does not count as an example."""
     assert not is_example(content)

@@ -1,4 +1,4 @@
-"""The variables of a call."""
+"""The environment variables of a CNI call."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def test_a_deletion_needs_no_namespace(env: Env) -> None:
 
 @pytest.mark.parametrize("override", ["", "0", "false", "yes", "2", " 1"])
 def test_the_hosts_namespace_is_refused(env: Env, override: str) -> None:
-    """ADD is error 8 if the CNI program runs in the same namespace."""
+    """ADD is error 8 if the CNI plugin itself runs in the target namespace."""
     with pytest.raises(CniError) as caught:
         parse_environment({**env("ADD"), "WEAVEIPAM_NETNS": "host", "CNI_NETNS_OVERRIDE": override})
 
@@ -92,7 +92,7 @@ def test_the_hosts_namespace_is_refused(env: Env, override: str) -> None:
 
 @pytest.mark.parametrize("override", ["1", "true", "TRUE", "True"])
 def test_the_hosts_namespace_can_be_allowed(env: Env, override: str) -> None:
-    """The override has the values of libcni's skel, and DEL needs none."""
+    """CNI_NETNS_OVERRIDE allows the host's namespace with the values of libcni's skel. DEL needs none."""
     own = {"WEAVEIPAM_NETNS": "host"}
 
     assert parse_environment({**env("ADD"), **own, "CNI_NETNS_OVERRIDE": override}).container_id == "c1"
@@ -111,7 +111,7 @@ def test_the_hosts_namespace_can_be_allowed(env: Env, override: str) -> None:
     ],
 )
 def test_arguments(text: str, expected: Arguments) -> None:
-    """Keys can be in any order. Unknown ones are ignored if the caller says so."""
+    """The keys of CNI_ARGS can be in any order. Unknown ones are ignored if the caller requests that."""
     assert expected == parse_args(text)
 
 
@@ -130,7 +130,7 @@ def test_arguments(text: str, expected: Arguments) -> None:
     ],
 )
 def test_wrong_arguments(text: str) -> None:
-    """Each part is one key and one value, and labels are valid text."""
+    """Each part of CNI_ARGS must be one key and one value, and labels must be valid text."""
     with pytest.raises(ValueError, match=r".+"):
         parse_args(text)
 

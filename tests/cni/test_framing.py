@@ -36,7 +36,7 @@ def test_a_call_survives(call: Call) -> None:
 
 @given(st.binary(max_size=60), st.integers(0, 60))
 def test_any_bytes_decode_or_are_refused(noise: bytes, environ_bytes: int) -> None:
-    """Random bytes, alone or after a valid head, give a call or a FramingError."""
+    """Random bytes, alone or after a valid header, give a call or a FramingError."""
     plausible = HEAD.pack(b"wip1", min(environ_bytes, len(noise)), max(0, len(noise) - environ_bytes)) + noise
     for request in (noise, plausible):
         try:
@@ -56,13 +56,13 @@ def test_any_bytes_decode_or_are_refused(noise: bytes, environ_bytes: int) -> No
     ],
 )
 def test_a_wrong_head_is_refused_at_once(head: bytes) -> None:
-    """Another magic and too large sizes are refused before the rest is received."""
+    """A header with another magic number or excessive sizes is rejected before the rest is received."""
     with pytest.raises(FramingError):
         request_size(head)
 
 
 def test_the_format_is_fixed(make_call: Callable[..., Call]) -> None:
-    """Installed programs and spooled files have these bytes."""
+    """The encoding never changes, because installed binaries and spooled files use these bytes."""
     request = encode_request(Call({"CNI_COMMAND": "DEL", "CNI_ARGS": ""}, b"{}"))
 
     assert request == b"wip1\0\0\0\x1a\0\0\0\x02CNI_COMMAND=DEL\0CNI_ARGS=\0{}"

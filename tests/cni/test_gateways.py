@@ -49,7 +49,7 @@ def assigned(text: str, length: int, gateway: str = "") -> Assigned:
 def test_the_configuration_overrides_the_gateway_of_the_pool(
     conf: Conf, ipam: dict[str, Any], main: str, pools: str, expected: tuple[int, str]
 ) -> None:
-    """Without both, the gateway is the address that the main plugin would take."""
+    """The configured gateway overrides the pool's. Without either, it is the main plugin's default."""
     length, gateway = link_settings(requested(conf, ipam, type=main), assigned("10.0.0.5", 24, pools))
 
     assert expected == (length, "" if gateway is None else format_address(Family.V4, gateway))
@@ -64,7 +64,7 @@ def test_the_configuration_overrides_the_gateway_of_the_pool(
     ],
 )
 def test_a_request_for_a_gateway_is_refused(conf: Conf, ipam: dict[str, Any], more: dict[str, Any]) -> None:
-    """The error names the address."""
+    """A request for a gateway's address is rejected with an error that names the address."""
     with pytest.raises(CniError, match=r"10\.0\.0\.[19] is a gateway of this network"):
         used_gateways("net", requested(conf, ipam, **more))
 

@@ -1,4 +1,4 @@
-"""Installing and removing the CNI program and the example configuration."""
+"""Installing and removing the CNI binary and the example configuration."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def install(bin_dir: Path, conf_dir: Path, example: Example = BRIDGE, *, force: 
 
 
 def test_both_files_are_installed(tmp_path: Path, program: Path) -> None:
-    """The program runs on this machine, and the configuration names the bridge, the socket and the pools."""
+    """The installed binary runs on this machine, and the conflist names the bridge, socket and pools."""
     paths = install(tmp_path / "bin", tmp_path / "net.d", BRIDGE._replace(pools=["blue"]))
 
     assert [tmp_path / "bin" / "weaveipam", tmp_path / "net.d" / "10-weaveipam.conflist"] == paths
@@ -44,7 +44,7 @@ def test_both_files_are_installed(tmp_path: Path, program: Path) -> None:
 
 
 def test_a_repeat_changes_nothing(tmp_path: Path, program: Path) -> None:
-    """The same call again keeps the same files, and leaves no temporary ones."""
+    """A repeated install keeps the same files, and leaves no temporary ones."""
     assert program.exists()
     paths = install(tmp_path, tmp_path)
     before = [path.stat().st_ino for path in paths]
@@ -54,7 +54,7 @@ def test_a_repeat_changes_nothing(tmp_path: Path, program: Path) -> None:
 
 
 def test_a_changed_configuration_is_kept(tmp_path: Path, program: Path) -> None:
-    """It is overwritten only with `force`. The program is installed in any case."""
+    """An edited configuration is overwritten only with `force`, but the binary is always installed."""
     assert program.exists()
     config = tmp_path / "net.d" / "10-weaveipam.conflist"
     config.parent.mkdir()
@@ -68,7 +68,7 @@ def test_a_changed_configuration_is_kept(tmp_path: Path, program: Path) -> None:
 
 @pytest.mark.parametrize("left", [b"", b"\0" * 300])
 def test_an_empty_configuration_is_written_again(tmp_path: Path, program: Path, left: bytes) -> None:
-    """A power cut can empty the file."""
+    """An empty configuration is written again, because a power cut can empty the file."""
     assert program.exists()
     config = tmp_path / "10-weaveipam.conflist"
     config.write_bytes(left)
@@ -78,7 +78,7 @@ def test_an_empty_configuration_is_written_again(tmp_path: Path, program: Path, 
 
 
 def test_a_program_that_runs_is_replaced(tmp_path: Path, program: Path) -> None:
-    """The new program is a new file, so running calls keep the old one."""
+    """A binary is replaced by a new file, so running calls keep the old one."""
     target = tmp_path / "weaveipam"
     target.write_bytes(program.read_bytes() + b"old")
     target.chmod(0o755)
@@ -96,7 +96,7 @@ def test_a_program_that_runs_is_replaced(tmp_path: Path, program: Path) -> None:
 
 
 def test_machines_by_their_other_names(program: Path) -> None:
-    """Both names of an architecture give the same program."""
+    """Both names of an architecture select the same binary."""
     other = {"x86_64": "AMD64", "aarch64": "arm64"}[platform.machine()]
 
     assert program == program_path(platform.machine())
@@ -104,13 +104,13 @@ def test_machines_by_their_other_names(program: Path) -> None:
 
 
 def test_a_machine_without_a_program() -> None:
-    """The error names the machine."""
+    """An architecture without a binary gives an error that names it."""
     with pytest.raises(ConfigError, match="no CNI program for sparc"):
         program_path("sparc")
 
 
 def test_an_unchanged_configuration_is_replaced(tmp_path: Path, program: Path) -> None:
-    """This happens after another call with other pools."""
+    """An unedited configuration is replaced by a later install with other pools."""
     assert program.exists()
     install(tmp_path, tmp_path)
     other = Example(Path("/run/y/cni.sock"), ["blue"])
@@ -121,7 +121,7 @@ def test_an_unchanged_configuration_is_replaced(tmp_path: Path, program: Path) -
 
 @needs_standard_plugins
 def test_another_kind_of_network_replaces_the_configuration(tmp_path: Path, program: Path) -> None:
-    """This holds in both directions, unless the file was changed by hand."""
+    """Switching the network kind in either direction replaces the configuration, unless it was edited."""
     assert program.exists()
     config = install(tmp_path, tmp_path)[-1]
     install(tmp_path, tmp_path, ROUTED)
@@ -135,7 +135,7 @@ def test_another_kind_of_network_replaces_the_configuration(tmp_path: Path, prog
 
 @needs_standard_plugins
 def test_standard_plugins_are_copied_and_removed(tmp_path: Path, program: Path) -> None:
-    """`install` copies missing ones, and `uninstall` removes only these copies."""
+    """`install` copies missing standard plugins, and `uninstall` removes only these copies."""
     assert program.exists()
     bin_dir, conf_dir = tmp_path / "bin", tmp_path / "net.d"
     bin_dir.mkdir()
@@ -157,7 +157,7 @@ def test_standard_plugins_are_copied_and_removed(tmp_path: Path, program: Path) 
 
 @needs_standard_plugins
 def test_programs_alone(tmp_path: Path, program: Path) -> None:
-    """Without a configuration, the runtime does not start pods yet."""
+    """The binaries can be installed without a configuration, so that the runtime starts no pods yet."""
     assert program.exists()
     installed = install_programs(tmp_path, NetworkKind.ROUTED)
 
@@ -166,7 +166,7 @@ def test_programs_alone(tmp_path: Path, program: Path) -> None:
 
 
 def test_installed_files_are_removed(tmp_path: Path, program: Path) -> None:
-    """A repeated call finds nothing to remove."""
+    """Uninstalling removes the installed files, and a repeated call finds nothing to remove."""
     assert program.exists()
     paths = install(tmp_path / "bin", tmp_path / "net.d", BRIDGE._replace(pools=["blue"]))
 
@@ -177,7 +177,7 @@ def test_installed_files_are_removed(tmp_path: Path, program: Path) -> None:
 
 
 def test_files_in_use_are_kept(tmp_path: Path, program: Path) -> None:
-    """A changed configuration, a program in use, and another program of that name stay."""
+    """Uninstalling keeps an edited configuration, a binary in use, and another binary of the same name."""
     assert program.exists()
     target, config = install(tmp_path, tmp_path)
     config.write_text(config.read_text().replace("cni0", "cni1"))
@@ -195,7 +195,7 @@ def test_files_in_use_are_kept(tmp_path: Path, program: Path) -> None:
 
 
 def test_runtimes_read_files_with_three_endings(tmp_path: Path) -> None:
-    """They are sorted by the bytes of their names. Directories and other files are left out."""
+    """Configuration files are sorted by the bytes of their names, without directories and other files."""
     for name in ("b.conf", "a.json", "B.conflist", "10-x.conf.bak", "0", ".conf", "é.conf", "z.CONF"):
         (tmp_path / name).touch()
     (tmp_path / "0.conf").mkdir()

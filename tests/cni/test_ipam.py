@@ -72,7 +72,7 @@ def test_wants_of_ranges(conf: Conf) -> None:
     ],
 )
 def test_requested_addresses_are_combined(conf: Conf, args: Any, expected: tuple[str, ...]) -> None:
-    """The capability is combined with `args`, or else with `IP=`, and repeated addresses count once."""
+    """Addresses of the `ips` capability are combined with `args`, or else with `IP=`. Repeats count once."""
     runtime = {"ips": ["10.0.0.2/24", "fd00::1"]}
     found = requested(conf, {"pools": ["a"]}, "10.0.0.1", runtimeConfig=runtime, args=args)
 
@@ -80,7 +80,7 @@ def test_requested_addresses_are_combined(conf: Conf, args: Any, expected: tuple
 
 
 def test_a_requested_address_is_that_of_its_range_set(conf: Conf) -> None:
-    """The other range sets give any address."""
+    """A requested address fills its own range set, and the other range sets give any address."""
     wants = requested(conf, {"ranges": RANGES}, "10.0.0.5").wants()
 
     assert (exactly("10.0.0.5"), Family.V6) == (wants[0], wants[1].family)
@@ -108,7 +108,7 @@ def test_all_families_of_the_named_pools(conf: Conf) -> None:
 
 
 def test_a_family_limits_the_requested_addresses(conf: Conf) -> None:
-    """An address of another family is refused."""
+    """With `family`, a requested address of another family is rejected."""
     with pytest.raises(CniError, match="fd00::1"):
         requested(conf, {"family": "4"}, "fd00::1").wants()
     assert (Want(Family.V4), exactly("fd00::1")) == requested(conf, {"family": "dual"}, "fd00::1").wants()
@@ -141,7 +141,7 @@ def test_a_family_limits_the_requested_addresses(conf: Conf) -> None:
     ],
 )
 def test_a_wrong_key_is_named(conf: Conf, ipam: Any, where: str) -> None:
-    """The error has code 7, and the place of the key."""
+    """An invalid key gives error 7, with the path of the key."""
     document = {**json.loads(conf()), "ipam": ipam} if ipam != {} else {}
     with pytest.raises(CniError, match=where) as caught:
         read_ipam(Network("net", "1.0.0", Block(document)), Arguments())
@@ -164,7 +164,7 @@ def test_a_wrong_key_is_named(conf: Conf, ipam: Any, where: str) -> None:
     ],
 )
 def test_wrong_requests_of_the_runtime_are_refused(conf: Conf, more: dict[str, Any]) -> None:
-    """They are checked like the configuration."""
+    """The runtime's requests are validated like the configuration."""
     with pytest.raises(CniError) as caught:
         requested(conf, {}, **more)
 
@@ -191,7 +191,7 @@ def test_routes_and_dns(conf: Conf) -> None:
 def test_dns_settings_of_the_runtime_override_the_configuration(
     conf: Conf, spell: Callable[[str], str]
 ) -> None:
-    """Containerd writes the keys of this capability with capitals."""
+    """The runtime's DNS settings override the configuration, although containerd capitalizes the keys."""
     said = {"servers": ["192.0.2.1"], "searches": ["s"], "options": ["o"]}
     told = {spell(key): value for key, value in said.items()}
     found = requested(conf, {"dns": {"nameservers": ["10.0.0.53"]}}, runtimeConfig={"dns": told, "mac": "x"})
@@ -200,7 +200,7 @@ def test_dns_settings_of_the_runtime_override_the_configuration(
 
 
 def test_empty_dns_settings_of_the_runtime_are_ignored(conf: Conf) -> None:
-    """Containerd sends empty lists for pods without their own settings."""
+    """Empty DNS settings are ignored, because containerd sends empty lists for pods without their own."""
     told: dict[str, Any] = {"Servers": None, "Searches": [], "Options": None}
     found = requested(conf, {"dns": {"nameservers": ["10.0.0.53"]}}, runtimeConfig={"dns": told})
 
@@ -208,7 +208,7 @@ def test_empty_dns_settings_of_the_runtime_are_ignored(conf: Conf) -> None:
 
 
 def test_keys_count_in_any_letter_case(conf: Conf) -> None:
-    """If there are several, the last one counts, as in Go's decoder."""
+    """Keys match in any letter case, and the last of several counts, as in Go's decoder."""
     spelled = {"POOLS": ["a"], "Gateway": "10.0.0.1", "Routes": [{"DST": "::/0", "Gw": "fd00::1"}]}
     plain = {"pools": ["a"], "gateway": "10.0.0.1", "routes": [{"dst": "::/0", "gw": "fd00::1"}]}
 
@@ -217,7 +217,7 @@ def test_keys_count_in_any_letter_case(conf: Conf) -> None:
 
 
 def test_addresses_of_the_static_plugin(conf: Conf) -> None:
-    """Only these are requested, and the result has their prefix length and gateway."""
+    """With static `addresses`, only those are requested, and keep their prefix length and gateway."""
     addresses = [{"address": "10.0.0.9/25", "gateway": "10.0.0.126"}, {"address": "fd00::9/64"}]
     found = requested(conf, {"addresses": addresses})
 
@@ -227,7 +227,7 @@ def test_addresses_of_the_static_plugin(conf: Conf) -> None:
 
 
 def test_requested_addresses_replace_static_ones(conf: Conf) -> None:
-    """The capability and `args` replace them, and `IP=` adds to them, as with the static plugin."""
+    """The capability and `args` replace static addresses, and `IP=` adds to them, as in the static plugin."""
     ipam = {"addresses": [{"address": "10.0.0.9/24"}]}
 
     assert (exactly("10.0.0.7"),) == requested(conf, ipam, runtimeConfig={"ips": ["10.0.0.7/24"]}).wants()

@@ -1,4 +1,4 @@
-"""Reading the socket and the version in the CNI program, compared with Python's JSON decoder."""
+"""The CNI binary's parser for the socket and the version, compared with Python's JSON decoder."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ FALLBACK = "1.0.0"
 
 
 def chosen(program: Path, text: str) -> tuple[str, str] | None:
-    """The socket that the program tries, and the version of its answer. None: it refuses the socket."""
+    """The socket that the binary tries, and the version of its response. None if it rejects the socket."""
     done = subprocess.run(
         [program],
         env={"CNI_COMMAND": "STATUS", "WEAVEIPAM_CNI_SOCKET": DEFAULT},
@@ -171,5 +171,5 @@ def inputs(draw: st.DrawFn) -> str:
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(inputs())
 def test_the_program_reads_json_like_python(text: str) -> None:
-    """Both find the same socket and version in any input, or none."""
+    """The binary and Python find the same socket and version in any input, or both find none."""
     assert chosen(program_path(), text) == expected(text)

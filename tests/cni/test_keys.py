@@ -1,4 +1,4 @@
-"""The keys of attachments, for code without a call."""
+"""Building the allocation key of an attachment outside a CNI call."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def test_a_key_is_the_one_that_a_deletion_releases(
     ],
 )
 def test_names_that_no_call_could_have_are_refused(names: tuple[str, str, str], why: str) -> None:
-    """The error quotes the beginning of the name."""
+    """A name that no CNI call could have is rejected with an error that quotes its beginning."""
     with pytest.raises(ValueError, match=why) as caught:
         attachment_key(*names)
 

@@ -29,7 +29,7 @@ from cni.knownkeys import IPAM, ROUTE, KnownKeys, refuse_unknown
     ],
 )
 def test_unknown_keys_about_addresses_are_refused(keys: KnownKeys, name: str, nearest: str) -> None:
-    """The error names the key, and the nearest known one."""
+    """An unknown key about addresses is rejected with an error that names it and the nearest known key."""
     with pytest.raises(CniError, match=rf"^here\.{name}: .* is {nearest}$") as caught:
         refuse_unknown(Block({name: "x"}, "here."), keys)
 
@@ -49,5 +49,5 @@ def test_unknown_keys_about_addresses_are_refused(keys: KnownKeys, name: str, ne
     ],
 )
 def test_other_keys_are_ignored(document: dict[str, Any]) -> None:
-    """These are known keys, harmless ones of other plugins, unrelated ones, and comments."""
+    """Known keys, harmless keys of other plugins, unrelated keys and comments cause no error."""
     refuse_unknown(Block(document), IPAM)

@@ -14,7 +14,7 @@ PODS = ("10.32.0.0/24", "fd00:32::/112")
 
 
 def test_routes_are_known_until_they_are_removed(tmp_path: Path) -> None:
-    """They stay while the process is not ready or does not run, and when the daemon restarts."""
+    """The last known routes stay while `routes` is unready or stopped, and across a daemon restart."""
     socket = tmp_path / "cni.sock"
 
     def known() -> tuple[str, ...]:
@@ -37,12 +37,12 @@ def test_routes_are_known_until_they_are_removed(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", ["", "7", '["pods"]', "[null]"])
 def test_a_damaged_file_is_ignored(tmp_path: Path, content: str) -> None:
-    """Pods then start as on a new node."""
+    """A damaged file is ignored, so pods start as on a new node."""
     (tmp_path / NAME).write_text(content)
     assert LastRoutes(tmp_path / "cni.sock", tmp_path).prefixes == ()
 
 
 def test_the_file_of_0_3_is_read(tmp_path: Path) -> None:
-    """It has only the prefixes."""
+    """The file of 0.3.0, which has only the prefixes, can be read."""
     (tmp_path / NAME).write_text('["10.32.0.0/24"]')
     assert LastRoutes(tmp_path / "cni.sock", tmp_path).prefixes == ("10.32.0.0/24",)

@@ -26,7 +26,11 @@ pytestmark = pytest.mark.slow
 async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
     own_api_server: ApiServer, allocator: Any, conf: Callable[..., bytes], env: Callable[..., dict[str, str]]
 ) -> None:
-    """It comes when the server is back. With the setting, the pod gets no addresses meanwhile."""
+    """
+    A pod that got the wrong pool while the API server was down gets an event when the server is back.
+
+    With `waits_for_api`, the pod gets no addresses meanwhile.
+    """
     pods = {"plain": {}, "red": {"weaveipam.io/pools": "red"}}
     spec = {"nodeName": "node-1", "containers": [{"name": "main", "image": "none"}]}
     calls = [
@@ -66,7 +70,7 @@ async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
 async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
     api_server: ApiServer, allocator: Any, conf: Callable[..., bytes], env: Callable[..., dict[str, str]]
 ) -> None:
-    """It names both addresses, and the pod starts."""
+    """A pod whose sticky name has lost its address starts, and gets an event that names both addresses."""
     spec = {"nodeName": "node-1", "containers": [{"name": "main", "image": "none"}]}
     call = Call(env("ADD", "db-0", CNI_ARGS="K8S_POD_NAMESPACE=default;K8S_POD_NAME=db-0"), conf())
 

@@ -24,7 +24,7 @@ from ring.address import Family, Range
     ],
 )
 def test_which_plugins_need_gateways(document: dict[str, Any], expected: bool) -> None:  # a table's column
-    """`ptp` always needs them, and `bridge` if it is the gateway."""
+    """`ptp` always needs a gateway, and `bridge` needs one if the bridge is the gateway."""
     assert expected is needs_gateways(Block(document))
 
 

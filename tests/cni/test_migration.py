@@ -49,7 +49,7 @@ def host(tmp_path: Path) -> Host:
 
 @pytest.mark.parametrize("off", [None, "false"])
 def test_the_label_switches_and_rolls_back(host: Host, off: str | None) -> None:
-    """The old network's file is never changed."""
+    """The label switches the conflist and rolls it back, and never changes the old network's file."""
     assert [OLD] == host.label(off)
     assert [FIRST_CONFLIST, OLD] == host.label("true")
     assert [OLD] == host.label(off)
@@ -57,7 +57,7 @@ def test_the_label_switches_and_rolls_back(host: Host, off: str | None) -> None:
 
 
 def test_only_a_switch_waits_for_the_routes(tmp_path: Path) -> None:
-    """A rollback must work while weaveipam is broken."""
+    """Only a switch waits for the routes, because a rollback must work while weaveipam is broken."""
     host = Host(tmp_path)
     assert [OLD] == host.label("true")
     (host.conf_dir / FIRST_CONFLIST).write_bytes(EXAMPLE.content())
@@ -67,7 +67,7 @@ def test_only_a_switch_waits_for_the_routes(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("content", [None, "", "[]"])
 def test_unknown_labels_change_nothing(host: Host, content: str | None) -> None:
-    """A missing or damaged file is no rollback."""
+    """A missing or damaged file of labels does not cause a rollback."""
     host.label("true")
     host.labels.unlink()
     if content is not None:
@@ -77,7 +77,7 @@ def test_unknown_labels_change_nothing(host: Host, content: str | None) -> None:
 
 
 def test_the_last_conflist_stays(host: Host) -> None:
-    """After the old network was removed, there is nothing to roll back to."""
+    """Our conflist stays after the old network was removed, because there is nothing to roll back to."""
     host.label("true")
     (host.conf_dir / OLD).unlink()
     assert [FIRST_CONFLIST] == host.label(None)
@@ -85,7 +85,7 @@ def test_the_last_conflist_stays(host: Host) -> None:
 
 @pytest.mark.parametrize("label", [None, "true"])
 def test_a_directory_without_the_old_network_is_reported(host: Host, label: str | None) -> None:
-    """The runtime then reads another directory, as on K3s."""
+    """A directory without the old network is reported, as the runtime then reads another, as on K3s."""
     host.label(label)
     assert [] == host.switch.findings()
     (host.conf_dir / OLD).unlink()
@@ -93,7 +93,11 @@ def test_a_directory_without_the_old_network_is_reported(host: Host, label: str 
 
 
 def test_an_edited_conflist_keeps_its_content(host: Host) -> None:
-    """That of an earlier install also keeps its name until the node has the label."""
+    """
+    An edited conflist keeps its content.
+
+    The conflist of an earlier install also keeps its name until the node has the label.
+    """
     (host.conf_dir / CONFLIST).write_text("edited")
     assert [OLD, CONFLIST] == host.label(None)
     assert [FIRST_CONFLIST, OLD] == host.label("true")
@@ -102,7 +106,7 @@ def test_an_edited_conflist_keeps_its_content(host: Host) -> None:
 
 
 def test_upgrades_and_the_uninstaller_find_the_renamed_conflist(host: Host, tmp_path: Path) -> None:
-    """After the migration, no second file appears."""
+    """Upgrades and the uninstaller find the renamed conflist, so no second file appears."""
     host.label("true")
     upgraded = EXAMPLE._replace(mtu=1400)
     assert host.conf_dir / FIRST_CONFLIST == install_conflist(host.conf_dir, upgraded)
@@ -111,7 +115,7 @@ def test_upgrades_and_the_uninstaller_find_the_renamed_conflist(host: Host, tmp_
 
 
 def test_a_failure_is_reported_until_it_ends(host: Host) -> None:
-    """Here a directory is in the way of the conflist."""
+    """A failure, here a directory in place of the conflist, is reported until it ends."""
     (host.conf_dir / CONFLIST).mkdir()
     assert [OLD] == host.label("true")
     assert ["cni-not-installed"] == [report.event for report in host.log.standing()]

@@ -18,7 +18,7 @@ def read(config: Any) -> tuple[NadIpam, ...]:
 
 
 def test_the_addresses_are_those_that_pods_can_get() -> None:
-    """Gateway and exclusions are left out, and the NAD's name stands in for a missing one."""
+    """A NAD's addresses omit the gateway and exclusions, and its name replaces a missing network name."""
     ipam = {"type": "whereabouts", "range": "10.0.0.0/24", "gateway": "10.0.0.1", "exclude": ["10.0.0.8/29"]}
     addresses = (parse_range("10.0.0.2-10.0.0.7"), parse_range("10.0.0.16-10.0.0.254"))
 
@@ -26,7 +26,7 @@ def test_the_addresses_are_those_that_pods_can_get() -> None:
 
 
 def test_plugins_inherit_name_and_version_of_their_list() -> None:
-    """Without the version, two addresses of one family would be rejected."""
+    """Plugins inherit their list's name and version, without which two addresses of one family would fail."""
     ranges = [{"range": "10.0.0.0/24"}, {"range": "10.0.1.0/24"}]
     plugins = [{"ipam": {"type": "weaveipam", "network": "red", "ipRanges": ranges}}, {"type": "tuning"}]
     (ipam,) = read({"cniVersion": "1.0.0", "name": "vlan7", "plugins": plugins})
@@ -35,7 +35,7 @@ def test_plugins_inherit_name_and_version_of_their_list() -> None:
 
 
 def test_an_error_is_that_of_an_add() -> None:
-    """It names the key."""
+    """An invalid NAD gives the same error as an ADD, which names the key."""
     (ipam,) = read({"ipam": {"type": "weaveipam", "range": "10.0.0.0/24", "range_strat": "10.0.0.9"}})
 
     assert "range_strat" in ipam.error
@@ -43,5 +43,5 @@ def test_an_error_is_that_of_an_add() -> None:
 
 @pytest.mark.parametrize("config", ["", "{", "\ud800", [], {"plugins": 3}, {"ipam": {"type": "dhcp"}}])
 def test_other_configurations_are_ignored(config: Any) -> None:
-    """None of them calls our plugin."""
+    """Configurations that do not call our plugin are ignored."""
     assert () == read(config)

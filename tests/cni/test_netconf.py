@@ -28,7 +28,7 @@ Conf = Callable[..., bytes]
     "previous", [None, 1, [], {"ips": 1}, {"ips": [{}]}, {"ips": [{"address": "10.0.0.1"}]}]
 )
 def test_check_needs_a_result(conf: Conf, previous: Any) -> None:
-    """A missing prevResult is error 7, and so is one that is no result."""
+    """For CHECK, a missing or invalid prevResult is error 7."""
     with pytest.raises(CniError) as caught:
         read_previous(read_network(Verb.CHECK, conf(prevResult=previous)))
 
@@ -45,7 +45,7 @@ def test_the_text_is_read_however_it_was_saved(conf: Conf) -> None:
 
 
 def test_keys_to_keep_are_sorted_and_unique(conf: Conf) -> None:
-    """GC gets the keys of this network."""
+    """The keys that GC must keep belong to this network, and are sorted and unique."""
     pairs = [("c2", "eth0"), ("c1", "eth0"), ("c2", "eth0")]
     valid = [{"containerID": container, "ifname": interface} for container, interface in pairs]
     network = read_network(Verb.GC, conf("1.1.0", **{"cni.dev/valid-attachments": valid}))

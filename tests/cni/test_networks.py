@@ -76,7 +76,7 @@ async def test_only_network_name_falls_back_to_the_default_network(node: Host) -
 
 
 async def test_a_network_that_appears_during_an_add_is_not_bypassed(node: Host) -> None:
-    """A daemon that is catching up assigns no address of the default network to such a VLAN."""
+    """A daemon that is catching up gives a VLAN with its own network no address of the default network."""
 
     async def ask(request: Request) -> Any:
         if isinstance(request, Allocate):
@@ -90,7 +90,7 @@ async def test_a_network_that_appears_during_an_add_is_not_bypassed(node: Host) 
 @pytest.mark.parametrize("verb", ["DEL", "GC"])
 @pytest.mark.parametrize("later", [{"network": "red"}, {"network": "blue"}, {}])
 async def test_later_calls_find_the_network(node: Host, verb: str, later: Any) -> None:
-    """They do so even if the configuration has changed since the ADD."""
+    """Later calls find an allocation's network, even if the configuration has changed since the ADD."""
     result = await node.call("ADD", "p", {"network": "red"})
 
     assert await node.call("CHECK", "p", later, prevResult=result) is None
@@ -99,7 +99,7 @@ async def test_later_calls_find_the_network(node: Host, verb: str, later: Any) -
 
 
 async def test_a_sticky_pod_keeps_its_address(node: Host) -> None:
-    """Its name is stored in the selected network."""
+    """A sticky pod keeps its address, because its name is stored in the selected network."""
     ipam = {"network": "red", "sticky": True}
     first = await node.call("ADD", "p", ipam)
     await node.call("DEL", "p", ipam)
@@ -109,7 +109,7 @@ async def test_a_sticky_pod_keeps_its_address(node: Host) -> None:
 
 
 async def test_a_reboot_releases_addresses_in_all_networks(node: Host) -> None:
-    """A restart of the daemon releases none."""
+    """A reboot releases the addresses in all networks, and a restart of the daemon releases none."""
     for network in ("default", "red"):
         await node.call("ADD", network, {"network": network}, Boots(node.ask, print, "first").ask)
 
@@ -143,7 +143,7 @@ async def test_leaks_are_found_in_all_networks(node: Host, tmp_path: Path) -> No
 
 @pytest.mark.parametrize("has_pod_pool", [True, False])
 async def test_a_range_without_a_pool_is_explained(node: Host, *, has_pod_pool: bool) -> None:
-    """The error names the missing addresses, and not unrelated pools or settings."""
+    """The error for a range without a pool names the missing addresses, not unrelated pools or settings."""
     if has_pod_pool:
         await node.ask(ChangePool("pods", None, parse_pool({"name": "pods", "ranges": "10.32.0.0/24"})))
     wider = await node.call("ADD", "p", {"range": "192.168.2.0/28"})
@@ -191,7 +191,11 @@ async def test_a_configuration_can_list_a_pool_for_each_rack(node: Host) -> None
 
 
 async def test_a_reboot_releases_an_imported_pod(node: Host) -> None:
-    """The import does not record the boot, so the daemon does that while it runs."""
+    """
+    A reboot releases the addresses of an imported pod.
+
+    The import does not record the boot, so the daemon does that while it runs.
+    """
     boots = Boots(node.ask, print, "first")
     await boots.begin()
     await node.call("ADD", "imported")

@@ -20,7 +20,7 @@ def add(container: str) -> Call:
 
 
 def test_a_pod_is_one_client_across_its_sandboxes() -> None:
-    """Its success with a new container ID ends the finding."""
+    """A pod counts as one client, so its success with a new container ID ends the finding."""
     now = 0.0
     tracker = RefusalTracker(lambda: now)
     for attempt in range(3):

@@ -28,7 +28,11 @@ V6 = f"{ZEROS} 00 {ZEROS} 00 fd{'0' * 30} 00000400 00000003 00000000 00000003   
 def test_the_default_route_decides(
     tmp_path: Path, route: str | None, ipv6_route: str | None, mtu: int
 ) -> None:
-    """The MTU is that of its interface less 50 bytes, or 70 with IPv6 alone. Without a route it is 1450."""
+    """
+    The pod MTU is that of the default route's interface minus 50 bytes, or 70 with IPv6 alone.
+
+    Without a default route it is 1450.
+    """
     for name, text in (("route", route), ("ipv6_route", ipv6_route)):
         if text is not None:
             (tmp_path / name).write_text(text)
@@ -40,5 +44,5 @@ def test_the_default_route_decides(
 
 
 def test_this_machine_has_an_mtu() -> None:
-    """This holds for any routes."""
+    """An MTU is found for this machine, whichever routes it has."""
     assert overlay_mtu() > 0

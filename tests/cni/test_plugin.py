@@ -58,7 +58,7 @@ async def refused(plugin: Plugin, call: Call) -> Any:
 async def test_all_commands_work_in_each_version(
     plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf, version: str
 ) -> None:
-    """They follow each other, and DEL releases all addresses."""
+    """All commands work in sequence in each version, and DEL releases all addresses."""
     extra: dict[str, Any] = {"cni.dev/valid-attachments": [{"containerID": "c1", "ifname": "eth0"}]}
     for verb in PARTS_OF[version]:
         printed = await served(plugin, make_call(verb, conf(version, **extra)))
@@ -77,7 +77,7 @@ async def test_all_commands_work_in_each_version(
 async def test_commands_that_a_version_lacks_are_refused(
     plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf, version: str, verb: str
 ) -> None:
-    """The error is an incompatible version, and the allocator gets no request."""
+    """A command that its version lacks fails as an incompatible version, without reaching the allocator."""
     if verb in PARTS_OF[version]:
         return
     error = await refused(plugin, make_call(verb, conf(version)))
@@ -98,7 +98,7 @@ async def test_other_versions_are_refused(
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.2.0", "", None])
 async def test_the_first_versions(plugin: Plugin, make_call: MakeCall, conf: Conf, version: Any) -> None:
-    """Results have one address of each family. Without cniVersion, or with an empty one, it is 0.1.0."""
+    """Early versions have one address of each family. A missing or empty cniVersion means 0.1.0."""
     printed = await served(plugin, make_call("ADD", conf(version)))
 
     assert printed == {
@@ -114,13 +114,13 @@ async def test_the_first_versions(plugin: Plugin, make_call: MakeCall, conf: Con
 async def test_input_that_is_no_object_is_refused(
     plugin: Plugin, make_call: MakeCall, stdin: bytes, verb: str
 ) -> None:
-    """This is error 6 for every command that needs a configuration."""
+    """Input that is not a JSON object is error 6 for every command that needs a configuration."""
     assert (await refused(plugin, make_call(verb, stdin)))["code"] == 6
 
 
 @pytest.mark.parametrize("stdin", [b"", b"{", b'{"cniVersion": "1.0.0"}'])
 async def test_version_needs_no_input(plugin: Plugin, make_call: MakeCall, stdin: bytes) -> None:
-    """VERSION answers in the version of the caller, or else in the newest one."""
+    """VERSION responds in the version of the caller, or else in the newest one."""
     printed = await served(plugin, make_call("VERSION", stdin))
 
     expected = "1.0.0" if b"1.0.0" in stdin else "1.1.0"
@@ -128,7 +128,7 @@ async def test_version_needs_no_input(plugin: Plugin, make_call: MakeCall, stdin
 
 
 async def test_a_repeated_add_gets_the_same(plugin: Plugin, allocator: Any, make_call: MakeCall) -> None:
-    """Each network, container and interface has an allocation of its own."""
+    """A repeated ADD gets the same result. Each network, container and interface has its own allocation."""
     first = await served(plugin, make_call("ADD"))
     again = await served(plugin, make_call("ADD"))
     others = [
@@ -144,7 +144,7 @@ async def test_a_repeated_add_gets_the_same(plugin: Plugin, allocator: Any, make
 async def test_a_repeated_deletion_succeeds(
     plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf
 ) -> None:
-    """It may have an empty CNI_NETNS and no prevResult. A deletion without an allocation succeeds too."""
+    """DEL succeeds when repeated, without CNI_NETNS or prevResult, and without an allocation."""
     result = await served(plugin, make_call("ADD"))
 
     await served(plugin, make_call("DEL", conf(prevResult=result)))
@@ -177,7 +177,7 @@ async def test_a_late_deletion_frees_nothing_of_a_new_container(
 async def test_a_deletion_needs_only_the_name(
     plugin: Plugin, allocator: Any, make_call: MakeCall, stdin: bytes
 ) -> None:
-    """DEL works with a configuration that is wrong otherwise."""
+    """DEL needs only the network name, and works with a configuration that is otherwise invalid."""
     await served(plugin, make_call("ADD"))
 
     await served(plugin, make_call("DEL", stdin, CNI_ARGS="nonsense"))
@@ -186,7 +186,7 @@ async def test_a_deletion_needs_only_the_name(
 
 @pytest.mark.parametrize("verb", ["ADD", "DEL", "CHECK", "GC", "STATUS"])
 async def test_a_network_has_a_name(plugin: Plugin, make_call: MakeCall, verb: str) -> None:
-    """A missing name is error 7, and so is one with other characters than a container id."""
+    """A missing network name is error 7, as is one with characters that a container ID cannot have."""
     for name in ("", '"name": "a/b",', '"name": "",', '"name": 1,', f'"name": "{"n" * 201}",'):
         stdin = f'{{{name} "cniVersion": "1.1.0"}}'.encode()
 
@@ -206,7 +206,7 @@ async def test_check_compares_with_the_result(plugin: Plugin, make_call: MakeCal
 
 
 async def test_check_changes_nothing(plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf) -> None:
-    """CHECK accepts the final result of a chain, which has interfaces and addresses of others."""
+    """CHECK accepts the final result of a chain, which has the interfaces and addresses of other plugins."""
     result = await served(plugin, make_call("ADD"))
     result["interfaces"] = [{"name": "eth0"}]
     result["ips"] = [{"address": "192.0.2.1/24"}, *({**ip, "interface": 0} for ip in result["ips"])]
@@ -220,7 +220,7 @@ async def test_check_changes_nothing(plugin: Plugin, allocator: Any, make_call: 
 async def test_gc_releases_addresses_that_are_not_listed(
     plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf, name: str
 ) -> None:
-    """The list can have either name. Addresses of other networks stay."""
+    """GC releases unlisted addresses, under either name of the list, and keeps those of other networks."""
     for container in ("c1", "c2", "c3"):
         await served(plugin, make_call("ADD", container=container))
     await served(plugin, make_call("ADD", conf(name="net2")))
@@ -247,7 +247,7 @@ async def test_null_is_an_empty_list_of_attachments(
 async def test_the_specified_list_wins(
     plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf
 ) -> None:
-    """If both lists are there, the one of the specification counts."""
+    """If GC gets the list under both names, the name in the specification takes precedence."""
     await served(plugin, make_call("ADD"))
     valid = [{"containerID": "c1", "ifname": "eth0"}]
     both = {"cni.dev/valid-attachments": valid, "cni.dev/attachments": []}
@@ -262,7 +262,7 @@ async def test_the_specified_list_wins(
 async def test_gc_without_a_valid_list_is_refused(
     plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf, valid: Any
 ) -> None:
-    """Without a list, or with an invalid entry, the allocator gets no request."""
+    """GC without a list, or with an invalid entry, is rejected, and the allocator gets no request."""
     error = await refused(plugin, make_call("GC", conf("1.1.0", **{"cni.dev/valid-attachments": valid})))
     absent = await refused(plugin, make_call("GC", conf("1.1.0")))
 
@@ -294,7 +294,7 @@ async def test_status_is_readiness(plugin: Plugin, allocator: Any, make_call: Ma
 async def test_every_refusal_has_a_code(
     plugin: Plugin, allocator: Any, make_call: MakeCall, reason: Reason, code: int
 ) -> None:
-    """The message is that of the refusal, and its reason determines the code."""
+    """A CNI error has the message of the refusal, whose reason determines the code."""
     allocator.responses = [Refusal(reason, "because")]
     error = await refused(plugin, make_call("ADD"))
 
@@ -302,7 +302,7 @@ async def test_every_refusal_has_a_code(
 
 
 async def test_only_try_later_may_be_repeated(plugin: Plugin, allocator: Any, make_call: MakeCall) -> None:
-    """A reply says whether the same call may succeed later."""
+    """A reply indicates whether the same call may succeed later."""
     allocator.responses = [Refusal(Reason.NOT_READY, "soon"), Refusal(Reason.EXHAUSTED, "full")]
     later, full = await plugin.answer(make_call("ADD")), await plugin.answer(make_call("ADD"))
 
@@ -321,7 +321,7 @@ async def test_dual_stack_is_all_or_nothing(
 
 
 async def test_the_pod_becomes_labels(plugin: Plugin, allocator: Any, make_call: MakeCall) -> None:
-    """The arguments of Kubernetes runtimes can be in any order."""
+    """The pod's arguments from Kubernetes runtimes become labels, in whichever order they come."""
     args = "K8S_POD_UID=u-1;IgnoreUnknown=1;K8S_POD_NAMESPACE=ns;FOO=bar;K8S_POD_NAME=web-0"
     await served(plugin, make_call("ADD", CNI_ARGS=args))
 
@@ -341,7 +341,7 @@ async def test_an_exact_address(plugin: Plugin, allocator: Any, make_call: MakeC
 async def test_an_unknown_pool_is_a_wrong_configuration(
     plugin: Plugin, make_call: MakeCall, conf: Conf
 ) -> None:
-    """The error has code 7."""
+    """An unknown pool is error 7, an invalid configuration."""
     error = await refused(plugin, make_call("ADD", conf(ipam={"type": "weaveipam", "pools": ["green"]})))
 
     assert (error["code"], "green" in error["msg"]) == (7, True)
@@ -373,7 +373,7 @@ async def test_the_allocator_gets_the_gateways(
     main: dict[str, Any],
     gateways: tuple[list[str], bool],
 ) -> None:
-    """These are the configured ones, and whether the main plugin takes the first address of a subnet."""
+    """The allocator gets the configured gateways, and whether the main plugin takes the first address."""
     named, first = gateways
     await served(plugin, make_call("ADD", conf(ipam={"type": "weaveipam", **ipam}, **main)))
 
@@ -416,7 +416,7 @@ async def test_the_key_is_scoped_by_network(
 async def test_pods_that_match_a_pattern_keep_their_addresses(
     plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf, sticky: Any, expected: bool
 ) -> None:
-    """ADD then requests sticky addresses for the namespace and name of the pod."""
+    """For a pod that matches a sticky pattern, ADD requests sticky addresses under its namespace and name."""
     ipam = {"type": "weaveipam"} if sticky is None else {"type": "weaveipam", "sticky": sticky}
     args = "IgnoreUnknown=1;K8S_POD_NAMESPACE=ns;K8S_POD_NAME=web-0"
     await served(plugin, make_call("ADD", conf("1.0.0", ipam=ipam), CNI_ARGS=args))
@@ -428,7 +428,7 @@ async def test_pods_that_match_a_pattern_keep_their_addresses(
 async def test_containers_without_a_pod_are_not_sticky(
     plugin: Plugin, allocator: Any, make_call: MakeCall, conf: Conf
 ) -> None:
-    """No later request could have their name."""
+    """A container without a pod is not sticky, because no later request could have its name."""
     await served(plugin, make_call("ADD", conf("1.0.0", ipam={"sticky": True})))
 
     assert not allocator.asked[0].sticky
@@ -456,7 +456,7 @@ async def test_a_described_pod(allocator: Any, make_call: MakeCall) -> None:
 async def test_addresses_are_tied_to_a_stateful_set(
     allocator: Any, make_call: MakeCall, *, is_stateful: bool
 ) -> None:
-    """They have the same name as with "true". Other pods of the namespace keep no addresses."""
+    """With `sticky: StatefulSet`, only StatefulSet pods keep addresses, named as with "true"."""
 
     async def find(namespace: str, name: str, uid: str) -> Found:
         pod = Pod(namespace, name, uid, {}, {}, (), False, "Pending", "", is_stateful=is_stateful)
@@ -471,7 +471,7 @@ async def test_addresses_are_tied_to_a_stateful_set(
 
 
 async def test_a_refusal_names_the_annotation(allocator: Any, make_call: MakeCall) -> None:
-    """The kubelet shows the message in the events of the pod."""
+    """A refusal names the annotation, because the kubelet shows the message in the pod's events."""
 
     async def find(namespace: str, name: str, uid: str) -> Found:
         del name, uid

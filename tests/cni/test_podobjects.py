@@ -72,9 +72,9 @@ async def cluster(
 
 async def test_a_namespace_and_the_pod_suffice(cluster: Cluster, api_server: ApiServer) -> None:
     """
-    The runtime keeps its results elsewhere.
+    Without cached results, an address is released only when both the pod and its netns are gone.
 
-    Nothing is released while the pod exists, its namespace exists, or the API server does not answer.
+    Nothing is released while the API server does not respond.
     """
     host, held = cluster.host, cluster.host.allocator.held
     keys = {await host.add(name, CNI_ARGS=await cluster.create(name)) for name in ("c1", "c2")}
@@ -103,7 +103,7 @@ async def test_a_namespace_and_the_pod_suffice(cluster: Cluster, api_server: Api
 
 
 async def test_a_pod_that_vanished_while_the_daemon_was_down(cluster: Cluster) -> None:
-    """Its addresses are released if each network namespace belongs to another container."""
+    """A pod that vanished while the daemon was down is released if every netns is another container's."""
     host, held = cluster.host, cluster.host.allocator.held
     key = await host.add("c1", CNI_ARGS=await cluster.create("c1"))
     await cluster.delete("c1")
@@ -120,7 +120,11 @@ async def test_a_pod_that_vanished_while_the_daemon_was_down(cluster: Cluster) -
 
 
 async def test_a_container_that_is_attached_again_keeps_its_addresses(cluster: Cluster) -> None:
-    """This also holds if its pod was deleted: the checks before do not count."""
+    """
+    A container that is attached again keeps its addresses even if its pod was deleted.
+
+    The checks before the new ADD do not count.
+    """
     host = cluster.host
     (host.netns / "other").unlink()
     about = await cluster.create("c1")

@@ -17,7 +17,7 @@ Until = Callable[[Callable[[], bool]], Awaitable[None]]
 
 
 async def test_calls_have_the_boot_of_this_host(allocator: Any, make_call: Callable[..., Call]) -> None:
-    """Before the first one is served, addresses of pods from earlier boots are released."""
+    """The addresses of pods from earlier boots are released before the first call is served."""
     async with contextlib.AsyncExitStack() as stack:
         plugin = plugin_of_host(stack, allocator.ask, lambda _: None)
         assert 0 == (await plugin.answer(make_call("ADD"))).status
@@ -29,7 +29,7 @@ async def test_calls_have_the_boot_of_this_host(allocator: Any, make_call: Calla
 
 
 async def test_addresses_of_earlier_boots_are_released_without_a_call(allocator: Any, until: Until) -> None:
-    """The task ends with the daemon."""
+    """A background task releases addresses of earlier boots without any call, and ends with the daemon."""
     reports: list[Report] = []
     allocator.responses.append(StorageError("the disk is full"))
     async with contextlib.AsyncExitStack() as stack:

@@ -109,7 +109,7 @@ def test_defaults() -> None:
 
 
 def test_a_gateway_in_a_range_is_not_allocated() -> None:
-    """It splits the range in two."""
+    """A gateway inside a range is not allocated, and splits the range in two."""
     ((span,),) = read_range_sets(Block({"subnet": "10.0.0.0/29", "gateway": "10.0.0.3"}, "ipam."), Block({}))
 
     assert (Range(0x0A000001, 0x0A000003), Range(0x0A000004, 0x0A000007)) == span.free
@@ -117,7 +117,7 @@ def test_a_gateway_in_a_range_is_not_allocated() -> None:
 
 
 def test_iprange_of_nerdctl_is_ignored() -> None:
-    """It repeats the bounds of the range. Without these it is refused."""
+    """The `ipRange` of nerdctl is ignored if it repeats the range's bounds, and rejected without them."""
     block = {"subnet": "10.4.1.0/24", "ipRange": "10.4.1.128/25"}
     bounds = {"rangeStart": "10.4.1.129", "rangeEnd": "10.4.1.255"}
 
@@ -129,7 +129,7 @@ def test_iprange_of_nerdctl_is_ignored() -> None:
 
 
 def test_order_of_sets() -> None:
-    """Ranges of the runtime are first, then the single range, then the list."""
+    """The runtime's ranges come first, then the single range, then the list."""
     ipam = {"subnet": "10.0.0.0/24", "ranges": [[{"subnet": "10.0.1.0/24"}]]}
     sets = read_range_sets(Block(ipam, "ipam."), Block({"ipRanges": [[{"subnet": "10.0.2.0/24"}]]}))
 
@@ -149,14 +149,14 @@ def test_order_of_sets() -> None:
     ],
 )
 def test_ranges_without_free_addresses_are_refused(ipam: dict[str, Any]) -> None:
-    """The same holds for ranges without a subnet, and for too many of them."""
+    """Ranges without free addresses or without a subnet are rejected, as are too many ranges."""
     with pytest.raises(CniError):
         read_range_sets(Block(ipam, "ipam."), Block({}))
 
 
 @pytest.mark.parametrize("ipam", REFUSED)
 def test_what_host_local_refuses_is_refused(ipam: dict[str, Any]) -> None:
-    """Invalid ranges are error 7."""
+    """Ranges that host-local rejects are error 7."""
     with pytest.raises(CniError):
         read_range_sets(Block(ipam, "ipam."), Block({}))
 
@@ -201,7 +201,7 @@ OLD: list[dict[str, Any]] = [
 async def test_old_versions_have_the_output_of_host_local(
     tmp_path: Path, env: Callable[..., dict[str, str]], ipam: dict[str, Any], version: str | None
 ) -> None:
-    """Each byte is the same, also without a version, and so are refusals."""
+    """In old versions, or without one, results and refusals are identical to those of host-local."""
     document = {"name": "net", "type": "macvlan", "ipam": {"type": "x", "dataDir": str(tmp_path), **ipam}}
     if version is not None:
         document["cniVersion"] = version
@@ -255,7 +255,7 @@ async def test_agrees_with_host_local_on_requested_addresses(
     ips: list[str],
     args: str,
 ) -> None:
-    """They are allocated or refused like in the real host-local."""
+    """Requested addresses are allocated or rejected as by the real host-local."""
     ipam = {"ranges": [[{"subnet": "10.1.2.0/24"}], [{"subnet": "fd00::/64"}]]}
     wishes = {"runtimeConfig": {"ips": ips}}
     theirs = host_local(tmp_path, ipam, env("ADD", CNI_ARGS=args), **wishes)

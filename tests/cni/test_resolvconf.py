@@ -25,7 +25,7 @@ def test_resolv_conf_is_read_as_host_local_reads_it() -> None:
 
 
 def test_the_hosts_file_counts(tmp_path: Path) -> None:
-    """The content from the CNI program replaces the file at this path for the daemon, even if it is empty."""
+    """The content that the CNI binary sends replaces the daemon's file at that path, even if it is empty."""
     path = tmp_path / "resolv.conf"
     path.write_text("nameserver 10.96.0.10\nsearch kube-system.svc.cluster.local\n")
     sent = {"WEAVEIPAM_RESOLV_CONF": "nameserver 192.0.2.1\n# \udcff"}
@@ -35,7 +35,7 @@ def test_the_hosts_file_counts(tmp_path: Path) -> None:
 
 
 def test_the_error_of_the_program_is_shown(tmp_path: Path) -> None:
-    """If the CNI program could not read the file, the error has the reason."""
+    """If the CNI binary could not read the file, the error has the reason."""
     path = tmp_path / "resolv.conf"
     path.write_text("nameserver 10.96.0.10\n")
     with pytest.raises(CniError, match=f"cannot read '{path}' on the host: Permission denied") as caught:

@@ -68,7 +68,7 @@ def test_routes_have_their_attributes_in_every_version(version: str) -> None:
 
 
 def test_the_first_versions_know_no_attributes_of_routes() -> None:
-    """Each address has the routes of its family, with destination and gateway."""
+    """In early versions, each address has the routes of its family, with only destination and gateway."""
     assert printed("0.2.0", {"routes": [ROUTE, {"dst": "::/0", "mtu": 1400}]}) == {
         "cniVersion": "0.2.0",
         "ip4": {
@@ -82,7 +82,11 @@ def test_the_first_versions_know_no_attributes_of_routes() -> None:
 
 
 def test_default_routes_need_an_address_of_their_family() -> None:
-    """For `ptp`, one configuration works with one family and with two. Routes with a gateway stay."""
+    """
+    A default route needs an address of its family, so one `ptp` configuration serves one family or two.
+
+    Routes with a gateway stay.
+    """
     routes = [{"dst": "0.0.0.0/0"}, {"dst": "::/0"}, {"dst": "fd00::/8"}, {"dst": "::/0", "gw": "fe80::1"}]
     for given, expected in ((0, [routes[0], *routes[2:]]), (1, routes[1:])):
         allocation = ALLOCATION._replace(addresses=(ALLOCATION.addresses[given],))
@@ -110,7 +114,7 @@ def test_routes_and_dns_of_pools_are_the_default() -> None:
 
 
 def test_a_range_has_prefix_length_and_gateway() -> None:
-    """They override those of the pool."""
+    """The prefix length and gateway of a range override those of the pool."""
     ranges = [[{"subnet": "10.0.0.0/8", "gateway": "10.9.9.9"}]]
 
     expected = {"address": "10.0.0.5/8", "gateway": "10.9.9.9"}
@@ -118,14 +122,14 @@ def test_a_range_has_prefix_length_and_gateway() -> None:
 
 
 def test_a_gateway_overrides_that_of_the_pool() -> None:
-    """This holds only for its family."""
+    """A configured gateway overrides the pool's gateway, but only for its own family."""
     ips = printed("1.0.0", {"gateway": "10.0.0.254"})["ips"]
 
     assert ips == [{"address": "10.0.0.5/24", "gateway": "10.0.0.254"}, {"address": "::5/128"}]
 
 
 def test_empty_dns_fields_are_left_out() -> None:
-    """The result has only the configured ones."""
+    """The result has only the DNS fields that are configured."""
     assert printed("1.0.0", {}, Attributes(("10.0.0.53",), search=("a", "b")))["dns"] == {
         "nameservers": ["10.0.0.53"],
         "search": ["a", "b"],
@@ -141,7 +145,7 @@ def test_errors_are_ascii() -> None:
 
 
 def test_runtimes_can_print_errors_as_one_sentence() -> None:
-    """They put a semicolon between what happened and what to do."""
+    """Errors read as one sentence when a runtime puts a semicolon between the message and the advice."""
     printed = json.loads(failed("1.0.0", CniError(Code.BAD_CONFIG, "No address is free.", "add a range")))
 
     assert "No address is free; add a range" == f"{printed['msg']}; {printed['details']}"

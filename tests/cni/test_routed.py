@@ -27,7 +27,7 @@ BOTH = Allocation("k", "default", (PODS, SIX), durable=False)
 
 
 def test_every_address_is_routed(tmp_path: Path) -> None:
-    """The error names the pool. Other plugins, and hosts without `weaveipam routes`, refuse nothing."""
+    """An unrouted address is rejected with its pool's name, but only for `ptp` while `routes` runs."""
     ipam = {"type": "weaveipam", "socket": str(tmp_path / "cni.sock")}
     ptp, macvlan = (
         Network("net", "1.0.0", Block({"type": kind, "ipam": ipam})) for kind in ("ptp", "macvlan")
@@ -55,7 +55,11 @@ def test_every_address_is_routed(tmp_path: Path) -> None:
 async def test_a_pod_waits_for_the_routes_of_its_new_pool(
     tmp_path: Path, make_call: Any, conf: Any, *, is_ready: bool
 ) -> None:
-    """It gets the default pool only if its own cannot be routed. A new plain pool delays no pod."""
+    """
+    A pod waits for its new pool's routes, and gets the default pool only if its own cannot be routed.
+
+    A new plain pool delays no pod.
+    """
     made, socket = Cluster(), tmp_path / "cni.sock"
     made.form(
         "a",

@@ -1,4 +1,4 @@
-"""The unix socket for the CNI program."""
+"""The Unix socket that the CNI binary connects to."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def code(host: Any, call: Call) -> int:
 
 
 def spooled(host: Any, call: Call, number: int = 1) -> None:
-    """Records a deletion as the CNI program does."""
+    """Records a deletion as the CNI binary does."""
     host.spool.mkdir(parents=True, exist_ok=True)
     (host.spool / f"{number:020}-7.del").write_bytes(encode_request(call))
 
@@ -77,7 +77,7 @@ async def test_only_the_owner_may_connect(host: Any) -> None:
 
 
 async def test_a_stale_socket_is_replaced(host: Any, make_call: MakeCall) -> None:
-    """This is a socket without a listening process."""
+    """A socket without a listening process is replaced."""
     host.socket.parent.mkdir()
     with socket.socket(socket.AF_UNIX) as stale:
         stale.bind(str(host.socket))
@@ -96,7 +96,7 @@ async def test_a_live_socket_is_left_alone(host: Any, make_call: MakeCall) -> No
 
 
 async def test_another_file_is_left_alone(host: Any) -> None:
-    """A file that is no socket is not removed."""
+    """A file that is not a socket is not removed."""
     host.socket.parent.mkdir()
     host.socket.write_text("mine")
     with pytest.raises(ConfigError, match="is not a socket"):
@@ -125,7 +125,7 @@ async def test_invalid_requests_do_no_harm(host: Any, make_call: MakeCall) -> No
 
 
 async def test_an_invalid_request_may_be_repeated(host: Any) -> None:
-    """The reply says to try again, and the request is reported."""
+    """An invalid request is reported, and its reply asks the client to try again."""
     await host.serve()
     reply = await exchange(host, HEAD.pack(b"wip1", 3, 0) + b"abc")
 
@@ -134,7 +134,7 @@ async def test_an_invalid_request_may_be_repeated(host: Any) -> None:
 
 
 async def test_a_closed_connection_cancels_its_request(host: Any, make_call: MakeCall, until: Until) -> None:
-    """This happens if the CNI program ends before the answer."""
+    """If the CNI binary exits before the response, its request is cancelled."""
     await host.serve()
     host.allocator.gate.clear()
     _, writer = await asyncio.open_unix_connection(host.socket)
@@ -147,7 +147,7 @@ async def test_a_closed_connection_cancels_its_request(host: Any, make_call: Mak
 
 
 async def test_too_many_calls_are_to_be_repeated(host: Any, make_call: MakeCall, until: Until) -> None:
-    """Further calls get AGAIN at once, until another one has ended."""
+    """Calls beyond the limit get AGAIN immediately, until another call has ended."""
     await host.serve(connections_max=2)
     host.allocator.gate.clear()
     add = encode_request(make_call("ADD"))
@@ -166,7 +166,7 @@ async def test_too_many_calls_are_to_be_repeated(host: Any, make_call: MakeCall,
 async def test_connections_without_a_request_delay_no_calls(
     host: Any, make_call: MakeCall, sent: bytes
 ) -> None:
-    """This holds for any number of them, also with half a request."""
+    """Any number of connections with no request, or half a request, delay no call."""
     await host.serve(connections_max=4)
     idle = []
     for _ in range(10):
@@ -180,7 +180,7 @@ async def test_connections_without_a_request_delay_no_calls(
 
 
 async def test_an_incomplete_request_ends_after_a_while(host: Any, make_call: MakeCall) -> None:
-    """The answer to a complete one may take longer."""
+    """An incomplete request times out, but the response to a complete one may take longer."""
     await host.serve(request_timeout_s=0.05)
     host.allocator.gate.clear()
     request = encode_request(make_call("ADD"))
@@ -193,7 +193,7 @@ async def test_an_incomplete_request_ends_after_a_while(host: Any, make_call: Ma
 
 
 async def test_a_too_large_request_is_refused(host: Any) -> None:
-    """The connection ends after the head, and the request is reported."""
+    """An oversized request is reported, and its connection is closed after the header."""
     await host.serve()
     reply = await exchange(host, HEAD.pack(b"wip1", 3, 1 << 31))
 
@@ -202,7 +202,7 @@ async def test_a_too_large_request_is_refused(host: Any) -> None:
 
 
 async def test_no_answer_in_time_is_try_later(host: Any, make_call: MakeCall) -> None:
-    """ADD gets error 11 before the CNI program gives up. DEL gets AGAIN, and is spooled."""
+    """On a timeout, ADD gets error 11 before the CNI binary gives up, and DEL gets AGAIN and is spooled."""
     await host.serve(answer_timeout_s=0.05)
     host.allocator.gate.clear()
 
@@ -212,7 +212,7 @@ async def test_no_answer_in_time_is_try_later(host: Any, make_call: MakeCall) ->
 
 
 async def test_an_exception_is_try_later(host: Any, make_call: MakeCall) -> None:
-    """It is reported, and other calls are served."""
+    """An exception is reported and becomes "try again later", and other calls are still served."""
     await host.serve()
     host.allocator.responses = [RuntimeError("a bug"), RuntimeError("a bug")]
 
@@ -254,7 +254,7 @@ async def test_every_failed_add_is_recorded(host: Any, make_call: MakeCall, caus
 
 
 async def test_a_successful_add_ends_its_refusals(host: Any, make_call: MakeCall) -> None:
-    """Other commands are not recorded."""
+    """A successful ADD ends the finding about its refusals. Other commands are not recorded."""
     now = 0.0
     host.refusals = RefusalTracker(lambda: now)
     await host.serve()
@@ -269,7 +269,7 @@ async def test_a_successful_add_ends_its_refusals(host: Any, make_call: MakeCall
 
 
 async def test_a_deletion_that_must_wait_is_spooled(host: Any, make_call: MakeCall) -> None:
-    """Other errors are returned to the runtime."""
+    """A DEL that must wait gets AGAIN, so that it is spooled. Other errors are returned to the runtime."""
     await host.serve()
     host.allocator.responses = [Refusal(Reason.NOT_READY, "soon"), Refusal(Reason.CONFLICT, "no")]
 
@@ -340,7 +340,7 @@ async def test_closing_lets_calls_finish(host: Any, make_call: MakeCall, until: 
 
 
 async def test_calls_during_the_stop_are_to_be_repeated(host: Any, make_call: MakeCall, until: Until) -> None:
-    """The CNI program then repeats them with the next daemon, and the runtime sees no error."""
+    """Calls during shutdown get AGAIN, so the binary retries with the next daemon and no error surfaces."""
     await host.serve()
     host.allocator.gate.clear()
     running = asyncio.ensure_future(exchange(host, encode_request(make_call("ADD"))))

@@ -1,4 +1,4 @@
-"""The CNI program with a daemon, without one, and with one that misbehaves."""
+"""The CNI binary with a daemon, without one, and with one that misbehaves."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ PARTS_OF = {
 
 @asynccontextmanager
 async def listening(host: Any, answer: Callable[[bytes], bytes | None]) -> Any:
-    """A daemon that answers a request with these bytes. None: it never answers."""
+    """A daemon that responds to a request with these bytes. With None, it never responds."""
     calls: list[bytes] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -63,7 +63,7 @@ async def listening(host: Any, answer: Callable[[bytes], bytes | None]) -> Any:
 
 @pytest.mark.parametrize("version", VERSIONS)
 async def test_all_commands_work_in_each_version(host: Any, conf: Conf, version: str) -> None:
-    """The program prints and exits as the plugin says."""
+    """For each command and version, the binary prints the daemon's output and exits with its status."""
     await host.serve()
     extra: dict[str, Any] = {"cni.dev/valid-attachments": [{"containerID": "c1", "ifname": "eth0"}]}
     for verb in PARTS_OF[version]:
@@ -135,7 +135,7 @@ async def test_resolv_conf_is_read_on_the_host(host: Any, conf: Conf, tmp_path: 
 async def test_a_resolv_conf_that_cannot_be_read(
     host: Any, conf: Conf, tmp_path: Path, kind: str, problem: str
 ) -> None:
-    """The daemon gets the reason, and decides whether the file is needed."""
+    """If `resolvConf` cannot be read, the daemon gets the reason, and decides whether the file is needed."""
     file = tmp_path / kind
     if kind == "directory":
         file.mkdir()
@@ -151,7 +151,7 @@ async def test_a_resolv_conf_that_cannot_be_read(
 
 
 async def run_raw(host: Any, verb: str, stdin: bytes, **more: str) -> tuple[int, bytes]:
-    """The exit status and output of the program."""
+    """The exit status and output of the binary."""
     process = await asyncio.create_subprocess_exec(
         host.program,
         env={
@@ -175,14 +175,14 @@ async def run_raw(host: Any, verb: str, stdin: bytes, **more: str) -> tuple[int,
     ("verb", "code"), [("ADD", 11), ("CHECK", 11), ("GC", 11), ("STATUS", 50), ("WHAT", 4)]
 )
 async def test_without_a_daemon(host: Any, conf: Conf, verb: str, code: int) -> None:
-    """The error is in the version of the caller, and says what to do."""
+    """Without a daemon, the error is in the version of the caller, and explains what to do."""
     status, error = await host.run(verb, conf("0.4.0"), **SHORT)
 
     assert (status, error["code"], error["cniVersion"], bool(error["details"])) == (1, code, "0.4.0", True)
 
 
 async def test_check_without_a_daemon_passes_at_once(host: Any, conf: Conf) -> None:
-    """CRI-O checks all pods when it starts, and has those replaced that fail."""
+    """CHECK passes immediately without a daemon, because CRI-O replaces pods that fail it when it starts."""
     async with asyncio.timeout(2):
         assert (await host.run("CHECK", conf("0.4.0", prevResult={"ips": []})))[0] == 0
 
@@ -196,13 +196,13 @@ async def test_versions_without_a_daemon(host: Any, conf: Conf) -> None:
 
 
 async def test_status_without_a_daemon_fails_at_once(host: Any, conf: Conf) -> None:
-    """Runtimes call STATUS every few seconds."""
+    """STATUS fails immediately without a daemon, because runtimes call it every few seconds."""
     async with asyncio.timeout(2):
         assert (await host.run("STATUS", conf("1.1.0")))[1]["code"] == 50
 
 
 async def test_deletions_without_a_daemon_are_recorded_and_carried_out(host: Any, conf: Conf) -> None:
-    """DEL succeeds, and the spool has the same bytes that the daemon would have got."""
+    """Without a daemon, DEL succeeds, and the spool has the bytes that the daemon would have received."""
     await host.serve()
     for container in ("c1", "c2", "c3"):
         await host.run("ADD", container=container)
@@ -238,7 +238,7 @@ async def test_deletions_survive_a_reboot(host: Any, conf: Conf) -> None:
 
 
 async def test_a_link_that_leads_nowhere_loses_no_deletion(host: Any, conf: Conf) -> None:
-    """If the program cannot write to the daemon's disk, it records the deletion beside the socket."""
+    """If the binary cannot write to the daemon's disk, it records the deletion beside the socket."""
     await host.serve()
     await host.run("ADD")
     await host.run("ADD", container="c2")
@@ -263,7 +263,7 @@ async def test_the_spool_is_created_if_needed(host: Any, conf: Conf, tmp_path: P
 
 
 async def test_a_deletion_that_cannot_be_recorded_fails(host: Any) -> None:
-    """If it can be written nowhere, DEL does not succeed."""
+    """DEL fails if the deletion cannot be recorded anywhere."""
     host.socket.parent.mkdir()
     host.spool.write_text("in the way")
     status, error = await host.run("DEL")
@@ -273,7 +273,7 @@ async def test_a_deletion_that_cannot_be_recorded_fails(host: Any) -> None:
 
 @pytest.mark.slow
 async def test_a_daemon_that_never_answers(host: Any) -> None:
-    """After its time, ADD is error 11, and DEL is recorded."""
+    """If the daemon never responds, ADD times out with error 11, and DEL is recorded."""
     async with listening(host, lambda _: None), asyncio.timeout(TIMEOUT_S):
         added = await host.run("ADD", **SHORT)
         deleted = await host.run("DEL", **SHORT)
@@ -295,7 +295,7 @@ async def test_a_daemon_that_never_answers(host: Any) -> None:
     ],
 )
 async def test_an_invalid_reply(host: Any, reply: bytes) -> None:
-    """An incomplete or invalid reply counts as none."""
+    """An incomplete or invalid reply counts as no reply."""
     async with listening(host, lambda _: reply) as calls:
         added = await host.run("ADD", **SHORT)
         attempts = len(calls)
@@ -360,14 +360,14 @@ async def test_the_configuration_names_the_socket(host: Any, config: str) -> Non
 
 @pytest.mark.parametrize("path", ["/" + "x" * 107, "/a\\u0000b"])
 async def test_an_invalid_path_of_a_socket(host: Any, path: str) -> None:
-    """It is error 7, and no other path is tried."""
+    """An invalid socket path is error 7, and no other path is tried."""
     status, output = await run_raw(host, "DEL", f'{{"ipam": {{"socket": "{path}"}}}}'.encode())
 
     assert (status, json.loads(output)["code"]) == (1, 7)
 
 
 async def test_the_hosts_own_namespace_is_refused(host: Any) -> None:
-    """ADD into the namespace of the program itself is error 8, unless it is allowed."""
+    """ADD into the binary's own namespace is error 8, unless it is allowed."""
     await host.serve()
     own = {"CNI_NETNS": "/proc/self/ns/net"}
 
@@ -397,7 +397,7 @@ def test_large_variables(program: Path) -> None:
 
 
 def test_without_a_command_the_program_introduces_itself(program: Path) -> None:
-    """It prints its name and the supported versions on standard error."""
+    """Without a command, the binary prints its name and the supported versions on standard error."""
     for env in ({}, {"CNI_COMMAND": ""}):
         done = subprocess.run([program], env=env, check=True, capture_output=True)
 
@@ -413,7 +413,7 @@ def test_closed_descriptors(program: Path) -> None:
 
 
 def test_a_full_output_is_no_success(program: Path) -> None:
-    """If the result cannot be written, the exit status is not 0, and no signal ends the program."""
+    """If the result cannot be written, the exit status is not 0, and no signal ends the binary."""
     reader, writer = os.pipe()
     os.close(reader)
     done = subprocess.run([program], env={"CNI_COMMAND": "VERSION"}, input=b"", stdout=writer, check=False)
@@ -448,7 +448,7 @@ INPUTS = st.lists(
 @settings(max_examples=60, deadline=None)
 @given(INPUTS)
 def test_any_input_is_survived(stdin: bytes) -> None:
-    """For any input, the program ends by itself and prints one JSON object."""
+    """For any input, the binary exits normally and prints one JSON object."""
     done = subprocess.run(
         [program_path()],
         env={"CNI_COMMAND": "STATUS", "WEAVEIPAM_CNI_SOCKET": "/nowhere/cni.sock"},
@@ -462,7 +462,7 @@ def test_any_input_is_survived(stdin: bytes) -> None:
 
 
 async def test_a_chained_plugin_returns_the_previous_result(host: Any) -> None:
-    """Without `ipam` the program needs no daemon, whatever interfaces the result has."""
+    """Without `ipam`, the binary needs no daemon, and returns the previous result with any interfaces."""
     interfaces = [{"name": "none0", "mac": "0a:00:00:00:00:01"}, {"name": "eth0", "sandbox": "/x"}]
     for named in ([], interfaces[1:], interfaces):
         result = {"cniVersion": "0.4.0", "interfaces": named}
@@ -476,7 +476,7 @@ async def test_a_chained_plugin_returns_the_previous_result(host: Any) -> None:
 
 
 async def test_a_plugin_without_ipam_is_not_the_main_one(host: Any) -> None:
-    """The error says where to put the plugin."""
+    """Used as the main plugin without `ipam`, the binary fails and explains where to put the plugin."""
     status, error = await host.run("ADD", b'{"cniVersion": "0.4.0", "name": "net", "type": "weaveipam"}')
 
     assert (1, 7, "0.4.0") == (status, error["code"], error["cniVersion"])
@@ -486,7 +486,7 @@ async def test_a_plugin_without_ipam_is_not_the_main_one(host: Any) -> None:
 @pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
 def test_skip_dad_never_changes_the_host(program: Path, tmp_path: Path) -> None:
-    """An ADD with `skipDad` into the host's own network namespace leaves the detection of duplicates on."""
+    """An ADD with `skipDad` into the host's own namespace leaves duplicate address detection on."""
     setting = "cat /proc/sys/net/ipv6/conf/default/accept_dad"
     ipam = {"type": "weaveipam", "socket": f"{tmp_path}/none.sock", "skipDad": True}
     done = subprocess.run(

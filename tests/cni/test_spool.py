@@ -32,7 +32,7 @@ def spool(tmp_path: Path, reports: list[Report]) -> Spool:
 
 
 def record(spool: Spool, number: int, call: Call) -> Path:
-    """Records a deletion as the CNI program does."""
+    """Records a deletion as the CNI binary does."""
     path = spool.directory / f"{number:020}-7.del"
     path.write_bytes(encode_request(call))
     return path
@@ -41,7 +41,7 @@ def record(spool: Spool, number: int, call: Call) -> Path:
 async def test_deletions_are_carried_out_in_order(
     spool: Spool, plugin: Plugin, allocator: Any, make_call: MakeCall
 ) -> None:
-    """Their files are removed afterwards."""
+    """Spooled deletions are carried out in order, and their files are removed afterwards."""
     for number in (3, 1, 2):
         record(spool, number, make_call("DEL", container=f"c{number}"))
 
@@ -53,7 +53,7 @@ async def test_deletions_are_carried_out_in_order(
 async def test_a_deletion_that_must_wait_stays(
     spool: Spool, plugin: Plugin, allocator: Any, make_call: MakeCall
 ) -> None:
-    """Its container is listed as unfinished, and later deletions are carried out."""
+    """A deletion that must wait stays and is listed as unfinished, while later ones are carried out."""
     first = record(spool, 1, make_call("DEL", container="c1"))
     record(spool, 2, make_call("DEL", container="c2"))
     allocator.responses = [Refusal(Reason.NOT_READY, "soon")]
@@ -67,7 +67,7 @@ async def test_a_deletion_that_must_wait_stays(
 async def test_an_exception_loses_no_deletion(
     spool: Spool, plugin: Plugin, allocator: Any, make_call: MakeCall, reports: list[Report]
 ) -> None:
-    """The deletion stays, the others are carried out, and the exception is reported."""
+    """A deletion that raises an exception stays and is reported, and the others are carried out."""
     record(spool, 1, make_call("DEL"))
     record(spool, 2, make_call("DEL", container="c2"))
     allocator.responses = [RuntimeError("a bug")]
@@ -81,7 +81,7 @@ async def test_an_exception_loses_no_deletion(
 async def test_invalid_files_are_set_aside(
     spool: Spool, plugin: Plugin, make_call: MakeCall, reports: list[Report], kind: str
 ) -> None:
-    """They get another name, are reported once, and block nothing."""
+    """Invalid files are renamed, are reported once, and block nothing."""
     path = record(spool, 1, make_call("DEL"))
     whole = path.read_bytes()
     content = {"empty": b"", "noise": b"\xff" * 40, "cut": whole[:-1], "longer": whole + b"x"}

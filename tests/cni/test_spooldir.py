@@ -11,7 +11,7 @@ from cni.spool import fallback_of, keep_on_disk
 
 @pytest.fixture
 def entrance(tmp_path: Path) -> Path:
-    """The path at which the program looks."""
+    """The path at which the CNI binary looks for the spool."""
     (tmp_path / "run").mkdir()
     return tmp_path / "run" / "spool"
 
@@ -28,7 +28,7 @@ def contents(directory: Path) -> dict[str, bytes]:
 
 
 def test_a_link_leads_to_the_disk(entrance: Path, disk: Path) -> None:
-    """Only the owner can use the directory, and a second call changes nothing."""
+    """The link leads to a directory on disk that only the owner can use. A second call changes nothing."""
     for _ in range(2):
         assert keep_on_disk(entrance, disk)
         assert entrance.readlink() == disk
@@ -36,7 +36,7 @@ def test_a_link_leads_to_the_disk(entrance: Path, disk: Path) -> None:
 
 
 def test_earlier_deletions_are_moved_to_the_disk(entrance: Path, disk: Path) -> None:
-    """The directories that the program created are removed."""
+    """Earlier deletions are moved to the disk, and the directories that the binary created are removed."""
     for directory, name in ((entrance, "1-1.del"), (fallback_of(entrance), "2-1.del")):
         directory.mkdir()
         (directory / name).write_bytes(name.encode())
@@ -69,7 +69,7 @@ def test_another_data_directory_takes_over(entrance: Path, disk: Path, tmp_path:
 
 
 def test_a_link_to_nowhere_is_replaced(entrance: Path, disk: Path, tmp_path: Path) -> None:
-    """This happens after the data directory was deleted."""
+    """A dangling link, which a deleted data directory leaves, is replaced."""
     entrance.symlink_to(tmp_path / "gone")
 
     assert keep_on_disk(entrance, disk)
@@ -84,7 +84,7 @@ def test_one_directory_for_both(entrance: Path) -> None:
 
 
 def test_a_full_disk_is_no_failure(entrance: Path, tmp_path: Path) -> None:
-    """Deletions stay where the program has written them until there is room."""
+    """On a full disk, deletions stay where the binary wrote them until there is room."""
     entrance.mkdir()
     (entrance / "1-1.del").write_bytes(b"x")
     (tmp_path / "data").write_text("no directory")
@@ -94,7 +94,7 @@ def test_a_full_disk_is_no_failure(entrance: Path, tmp_path: Path) -> None:
 
 
 def test_another_file_at_the_path_is_an_error(entrance: Path, disk: Path) -> None:
-    """The error has its path."""
+    """Another file in place of the link gives an error with its path."""
     entrance.touch()
     with pytest.raises(FileExistsError, match=str(entrance)):
         keep_on_disk(entrance, disk)

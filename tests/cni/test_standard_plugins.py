@@ -36,7 +36,7 @@ def copy(target: Path, *sources: Path) -> list[Path]:
 
 
 def test_missing_plugins_are_copied(source: Path, target: Path) -> None:
-    """All users can execute them. A plugin that exists already stays, and is not recorded."""
+    """Missing plugins are copied, executable for all users. An existing plugin stays, and is not recorded."""
     (target / "ptp").write_text("mine")
 
     assert copy(target, source.with_name("none"), source) == [target / "loopback"]
@@ -46,7 +46,7 @@ def test_missing_plugins_are_copied(source: Path, target: Path) -> None:
 
 
 def test_copies_are_renewed(source: Path, target: Path) -> None:
-    """A copy that was replaced by hand stays, and so does one without a source."""
+    """Copies are updated, unless they were replaced by hand or have no source."""
     copy(target, source)
     (target / "ptp").write_text("mine")
     for name in NAMES:
@@ -58,7 +58,7 @@ def test_copies_are_renewed(source: Path, target: Path) -> None:
 
 
 def test_missing_plugins_are_named(source: Path, target: Path) -> None:
-    """The error has their names, the directories and the package."""
+    """The error for missing plugins has their names, the searched directories and the package."""
     (source / "ptp").unlink()
     with pytest.raises(ConfigError, match=rf"ptp are missing in {target}, {source}. .*containernetworking"):
         find_plugins(target, NAMES, [source])

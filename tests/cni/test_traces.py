@@ -37,7 +37,7 @@ print(sorted(found.namespaces.items()), sorted(found.others))'
     ],
 )
 def test_the_namespace_of_a_cached_result(tmp_path: Path, more: dict[str, Any], expected: str) -> None:
-    """The library of containerd 1 stores it only as a part of the plugin's result."""
+    """The namespace is also read from the plugin's result, the only place where containerd 1 stores it."""
     about = {"kind": "cniCacheV1", "containerId": "c1", "ifName": "eth0", "networkName": "net"}
     (tmp_path / "net-c1-eth0").write_text(json.dumps({**about, **more}))
 

@@ -26,7 +26,11 @@ def host(tmp_path: Path, allocator: Any, make_call: MakeCall) -> Host:
 
 
 async def test_addresses_of_a_vanished_pod_are_released(host: Host) -> None:
-    """This happens in the second check without both files, with a report. Other pods keep theirs."""
+    """
+    A pod without its netns and cached result is released and reported at the second check.
+
+    Other pods keep their addresses.
+    """
     gone, stays = await host.add("c1"), await host.add("c2")
     await host.check()
     host.lose("c1")
@@ -44,7 +48,7 @@ async def test_addresses_of_a_vanished_pod_are_released(host: Host) -> None:
 
 
 async def test_a_daemon_that_started_later_knows_the_namespace_from_the_cache(host: Host) -> None:
-    """Without the path in the cached result, nothing is released."""
+    """A restarted daemon reads a pod's netns path from the cached result, and releases nothing without it."""
     told, untold = await host.add("c1"), await host.add("c2", notes_netns=False)
     host.restart()
     await host.check()
@@ -57,7 +61,11 @@ async def test_a_daemon_that_started_later_knows_the_namespace_from_the_cache(ho
 
 
 async def test_pods_that_vanished_while_the_daemon_was_down_are_reported(host: Host) -> None:
-    """They keep their addresses, as there is too little evidence. The report ends when they are released."""
+    """
+    Pods that vanished while the daemon was down keep their addresses, and are reported until released.
+
+    There is too little evidence to release them automatically.
+    """
     gone, _ = await host.add("c1"), await host.add("c2")
     host.lose("c1")
     host.restart()
@@ -73,7 +81,11 @@ async def test_pods_that_vanished_while_the_daemon_was_down_are_reported(host: H
 
 
 async def test_imported_containers_are_not_reported(host: Host) -> None:
-    """Only their old network has cached a result. They are reported when their namespace is gone."""
+    """
+    Imported containers are reported only when their network namespace is gone.
+
+    Only their old network has cached a result.
+    """
     (host.netns / "other").unlink()
     key = await host.import_container("c1")
     await host.add("c2")
@@ -97,7 +109,7 @@ async def test_one_of_the_two_is_enough_to_stay(host: Host, left: str) -> None:
 
 
 async def test_files_that_were_never_seen_do_not_count(host: Host) -> None:
-    """A daemon in a container may see neither directory, or only one."""
+    """Files that the daemon never saw are no evidence, as a container may lack one or both directories."""
     for container, unseen in (("c1", host.netns), ("c2", host.results)):
         await host.add(container)
         next(unseen.glob(f"*{container}*")).unlink()
@@ -111,7 +123,7 @@ async def test_files_that_were_never_seen_do_not_count(host: Host) -> None:
 
 @pytest.mark.parametrize("unseen", ["netns", "results"])
 async def test_containers_that_cannot_be_watched_are_forgotten(host: Host, unseen: str) -> None:
-    """A daemon that does not see the host's files serves containers for years."""
+    """Containers whose files the daemon cannot see are forgotten, because it may serve them for years."""
     for number in range(5):
         await host.add(f"c{number}")
         (host.results / f"net-c{number}-eth0").unlink()
@@ -134,7 +146,7 @@ def spoil(directory: Path, how: str) -> None:
 @pytest.mark.parametrize("what", ["netns", "results"])
 @pytest.mark.parametrize("how", ["emptied", "away", "a file"])
 async def test_a_useless_directory_releases_nothing(host: Host, what: str, how: str) -> None:
-    """This holds for an emptied, missing or unreadable directory."""
+    """An emptied, missing or unreadable directory causes no release."""
     key = await host.add("c1")
     await host.check()
     host.lose("c1")
@@ -160,7 +172,7 @@ async def test_evidence_must_last_from_one_check_to_the_next(host: Host) -> None
 
 
 async def test_a_container_that_is_attached_again_keeps_its_addresses(host: Host) -> None:
-    """This holds for an ADD between two checks, and during the second one."""
+    """A container that gets an ADD between two checks, or during the second, keeps its addresses."""
     key = await host.add("c1")
     await host.check()
     host.lose("c1")
@@ -180,7 +192,7 @@ async def test_a_container_that_is_attached_again_keeps_its_addresses(host: Host
 
 
 async def test_a_normal_deletion_is_not_reported(host: Host) -> None:
-    """The pod has no addresses any more when it is missed."""
+    """A pod that ends with a DEL is not reported, because it has no addresses when it is missed."""
     await host.add("c1")
     await host.check()
     await host.plugin.answer(host.make_call("DEL", container="c1"))
@@ -191,7 +203,7 @@ async def test_a_normal_deletion_is_not_reported(host: Host) -> None:
 
 
 async def test_a_daemon_that_is_not_ready_is_asked_again(host: Host) -> None:
-    """A later check releases the addresses."""
+    """If the daemon is not ready, a later check releases the addresses."""
     key = await host.add("c1")
     await host.check()
     host.lose("c1")
@@ -204,7 +216,7 @@ async def test_a_daemon_that_is_not_ready_is_asked_again(host: Host) -> None:
 
 
 async def test_durable_allocations_stay(host: Host) -> None:
-    """A durable allocation with the key of an attachment is no pod's."""
+    """A durable allocation stays even if it has the key of an attachment, because it belongs to no pod."""
     key = await host.add("c1")
     host.allocator.held[key] = host.allocator.held[key]._replace(durable=True)
     await host.check()
@@ -215,7 +227,7 @@ async def test_durable_allocations_stay(host: Host) -> None:
 
 
 async def test_other_files_in_the_results_are_ignored(host: Host) -> None:
-    """The check goes on with any files in the directory."""
+    """The check continues whatever other files are in the results directory."""
     key = await host.add("c1")
     for name, content in (("a", "{"), ("b", "[]"), ("c", '{"kind": "cniCacheV1"}'), ("d", "null")):
         (host.results / name).write_text(content)

@@ -1,4 +1,4 @@
-"""Recognising pods of virtual machines."""
+"""Recognizing the pods of virtual machines."""
 
 from __future__ import annotations
 
@@ -25,5 +25,5 @@ LONG = "m" * 42
     ],
 )
 def test_pods_of_a_machine_have_one_pattern(pod: str, expected: str) -> None:
-    """It has the namespace, and the name without its random part."""
+    """A virtual machine's pods share one pattern: the namespace, and the name without its random part."""
     assert expected == machine_of(pod)

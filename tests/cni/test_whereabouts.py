@@ -60,7 +60,7 @@ def test_free_addresses(ipam: dict[str, Any], expected: list[list[str]]) -> None
 
 
 def test_a_gateway_belongs_to_its_family() -> None:
-    """Without a configured one, there is none."""
+    """A gateway applies only to its own family, and a family without a configured gateway has none."""
     ipam = {"ipRanges": [{"range": "10.2.0.0/24"}, {"range": "fd00::/64"}], "gateway": "fd00::f:1"}
     (v4,), (v6,) = read_whereabouts(Block(ipam, "ipam."))
 
@@ -86,7 +86,7 @@ def test_a_gateway_belongs_to_its_family() -> None:
     ],
 )
 def test_invalid_ranges_are_refused(ipam: dict[str, Any], where: str) -> None:
-    """The error has code 7 and the place."""
+    """An invalid range gives error 7, with the path of the key."""
     with pytest.raises(CniError, match=where) as caught:
         read_whereabouts(Block(ipam, "ipam."))
 

@@ -31,24 +31,24 @@ class Calls:
         self.driver = driver
 
     def send(self, method: str, **fields: object) -> Any:
-        """The answer. Without fields, the body is empty."""
+        """Sends a call, and returns the response. Without fields, the body is empty."""
         return http_request(self.driver.socket, "POST", f"/IpamDriver.{method}", fields or None, PATIENCE_S)
 
     def pool(self, pool: str = "lan", **fields: object) -> Any:
-        """The answer to `RequestPool`."""
+        """The response to `RequestPool`."""
         return self.send("RequestPool", AddressSpace="weaveipam", Options={"pool": pool}, **fields)
 
     def address(self, pool: Any, address: str = "", options: dict[str, str] | None = None) -> str:
-        """The address or the error in the answer to `RequestAddress`."""
+        """The address or the error in the response to `RequestAddress`."""
         answer = self.send("RequestAddress", PoolID=pool["PoolID"], Address=address, Options=options)
         return str(answer.get("Address") or answer["Error"])
 
     def container(self, pool: Any, address: str = "") -> str:
-        """As `address`, for a container."""
+        """The address or the error that a container gets from `RequestAddress`."""
         return self.address(pool, address, {MAC_OPTION: MAC})
 
     def named(self, pool: Any, name: str, address: str = "") -> str:
-        """As `container`, but as Docker 29 asks, and without the prefix length."""
+        """A container's address without the prefix length, requested by name as Docker 29 does."""
         options = {"com.docker.network.endpoint.name": name}
         return self.address(pool, address, options).partition("/")[0]
 
@@ -97,7 +97,7 @@ def test_a_network_gets_the_subnet_and_gateway_of_its_pool(calls: Calls) -> None
 
 
 def test_a_container_gets_its_last_address_again(calls: Calls) -> None:
-    """This holds for each subnet and after a reboot, unless another container has had the address since."""
+    """A container regains its last address in each subnet, even after a reboot, unless another has had it."""
     pools = [calls.pool(), calls.pool(V6=True), calls.pool("four")]
     before = [calls.named(pool, "web") for pool in pools]
     assert " web " in forks.run("lookup", before[0], "--socket", calls.daemon.socket).stdout
@@ -117,7 +117,11 @@ def test_a_container_gets_its_last_address_again(calls: Calls) -> None:
 
 
 def test_a_container_without_a_name_gets_the_lowest_released_address(calls: Calls) -> None:
-    """A static IP is not reused this way, nor an address that another key has had since."""
+    """
+    A container without a name gets the lowest released address.
+
+    A static IP is not reused this way, nor is an address that another key has had since.
+    """
     pool = calls.pool()
     assert not calls.send("GetCapabilities")["RequiresMACAddress"]
     assert calls.address(pool, "10.7.0.2") == "10.7.0.2/28"
@@ -131,7 +135,11 @@ def test_a_container_without_a_name_gets_the_lowest_released_address(calls: Call
 
 
 def test_addresses_of_stopped_containers_are_given_out_last(calls: Calls) -> None:
-    """The order of their release survives the cooldown and a restart of the daemon."""
+    """
+    The addresses of stopped containers are reused last, in the order of their release.
+
+    That order survives the cooldown and a restart of the daemon.
+    """
     calls.daemon.ask("POST", "/v1/pools", {"name": "quick", "ranges": ["10.6.0.0/29"], "cooldown": 1})
     pool = calls.pool("quick")
     for number in (4, 2):
@@ -146,7 +154,7 @@ def test_addresses_of_stopped_containers_are_given_out_last(calls: Calls) -> Non
 
 
 def test_containers_get_exactly_what_the_options_leave(calls: Calls) -> None:
-    """The range limits them, and the gateway and auxiliary addresses stay out after `network rm` too."""
+    """Containers stay in the range, and avoid the gateway and auxiliary addresses even after `network rm`."""
     calls.driver.close()
     calls.driver.command.append("--require-mac")  # otherwise only dockerd knows which address is auxiliary
     calls.driver.start()
@@ -167,7 +175,7 @@ def test_containers_get_exactly_what_the_options_leave(calls: Calls) -> None:
 
 
 def test_a_release_frees_only_addresses_of_containers(calls: Calls) -> None:
-    """Keys of other clients stay, and an address in no pool does not hold up later calls."""
+    """A release leaves other clients' keys alone, and an address in no pool does not block later calls."""
     pool = calls.pool()
     calls.daemon.ask("POST", "/v1/allocations", {"key": "docker/mine", "address": "10.7.0.3"})
     calls.container(pool, "10.7.0.4")
@@ -179,7 +187,7 @@ def test_a_release_frees_only_addresses_of_containers(calls: Calls) -> None:
 
 
 def test_a_release_waits_for_the_daemon(calls: Calls) -> None:
-    """It is done before the next request, and a new driver still understands the pool id."""
+    """A release that waits for the daemon precedes the next request. A new driver understands the pool ID."""
     pool = calls.pool()
     calls.container(pool, "10.7.0.4")
     before = calls.keys()
@@ -214,7 +222,7 @@ def test_refusals_say_what_to_do(calls: Calls) -> None:
 
 
 def test_dockerd_cannot_ask_for_a_subnet_for_ever(calls: Calls) -> None:
-    """If it uses none of the answers, it gets an error. Networks that use their subnet have no limit."""
+    """Dockerd gets an error if it keeps requesting subnets without using them. Used ones have no limit."""
     for _ in range(OFFERS_MAX + 1):
         calls.address(calls.pool(), "", {TYPE_OPTION: GATEWAY_TYPE})
     offers = [calls.pool() for _ in range(OFFERS_MAX + 1)]
@@ -225,7 +233,7 @@ def test_dockerd_cannot_ask_for_a_subnet_for_ever(calls: Calls) -> None:
 
 
 def test_the_socket_is_for_one_driver_and_its_user(calls: Calls) -> None:
-    """A second driver does not take the socket."""
+    """The socket belongs to one driver and its user, and a second driver cannot take it."""
     second = forks.run(*calls.driver.command[3:])
 
     assert (second.returncode, "another program listens there" in second.stderr) == (1, True)
@@ -233,7 +241,11 @@ def test_the_socket_is_for_one_driver_and_its_user(calls: Calls) -> None:
 
 
 def test_nothing_connects_to_a_stopped_dockerd(calls: Calls) -> None:
-    """Neither a round nor a release does, because systemd would start it. Nothing is collected either."""
+    """
+    Neither a check nor a release connects to a stopped dockerd, because systemd would start it.
+
+    No address is collected either.
+    """
     pool = calls.pool()
     with socket.socket(socket.AF_UNIX) as activation:
         activation.bind(os.fspath(calls.daemon.plan.directory / "docker.sock"))

@@ -1,4 +1,4 @@
-"""The connection to dockerd. tests/e2e/test_docker.py has the answers of a real one."""
+"""The connection to dockerd. tests/e2e/test_docker.py tests the responses of a real dockerd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which clients may call at the port without TLS, beside a real daemon."""
+"""Which clients may use the port without TLS, tested with a real daemon."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ OUTSIDE = {"namespace": "tenant", "pod": "web"}, {"namespace": "nephio", "servic
 
 @pytest.mark.slow
 async def test_only_pods_of_the_namespace_may_call() -> None:
-    """The address of the client, here the loopback, must be allocated to such a pod."""
+    """The client's address, here the loopback, must be allocated to a pod of the allowed namespace."""
     port = Endpoint("127.0.0.1", free_port())
 
     async def answer() -> str:
@@ -50,5 +50,5 @@ async def test_only_pods_of_the_namespace_may_call() -> None:
     ],
 )
 def test_the_address_of_a_peer(peer: str, address: str) -> None:
-    """Both families are read, with and without escapes."""
+    """Peer addresses of both families are parsed, with and without escapes."""
     assert address_of(peer) == address

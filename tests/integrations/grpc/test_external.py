@@ -1,4 +1,4 @@
-"""The client of other managers, against a real gRPC server that answers what the test tells it."""
+"""The client for external IPAMs, against a real gRPC server whose responses the test sets."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ METHODS = schemas.purelb().methods
 
 
 class Scripted:
-    """A server with one answer for all calls."""
+    """A server with one response for all calls."""
 
     def __init__(self, socket: str) -> None:
         self.socket = socket
@@ -29,7 +29,7 @@ class Scripted:
         self.requests: list[bytes] = []
 
     def gives(self, *addresses: str) -> None:
-        """Answers with these texts from now on."""
+        """Responds with these texts from now on."""
         self.response = METHODS["Allocate"].response(ips=[{"ip": ip} for ip in addresses]).SerializeToString()
 
     async def start(self) -> None:
@@ -87,7 +87,7 @@ async def test_requests_have_the_numbers_of_purelb(scripted: Scripted, manager: 
 
 
 async def test_usage_is_read(scripted: Scripted, manager: ExternalManager) -> None:
-    """Sizes count only if the server says that it knows them."""
+    """Usage sizes count only if the server marks them as known."""
     scripted.response = b"\x08\x01\x10\x02\x18\x03\x20\x04\x28\x01\x32\x01r"
     used, sizes = {Family.V4: 1, Family.V6: 2}, {Family.V4: 3, Family.V6: 4}
     assert await manager.usage() == Usage(used=used, sizes=sizes, ranges=("r",))
@@ -116,7 +116,7 @@ async def test_only_wanted_addresses_are_returned(scripted: Scripted, manager: E
 async def test_wrong_answers_are_refused(
     scripted: Scripted, manager: ExternalManager, wanted: Wanted, given: list[str], words: str
 ) -> None:
-    """A Service never gets something else than it has asked for."""
+    """A response that differs from what the Service requested is rejected."""
     scripted.gives(*given)
 
     with pytest.raises(ManagerError, match=words):
@@ -136,7 +136,7 @@ async def test_wrong_answers_are_refused(
 async def test_codes_become_errors(
     scripted: Scripted, manager: ExternalManager, code: grpc.StatusCode, kind: type[ManagerError]
 ) -> None:
-    """The error says whether to wait, and has the server's sentence."""
+    """A status code becomes an error that indicates whether to wait, and has the server's message."""
     scripted.response = code
 
     with pytest.raises(ManagerError, match="its own words") as raised:
@@ -145,7 +145,7 @@ async def test_codes_become_errors(
 
 
 async def test_undecodable_answer_is_an_error(scripted: Scripted, manager: ExternalManager) -> None:
-    """Bytes that are no message count as a failure of the server."""
+    """An undecodable response counts as a failure of the server."""
     scripted.response = b"\xff"
 
     with pytest.raises(AbsentError):
@@ -164,7 +164,7 @@ async def test_calls_have_a_deadline(scripted: Scripted) -> None:
 
 @pytest.mark.slow
 async def test_server_restarts(scripted: Scripted, manager: ExternalManager) -> None:
-    """The same client says that the server is away, and works again when it is back."""
+    """A client reports that its server is down, and works again when the server is back."""
     scripted.gives("10.0.0.1", "fd00::1")
     before = await manager.allocate(DUAL)
     await scripted.server.stop(None)

@@ -1,4 +1,4 @@
-"""Our own service, over real gRPC, beside the daemons of a real cluster."""
+"""weaveipam's own gRPC service, with the daemons of a real cluster."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def cluster() -> Iterator[Cluster]:
 
 @pytest.fixture
 async def ipam(cluster: Cluster) -> AsyncIterator[Caller]:
-    """A client of a server beside a."""
+    """A client of a server that uses daemon a."""
     async with serving(cluster.daemons["a"]) as caller:
         yield caller
 
@@ -85,7 +85,7 @@ async def events(watch: Any, count: int) -> list[tuple[str, str]]:
 @pytest.mark.essential("grpc")
 @pytest.mark.parametrize("key", ["vm/ü 100%?#", "..", "a//b/"])
 async def test_allocate_look_up_release(ipam: Caller, key: str) -> None:
-    """Any key gets the same answer twice, can be found, and can be released twice."""
+    """Any key gets the same response twice, can be found, and can be released twice."""
     wanted = {"key": key, "pool": "vms", "family": "FAMILY_DUAL", "labels": {"x": "y"}, "ttl": 600}
     given = await ipam("Allocate", **wanted)
     assert (await ipam("Allocate", **wanted)).addresses == given.addresses
@@ -99,7 +99,7 @@ async def test_allocate_look_up_release(ipam: Caller, key: str) -> None:
 
 
 def test_the_request_has_every_field_of_http() -> None:
-    """The schema follows the description of HTTP."""
+    """The gRPC request has every field of the HTTP request."""
     fields = schemas.ipam().methods["Allocate"].request.DESCRIPTOR.fields_by_name
 
     assert set(ALLOCATION.form) == set(fields)
@@ -120,7 +120,7 @@ def test_the_request_has_every_field_of_http() -> None:
 async def test_refusals_are_those_of_http(
     cluster: Cluster, ipam: Caller, body: dict[str, Any], code: str
 ) -> None:
-    """The type and the sentence are the same."""
+    """A gRPC refusal has the same type and message as the HTTP refusal."""
     with pytest.raises(HttpError) as raised:
         cluster.daemons["a"].ask("POST", "/v1/allocations", body)
     problem = raised.value.problem
@@ -158,7 +158,7 @@ async def test_the_whole_cluster(cluster: Cluster, ipam: Caller) -> None:
 
 
 async def test_watchers_miss_nothing(ipam: Caller) -> None:
-    """Watches that begin during many changes agree with them, and see even the shortest allocation."""
+    """Watches that begin amid many changes stay consistent, and see even the shortest allocation."""
     labels = {"t": "watch"}
 
     async def allocate() -> None:
@@ -182,7 +182,7 @@ async def test_watchers_miss_nothing(ipam: Caller) -> None:
 
 
 async def test_a_slow_watcher_is_ended_alone(cluster: Cluster, ipam: Caller) -> None:
-    """Its events are dropped, and it is told so."""
+    """A slow watcher is told that its events were dropped, and only its watch ends."""
     async with aclosing(requests.InternalClient(str(cluster.daemons["a"].socket))) as daemon:
         watchers, selection = Watchers(daemon, behind_max=2), Selection(labels={"t": "slow"})
         async with aclosing(watchers.watch(selection)) as slow, aclosing(watchers.watch(selection)) as quick:
@@ -239,7 +239,7 @@ async def test_health_and_watches_follow_the_daemon(lonely: Daemon) -> None:
 
 @pytest.mark.nightly
 async def test_a_list_names_silent_members() -> None:
-    """The last page says that the list is incomplete."""
+    """While a member is unreachable, the last page marks the list as incomplete."""
     with tempfile.TemporaryDirectory() as directory, Relay(["a", "b"]) as relay:
         plans = plan_cluster(["a", "b"], relay, Path(directory), ("pods=10.32.0.0/24",))
         with Cluster(plans, Path("no-cni-program")) as started:
@@ -253,7 +253,7 @@ async def test_a_list_names_silent_members() -> None:
 
 @pytest.mark.parametrize("version", ["v1", "v1alpha"])
 async def test_reflection(ipam: Caller, version: str) -> None:
-    """It lists the services, and describes a method with its comments."""
+    """Reflection lists the services, and describes a method with its comments."""
     service = schemas.load("reflection.proto", "grpc.reflection.v1.ServerReflection")
     method = service.methods["ServerReflectionInfo"]
     path = method.path.replace("v1", version)

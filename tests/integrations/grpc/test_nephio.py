@@ -95,7 +95,7 @@ def after(seconds: float) -> str:
 
 
 async def test_claim_refresh_get_delete(client: Client) -> None:
-    """The status is a whole IPClaim, and the response can be sent again as a refresh."""
+    """A response's status is a whole IPClaim, and the response can be sent again as a refresh."""
     given = await client.claim("Claim", "web", DYNAMIC, expiry=after(3600))
     claim = json.loads(given.status)
     assert (given.statusCode, claim["metadata"]["name"], claim["status"]["gateway"]) == (0, "web", "10.0.1.1")
@@ -109,7 +109,7 @@ async def test_claim_refresh_get_delete(client: Client) -> None:
 
 
 async def test_refusals(client: Client) -> None:
-    """They have codes and types, and the open port has no other service."""
+    """Refusals have status codes and types, and the port without TLS offers no other service."""
     header = {"gvk": GROUP | {"kind": "IPClaim"}}
     vlan = {"gvk": {"group": "vlan.resource.nephio.org", "version": "v1alpha1"}}
     assert (await refusal(client.claim("Claim", "twice", NETWORK)))[0] == "FAILED_PRECONDITION"
@@ -121,7 +121,7 @@ async def test_refusals(client: Client) -> None:
 
 
 async def test_owners_hear_of_a_deleted_prefix(client: Client) -> None:
-    """The watch names the lost claim, and not one that its owner has deleted."""
+    """When a prefix is deleted, the watch reports the lost claim, but not one that its owner has deleted."""
     watch = client.watch()
     await client.claim("Claim", "deleted", DYNAMIC)
     await client.claim("DeleteClaim", "deleted", DYNAMIC)

@@ -34,12 +34,12 @@ ROUTING_TABLE = {LINKS: "network", LINKS6: "network", POOLS: "pool", LOOPBACKS: 
 
 
 def nephio(labels: dict[str, str]) -> dict[str, str]:
-    """Labels below `nephio.org/`."""
+    """Labels with the prefix `nephio.org/`."""
     return {f"nephio.org/{key}": value for key, value in labels.items()}
 
 
 def dashed(cidr: str) -> str:
-    """A prefix in a name."""
+    """A prefix in the form that object names use."""
     return cidr.replace("/", "-").replace(":", "-")
 
 
@@ -53,7 +53,7 @@ def owner_labels(name: str, kind: str) -> dict[str, str]:
 
 
 class Nephio:
-    """The controllers, for one routing table. Like them, it never sends a status."""
+    """Simulates Nephio's controllers for one routing table. Like them, it never sends a status."""
 
     def __init__(self, caller: Caller) -> None:
         self.call = replace(caller, service=schemas.nephio())
@@ -80,7 +80,7 @@ class Nephio:
         return f"{dashed(cidr)}-{self.table}-aggregate"
 
     async def create_table(self) -> None:
-        """As the controller of NetworkInstances."""
+        """Creates the routing table as the NetworkInstance controller does."""
         about = {"name": self.table, "namespace": "default"}
         header = {"gvk": GROUP | {"kind": "NetworkInstance"}, "nsn": about}
         await self.call(
@@ -127,7 +127,7 @@ class Nephio:
         return await self.send("Claim", name, {"kind": "network", "selector": selector, **spec})
 
     async def look_up(self, labels: dict[str, str], **spec: Any) -> Any:
-        """As ipam-fn for a claim with the annotation `nephio.org/action`."""
+        """Looks up a claim as ipam-fn does for the annotation `nephio.org/action`."""
         selector = {"matchLabels": nephio(labels)}
         return await self.send(
             "GetClaim", "another-package", {"kind": "network", "selector": selector, **spec}
@@ -142,7 +142,7 @@ async def controllers(daemon: Daemon) -> AsyncIterator[Nephio]:
 
 
 async def test_a_network_and_its_workloads(controllers: Nephio) -> None:
-    """Every call is served, and the next round of the controllers gets the same answers."""
+    """Every call is served, and the controllers' next round gets the same responses."""
     for _ in range(2):
         await controllers.create_table()
         edge = ["10.0.0.0/16", "172.2.0.0/24", "172.2.0.1/24", "172:2::/64", "172:2::1/64"]
@@ -214,7 +214,11 @@ async def take_over(daemon: Daemon, text: str) -> set[str]:
 
 
 async def test_switch_from_k8s_ipam(controllers: Nephio, daemon: Daemon) -> None:
-    """The controllers get their old addresses, although they send none. No repetition changes them."""
+    """
+    After an import from k8s-ipam, the controllers get their old addresses without sending them.
+
+    Repetitions change no address.
+    """
     stored = config_map(controllers)
     assert await take_over(daemon, stored) == {"allocated"}
     await controllers.create_table()

@@ -1,4 +1,4 @@
-"""The planner, `fill` and both gRPC services, while the daemon that created pools and names is off."""
+"""The planner, `fill` and both gRPC services, while the daemon that created pools and names is down."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def left() -> Iterator[Daemon]:
 
 
 async def test_an_earlier_instance(left: Daemon) -> None:
-    """Claims avoid the addresses of the absent daemon. Nothing is released that it may have or refer to."""
+    """Claims avoid a dead daemon's addresses, and nothing that it may hold or refer to is released."""
     documents = [
         claim("old", "host", NET),
         claim("old", "user", {"port": "n3"}),
@@ -109,7 +109,7 @@ async def test_an_earlier_instance(left: Daemon) -> None:
 
 
 def test_fill(left: Daemon, tmp_path: Path) -> None:
-    """A new instance is tried, filled and deleted."""
+    """While a daemon is down, `fill` can try, fill and delete a new instance."""
     path = tmp_path / "plan.yaml"
     documents = [instance("files", "10.0.0.0/8"), prefix("files", "net", "10.0.1.1/24", labels=NET)]
     path.write_text(yaml.safe_dump_all([*documents, claim("files", "host", NET)]))
@@ -119,7 +119,7 @@ def test_fill(left: Daemon, tmp_path: Path) -> None:
 
 
 async def test_nephio(left: Daemon) -> None:
-    """A new instance gives a block and an address, and its watchers hear of a lost claim."""
+    """While a daemon is down, a new instance serves a block and an address, and reports a lost claim."""
     group, version = API.split("/")
     header = {"gvk": {"group": group, "version": version, "kind": "IPClaim"}}
     block = claim("calls", "net", createPrefix=True, prefixLength=24, labels=NET)
@@ -143,7 +143,7 @@ async def test_nephio(left: Daemon) -> None:
 
 
 async def test_purelb(left: Daemon) -> None:
-    """New Services get addresses and release them. One that the absent daemon has served gets no other."""
+    """New Services get and release addresses, but one that the dead daemon served gets no second address."""
     async with manager_at(left) as manager:
         await manager.release("shop/unknown")
         given = [await manager.allocate(service(*names)) for names in (["one"], ["x", "k"], ["y", "k"])]

@@ -1,4 +1,4 @@
-"""Our client asks our servers, which stand beside the two daemons of a real cluster."""
+"""Our PureLB client against our servers, which use the two daemons of a real cluster."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class Pool:
             await manager.close()
 
     def keys(self) -> list[str]:
-        """The keys of all its addresses and shares."""
+        """The keys of all addresses and shares in the pool."""
         rows = self.cluster.daemons["a"].ask("GET", f"/v1/cluster/allocations?wait={PATIENCE_S}")[
             "allocations"
         ]
@@ -136,7 +136,7 @@ async def test_all_or_nothing(pool: Pool) -> None:
 
 
 async def test_calls_at_once_fill_the_pool(pool: Pool) -> None:
-    """Each Service gets its own address, also from the other daemon, until the pool is full."""
+    """Concurrent Services each get their own address, also from the other daemon, until the pool is full."""
     async with pool.at("a") as manager:
         given = await asyncio.gather(*(manager.allocate(wanted(f"s{index % 6}")) for index in range(12)))
         with pytest.raises(FullError, match=pool.name):
@@ -169,7 +169,7 @@ async def test_the_last_sharer_frees_the_address(pool: Pool) -> None:
 
 
 async def test_one_sharing_key_has_several_named_addresses(pool: Pool) -> None:
-    """Services share only the address that they name."""
+    """Services with one sharing key share only the address that they specify."""
     async with pool.at("a") as manager:
         for name, host in (("w", 1), ("x", 2), ("y", 2), ("z", 1)):
             assert await manager.allocate(wanted(name, f"{pool.v4}.{host}", key="k")) == [f"{pool.v4}.{host}"]
@@ -180,7 +180,7 @@ async def test_one_sharing_key_has_several_named_addresses(pool: Pool) -> None:
 
 
 async def test_a_share_without_its_address_is_replaced(pool: Pool) -> None:
-    """What a server leaves behind if it is killed between two writes does no harm."""
+    """A share without its address, which a server killed between two writes leaves, is replaced."""
     async with pool.at("a") as manager:
         (address,) = await manager.allocate(wanted("web", key="k"))
         pool.cluster.daemons["a"].ask("DELETE", f"/v1/allocations?address={address}")
@@ -205,7 +205,7 @@ async def test_a_pool_of_another_network(cluster: Cluster) -> None:
 
 
 async def test_an_unknown_pool(pool: Pool) -> None:
-    """It gives nothing, and releasing from it succeeds."""
+    """An unknown pool allocates nothing, and releasing from it succeeds."""
     async with pool.at("a", "podz") as manager:
         with pytest.raises(ManagerError, match=r"NOT_FOUND.*no pool 'podz'.*pods"):
             await manager.allocate(wanted("web"))
@@ -213,7 +213,7 @@ async def test_an_unknown_pool(pool: Pool) -> None:
 
 
 async def test_malformed_requests_change_nothing(pool: Pool) -> None:
-    """Each is refused as an invalid argument."""
+    """A malformed request is rejected as an invalid argument, and changes nothing."""
     cases: list[tuple[str, dict[str, object]]] = [
         ("Allocate", {"service": "web"}),
         ("Allocate", {"explicit": {}}),
@@ -240,7 +240,11 @@ async def test_malformed_requests_change_nothing(pool: Pool) -> None:
 
 @pytest.mark.nightly
 async def test_a_lost_daemon_holds_up_only_its_own_services() -> None:
-    """Nothing is given twice or reported as released meanwhile, and all is as before when it is back."""
+    """
+    While a daemon is down, nothing is allocated twice or reported as released.
+
+    Everything is as before when the daemon returns.
+    """
     with two_daemons() as cluster:
         pool = Pool(cluster)
         async with pool.at("a") as here, pool.at("b") as there:
@@ -265,7 +269,7 @@ async def test_a_lost_daemon_holds_up_only_its_own_services() -> None:
 
 @pytest.mark.nightly
 async def test_addresses_outlast_a_daemon_that_leaves() -> None:
-    """Addresses and shares move to the other daemon, where the last sharer frees its address."""
+    """A leaving daemon's addresses and shares move to the other one, where the last sharer frees them."""
     with two_daemons() as cluster:
         pool = Pool(cluster)
         requests = [wanted("alone", families=DUAL), wanted("x", key="k"), wanted("y", key="k")]

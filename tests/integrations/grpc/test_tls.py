@@ -1,4 +1,4 @@
-"""The port with TLS: who may call, and files that are renewed."""
+"""The TLS port: client authentication, and the renewal of its files."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ async def test_the_token_and_the_certificate_are_renewed(port: TlsPort, tmp_path
 
 
 async def test_it_does_not_start_with_an_open_or_broken_port(port: TlsPort, tmp_path: Path) -> None:
-    """The message names the file or the option."""
+    """The server does not start with an unprotected or broken port, and names the file or the option."""
     empty = tmp_path / "empty"
     empty.touch()
     good, daemon = replace(port, client_ca=port.certificate), str(tmp_path / "none")
@@ -110,14 +110,14 @@ async def test_it_does_not_start_with_an_open_or_broken_port(port: TlsPort, tmp_
     [("--tcp 127.0.0.1:1", "Set --tls-cert"), ("--client-ca x", "Set --tcp"), ("--tcp 9", "HOST:PORT")],
 )
 def test_options_that_do_not_fit_are_refused(options: str, words: str) -> None:
-    """The message says which option is missing."""
+    """Inconsistent options are rejected with a message that names the missing option."""
     result = CliRunner().invoke(command, options.split())
 
     assert (result.exit_code, words in result.output) == (2, True), result.output
 
 
 async def test_the_daemon_can_be_on_another_host(tmp_path: Path) -> None:
-    """The server verifies its certificate, and passes the limits of its token on."""
+    """The server verifies a remote daemon's certificate, and passes on the limits of its token."""
     with tls_daemon(tmp_path) as port:
         token = port.token("gateway", "a")
         async with serving(port.daemon, daemon=port.endpoint(token)) as call:

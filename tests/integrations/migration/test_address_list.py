@@ -43,7 +43,7 @@ def test_each_line_is_an_address_with_an_optional_key() -> None:
     ],
 )
 def test_a_wrong_line_is_a_fault(line: bytes, why: str) -> None:
-    """The fault has its number, and the other lines are read."""
+    """An invalid line is reported with its number, and the other lines are read."""
     found = read_list(b"10.0.1.1\n" + line + b"\n10.0.1.2", "list")
 
     assert ["list:2"] == [item.where for item in found.faults]
@@ -84,7 +84,7 @@ def test_lists_as_other_programs_save_them(text: bytes) -> None:
 
 @pytest.mark.parametrize("text", [b'{"addresses": []}', b"ip,name\n\n"])
 def test_headings_without_an_address_are_a_fault(text: bytes) -> None:
-    """Otherwise the import of a file in another format would succeed without any address."""
+    """Headings without an address column are a fault, or a file in another format would import nothing."""
     found = read_list(text, "list")
 
     assert () == found.entries
@@ -104,14 +104,14 @@ def test_headings_without_an_address_are_a_fault(text: bytes) -> None:
     ],
 )
 def test_a_wrong_first_line_is_no_heading(line: bytes) -> None:
-    """It is a fault, as any other line."""
+    """An invalid first line is a fault like any other, and is not taken for a heading."""
     found = read_list(line + b"\n10.32.0.215 ipmi-2", "list")
 
     assert (["list:1"], ["list:2"]) == ([f.where for f in found.faults], [e.where for e in found.entries])
 
 
 def test_a_heading_names_the_columns() -> None:
-    """All columns of addresses are read, and the result names the others."""
+    """All address columns that a heading names are read, and the result lists the other columns."""
     found = read_list(b"IPv4,IPv6,name,owner\n10.0.0.1,fd00::1,a,me\n,fd00::2,,\n", "list")
 
     assert [("10.0.0.1", "a"), ("fd00::1", "a"), ("fd00::2", "imported/fd00::2")] == [
@@ -130,7 +130,7 @@ def test_a_heading_names_the_columns() -> None:
     ],
 )
 def test_a_row_that_does_not_fit_the_heading_is_a_fault(text: bytes, why: str) -> None:
-    """No address is guessed."""
+    """A row that does not fit the heading is a fault, and no address is guessed."""
     found = read_list(text, "list")
 
     assert ((), ["list:2"]) == (found.entries, [fault.where for fault in found.faults])
@@ -138,12 +138,12 @@ def test_a_row_that_does_not_fit_the_heading_is_a_fault(text: bytes, why: str) -
 
 
 def test_a_key_may_be_its_own_address() -> None:
-    """Inventories name a machine so if it has no other name."""
+    """A key may equal its address, because inventories name a machine that way if it has no other name."""
     assert ["10.0.0.1"] == [entry.holder for entry in read_list(b"10.0.0.1/24 10.0.0.1", "list").entries]
 
 
 def test_a_comma_may_be_part_of_a_key() -> None:
-    """After a blank it separates nothing."""
+    """A comma is part of the key if a blank has already separated the key from the address."""
     assert ["a,b"] == [entry.holder for entry in read_list(b"10.0.0.1 a,b", "list").entries]
 
 
@@ -165,7 +165,7 @@ def test_a_block_is_taken_whole(line: bytes, last: str, count: int) -> None:
 
 
 def test_damaged_utf16_is_one_fault() -> None:
-    """Its lines cannot be separated, so the fault is that of the file."""
+    """Damaged UTF-16 is a single fault for the whole file, because its lines cannot be separated."""
     assert [("list", "the file is damaged UTF-16: save it as UTF-8")] == [
         (item.where, item.detail) for item in read_list(b"\xff\xfe1\x000", "list").faults
     ]
@@ -173,7 +173,7 @@ def test_damaged_utf16_is_one_fault() -> None:
 
 @given(st.binary())
 def test_any_bytes_are_a_list(text: bytes) -> None:
-    """Nothing is raised, and no line is both an address and a fault."""
+    """No input raises an exception, and no line is both an address and a fault."""
     found = read_list(text, "list")
 
     assert {entry.where for entry in found.entries}.isdisjoint(item.where for item in found.faults)
@@ -184,7 +184,7 @@ def test_any_bytes_are_a_list(text: bytes) -> None:
     "cell", ['"Printer #1"', '"Printer # 1"', "Printer #1", "Printer #A", "rack#2", "C#"]
 )
 def test_a_key_keeps_its_hash_sign(heading: str, cell: str) -> None:
-    """Spreadsheets write it with and without quotes."""
+    """A key keeps its hash sign, which spreadsheets write with and without quotes."""
     found = read_list(f"{heading}10.0.0.1,{cell}\r\n10.0.0.2,web # old\r\n".encode(), "list")
 
     assert [cell.strip('"'), "web"] == [entry.holder for entry in found.entries]
@@ -194,12 +194,12 @@ def test_a_key_keeps_its_hash_sign(heading: str, cell: str) -> None:
     "line", ['10.0.0.1 "Printer #1"', '"Printer #1"\t10.0.0.1', '"10.0.0.1"  "Printer #1" # old']
 )
 def test_quotes_keep_a_key_together_between_blanks(line: str) -> None:
-    """A list needs no commas for that."""
+    """Quotes keep a key with blanks together, even in a list without commas."""
     assert ["Printer #1"] == [entry.holder for entry in read_list(line.encode(), "list").entries]
 
 
 def test_a_table_with_tabs_keeps_its_keys_whole() -> None:
-    """Cells that are copied from a spreadsheet have no quotes."""
+    """A table with tabs keeps its keys whole, because cells copied from a spreadsheet have no quotes."""
     rows = '10.0.0.1\tPrinter #A\r\n10.0.0.2\t\tPrinter #2\t#old\n10.0.0.3\t"a # b" # old\n10.0.0.4 web\n'
     found = read_list(f"ip\tname\n{rows}10.0.0.5 db\t#old".encode(), "list")
 
@@ -235,7 +235,7 @@ def test_each_section_of_an_export_can_have_a_title() -> None:
 
 
 def test_an_address_among_title_rows_is_reported() -> None:
-    """It may be in use, so it is not skipped silently."""
+    """An address among the title rows is reported rather than skipped, because it may be in use."""
     found = read_list(b"DMZ,\nGateway,10.0.0.17\nip,name\n10.0.0.20,a\n", "list")
 
     assert ["a"] == [entry.holder for entry in found.entries]
@@ -243,7 +243,7 @@ def test_an_address_among_title_rows_is_reported() -> None:
 
 
 def test_a_list_above_a_header_is_not_a_title() -> None:
-    """Its addresses are imported, and the misplaced header is a fault."""
+    """The addresses of a list above a header are imported, and the misplaced header is a fault."""
     found = read_list(b"10.0.0.1,a\n10.0.0.2,b\nip,name\n10.0.0.3,c\n", "list")
 
     assert list("abc") == [entry.holder for entry in found.entries]
@@ -266,7 +266,7 @@ def test_the_order_of_the_columns_does_not_matter(separator: str, name: str) -> 
     "line", ["File server,10.0.0.1", 'File server; "10.0.0.1";', "File server,10.0.0.1 # old"]
 )
 def test_a_name_with_blanks_can_come_first_without_a_header(line: str) -> None:
-    """The separator before the address ends the name."""
+    """Without a header, a name with blanks can come first, and ends at the separator before the address."""
     assert ["File server"] == [entry.holder for entry in read_list(line.encode(), "list").entries]
 
 

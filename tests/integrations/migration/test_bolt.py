@@ -23,12 +23,12 @@ def test_a_bucket_of_many_pages_is_read_whole(buckets: bytes) -> None:
 
 
 def test_a_bucket_in_the_page_of_its_parent_is_read(buckets: bytes) -> None:
-    """Small buckets have no page of their own."""
+    """A small bucket, which has no page of its own, is read from its parent's page."""
     assert {b"a": b"1"} == read_bucket(buckets, b"small")
 
 
 def test_one_valid_meta_page_is_enough(buckets: bytes) -> None:
-    """With both damaged, the file is refused."""
+    """One valid meta page is enough, and the file is rejected only if both are damaged."""
     newest = max((0, PAGE), key=lambda at: struct.unpack_from("<Q", buckets, at + 64)[0])
     older = PAGE - newest
     torn = bytearray(buckets)
@@ -42,19 +42,19 @@ def test_one_valid_meta_page_is_enough(buckets: bytes) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"\0" * 100_000, b"x" * 100_000], ids=["empty", "zeros", "text"])
 def test_another_file_is_refused(content: bytes) -> None:
-    """The message says that it is not a BoltDB file."""
+    """Any other file is rejected with the message that it is not a BoltDB file."""
     with pytest.raises(FormatError, match="not a BoltDB file"):
         read_bucket(content, b"top")
 
 
 def test_a_missing_bucket_is_named(buckets: bytes) -> None:
-    """The error has its name."""
+    """A missing bucket gives an error with its name."""
     with pytest.raises(FormatError, match="no bucket 'top'"):
         read_bucket(buckets, b"top")
 
 
 def test_an_incomplete_file_is_refused(buckets: bytes) -> None:
-    """The error names the missing page."""
+    """An incomplete file gives an error that names the missing page."""
     with pytest.raises(FormatError, match=r"page \d+ is beyond the end"):
         read_bucket(buckets[: 3 * PAGE], b"many")
 
@@ -70,7 +70,7 @@ def test_pages_in_a_circle_are_refused(buckets: bytes) -> None:
 
 
 def test_elements_that_overlap_are_refused(buckets: bytes) -> None:
-    """Otherwise a small file could give a huge result."""
+    """Overlapping elements are rejected, because a small file could otherwise give a huge result."""
     swollen = bytearray(buckets)
     for leaf in range(0, len(buckets), PAGE):
         kind, count = struct.unpack_from("<HH", buckets, leaf + 8)

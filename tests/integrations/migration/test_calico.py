@@ -26,7 +26,7 @@ USED = block(
 
 
 def settings_of(**spec: object) -> dict[str, object]:
-    """The settings of the pool for an `IPPool` with addresses in use, apart from those that all have."""
+    """The pool settings for an `IPPool` with addresses in use, apart from those that all pools have."""
     (pool,) = read_calico([calico_pool("main", "10.244.0.0/16", **spec), USED]).pools
     return {
         key: value
@@ -36,7 +36,7 @@ def settings_of(**spec: object) -> dict[str, object]:
 
 
 def notes_of(**spec: object) -> str:
-    """The notes about settings of such a pool that have no equivalent."""
+    """The notes about the settings of an `IPPool` that have no equivalent."""
     (pool,) = read_calico([calico_pool("main", "10.244.0.0/16", **spec), USED]).pools
     return ". ".join(pool.notes)
 
@@ -55,7 +55,7 @@ def test_pods_have_their_container_node_and_name() -> None:
 
 
 def test_addresses_without_a_container_have_other_keys() -> None:
-    """Tunnels and virtual machines keep theirs. Released addresses are free."""
+    """Tunnels and virtual machines keep their addresses under other keys. Released addresses are free."""
     owners = {
         0: owner("vxlan-tunnel-addr-node-1", node="node-1", type="vxlanTunnelAddress"),
         1: owner(
@@ -76,7 +76,7 @@ def test_addresses_without_a_container_have_other_keys() -> None:
 
 
 def test_addresses_of_no_node_are_reserved() -> None:
-    """Services keep theirs, on whichever node the import runs."""
+    """Service addresses belong to no node, so they are reserved on whichever node the import runs."""
     service = owner("lb-123", namespace="web", service="shop", type="LoadBalancer")
     found = read_calico(
         [
@@ -95,7 +95,7 @@ def test_addresses_of_no_node_are_reserved() -> None:
 
 
 def test_the_gateway_is_an_address_that_calico_does_not_use() -> None:
-    """Calico has none, and gives pods every address of a pool."""
+    """The gateway is an unused address, because Calico has no gateway and gives pods every address."""
     last = block(
         "10.9.0.192/26", "node-1", {62: pod_owner(1, "node-1", "a/b"), 63: pod_owner(2, "node-1", "a/c")}
     )
@@ -110,7 +110,7 @@ def test_the_gateway_is_an_address_that_calico_does_not_use() -> None:
 
 
 def test_settings_of_pools_are_translated() -> None:
-    """A pool of Calico serves the same pods here."""
+    """A translated pool serves the same pods as it did in Calico."""
     assert {} == settings_of(allowedUses=["Workload", "Tunnel"], assignmentMode="Automatic")
     assert {"manual": True} == settings_of(assignmentMode="Manual")
     assert {"manual": True} == settings_of(allowedUses=["LoadBalancer"])
@@ -121,7 +121,7 @@ def test_settings_of_pools_are_translated() -> None:
 
 
 def test_nodes_have_blocks_of_the_same_size() -> None:
-    """Calico has a default for each family."""
+    """Nodes get blocks of the same size as in Calico, which has a default for each family."""
     pools = [calico_pool("a", "10.1.0.0/16", blockSize=28), calico_pool("b", "10.2.0.0/16", blockSize=None)]
     found = read_calico(
         [
@@ -137,14 +137,14 @@ def test_nodes_have_blocks_of_the_same_size() -> None:
 
 
 def test_settings_without_an_equivalent_are_explained() -> None:
-    """Such a pool serves only requests that name it."""
+    """A setting without an equivalent is explained, and its pool serves only requests that name it."""
     unlike = {"nodeSelector": "rack contains 'a'"}
     assert {"manual": True} == settings_of(**unlike)
     assert "nodeSelector \"rack contains 'a'\" is left out" in notes_of(**unlike)
 
 
 def test_a_disabled_pool_stays_open_for_the_import() -> None:
-    """Its addresses in use could not be taken over otherwise."""
+    """A disabled pool stays open for the import, or its addresses in use could not be taken over."""
     assert {"manual": True} == settings_of(disabled=True)
     assert "disable it here too" in notes_of(disabled=True)
     (unused,) = read_calico([calico_pool("old", "10.7.0.0/16", disabled=True), USED]).pools
@@ -161,7 +161,7 @@ def test_a_disabled_pool_stays_open_for_the_import() -> None:
     ],
 )
 def test_damaged_blocks_are_reported(wrong: Object, why: str) -> None:
-    """The others are read."""
+    """Damaged blocks are reported, and the other blocks are read."""
     damaged = {**USED, "spec": {**USED["spec"], **wrong}}
     found = read_calico([damaged, block("10.3.0.0/26", "node-1", {1: pod_owner(1, "node-1", "a/b")})])
     assert 1 == len(found.entries)
@@ -170,7 +170,7 @@ def test_damaged_blocks_are_reported(wrong: Object, why: str) -> None:
 
 
 def test_objects_of_others_are_not_calico() -> None:
-    """Whereabouts has a kind of the same name."""
+    """The `IPPool` kind of whereabouts is not mistaken for Calico's."""
     other = {"apiVersion": "whereabouts.cni.cncf.io/v1alpha1", "kind": "IPPool", "metadata": {}, "spec": {}}
     with pytest.raises(FormatError, match="no IPPool and no IPAMBlock"):
         read_calico([other])
@@ -178,7 +178,7 @@ def test_objects_of_others_are_not_calico() -> None:
 
 @pytest.mark.parametrize(("word", "disabled"), [("False", None), ("no", None), ("TRUE", True)])
 def test_each_spelling_of_a_switch_counts(word: str, disabled: object) -> None:
-    """People write manifests by hand too."""
+    """Every YAML spelling of a boolean is accepted, because people also write manifests by hand."""
     head = "apiVersion: projectcalico.org/v3\nkind: IPPool\nmetadata: {name: a}\n"
     (pool,) = read_calico(read_objects(f"{head}spec: {{cidr: 10.0.0.0/24, disabled: {word}}}".encode())).pools
     assert pool.settings.get("disabled") is disabled
@@ -188,7 +188,7 @@ def test_each_spelling_of_a_switch_counts(word: str, disabled: object) -> None:
     "spec", [{"disabled": "false"}, {"assignmentMode": "manual"}, {"allowedUses": ["workload"]}]
 )
 def test_an_unknown_value_is_a_fault(spec: Object) -> None:
-    """The pool is not created with a guess."""
+    """An unknown value is a fault, and the pool is not created with a guess."""
     found = read_calico([calico_pool("main", "10.244.0.0/16", **spec)])
     assert ((), [next(iter(spec))]) == (found.pools, [fault.detail.split()[0] for fault in found.faults])
 
@@ -206,13 +206,13 @@ def test_an_unknown_value_is_a_fault(spec: Object) -> None:
     ],
 )
 def test_a_misspelt_name_stops_the_import(item: Object, why: str) -> None:
-    """Otherwise pools would be created without a selector or a reservation."""
+    """A misspelt name stops the import, or pools would be created without a selector or a reservation."""
     with pytest.raises(FormatError, match=why):
         read_calico([USED, item])
 
 
 def test_other_unknown_keys_are_named() -> None:
-    """Later releases of Calico add keys, so they do not stop the import."""
+    """Other unknown keys are listed but do not stop the import, because later Calico releases add keys."""
     found = read_calico([calico_pool("a", "10.0.0.0/24", awsSubnetID="x", natOutgoing=True)])
     assert (1, {"ignored_keys": "'awsSubnetID' in IPPool"}) == (len(found.pools), found.facts)
 
@@ -227,6 +227,6 @@ def test_other_unknown_keys_are_named() -> None:
     ],
 )
 def test_pods_keep_their_addresses_without_nat_outgoing(spec: dict[str, bool], masquerade: object) -> None:
-    """Calico leaves the key out if it is false."""
+    """Without `natOutgoing`, pods keep their source addresses, as Calico omits the key if it is false."""
     (pool,) = read_calico([{**calico_pool("a", ""), "spec": {"cidr": "10.0.0.0/24", **spec}}]).pools
     assert pool.settings.get("masquerade") is masquerade

@@ -1,4 +1,4 @@
-"""Selectors of Calico become selectors of Kubernetes."""
+"""Translating Calico selectors into Kubernetes label selectors."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def test_the_translation_selects_the_same(calico: str, kubernetes: str) -> None:
 
 @pytest.mark.parametrize("calico", ["!all()", "zone in {}", "has(a) && !all()"])
 def test_a_selector_can_select_nothing(calico: str) -> None:
-    """Calico's users turn pools off in this way."""
+    """A selector can select nothing, which is how Calico's users disable pools."""
     assert translate(calico) is None
 
 
@@ -46,7 +46,7 @@ def test_a_selector_can_select_nothing(calico: str) -> None:
     ],
 )
 def test_the_error_says_what_is_missing(calico: str, why: str) -> None:
-    """Kubernetes has fewer operators, and does not allow every text as a value."""
+    """The error names what Kubernetes lacks: it has fewer operators, and restricts values."""
     with pytest.raises(ValueError, match=r".") as caught:
         translate(calico)
     assert why in str(caught.value)

@@ -17,7 +17,7 @@ def key_of(attachment: Attachment) -> str:
 
 
 def test_the_addresses_of_one_key_are_claimed_together() -> None:
-    """The claim has each address once, sorted, and where it was first found."""
+    """One key's addresses form one claim, sorted and unique, which records where each was first found."""
     pod = Attachment("c", "eth0")
     found = [
         SourceEntry("1", SIX, pod),
@@ -33,7 +33,7 @@ def test_the_addresses_of_one_key_are_claimed_together() -> None:
 
 
 def test_an_address_of_two_keys_goes_to_the_first() -> None:
-    """The second key is a fault that names both."""
+    """An address with two keys goes to the first, and the second is a fault that names both keys."""
     claims, faults = claims_of(
         [SourceEntry("1", ONE, "k"), SourceEntry("2", ONE, "l"), SourceEntry("3", TWO, "l")], key_of
     )
@@ -45,7 +45,7 @@ def test_an_address_of_two_keys_goes_to_the_first() -> None:
 
 
 def test_a_container_without_a_valid_key_is_a_fault() -> None:
-    """The fault has the address, and the others are claimed."""
+    """A container without a valid key is a fault with its address, and the other addresses are claimed."""
     claims, faults = claims_of([SourceEntry("1", ONE, Attachment("bad")), SourceEntry("2", TWO, "k")], key_of)
 
     assert ["k"] == [claim.key for claim in claims]
@@ -55,7 +55,7 @@ def test_a_container_without_a_valid_key_is_a_fault() -> None:
 
 
 def test_a_key_with_too_many_addresses_is_a_fault() -> None:
-    """None of them is claimed, and each is a fault."""
+    """If a key has too many addresses, none of them is claimed, and each is a fault."""
     found = [SourceEntry("x", (ONE[0], number), "k") for number in range(ADDRESSES_MAX + 1)]
 
     assert ((), ADDRESSES_MAX + 1) == (claims_of(found, key_of)[0], len(claims_of(found, key_of)[1]))

@@ -98,7 +98,7 @@ def test_values_of_each_kind(stream: bytes, value: object) -> None:
     ],
 )
 def test_invalid_streams_are_refused(stream: bytes, why: str) -> None:
-    """The error has the problem, and the position."""
+    """An invalid stream gives an error with the problem and its position."""
     with pytest.raises(FormatError, match=why):
         decode(stream)
 

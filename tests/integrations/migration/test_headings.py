@@ -18,7 +18,7 @@ from weaveipam.integrations.migration.headings import columns_of
     ],
 )
 def test_headings_choose_the_columns(line: str, addresses: tuple[int, ...], key: int | None) -> None:
-    """A plain heading counts before one that only mentions an address."""
+    """A plain heading takes precedence over one that only mentions an address."""
     columns = columns_of(line.split(","))
     assert columns is not None
     assert (addresses, key) == (columns.addresses, columns.key)
@@ -26,5 +26,5 @@ def test_headings_choose_the_columns(line: str, addresses: tuple[int, ...], key:
 
 @pytest.mark.parametrize("line", ["ipmi,zip", "name,MAC address", "10.0.0.1,ip", "fd00::1,address"])
 def test_other_lines_are_no_headings(line: str) -> None:
-    """They name no column of addresses, or have an address themselves."""
+    """A line is not a heading if it names no address column, or contains an address itself."""
     assert columns_of(line.split(",")) is None

@@ -25,7 +25,7 @@ from weaveipam.integrations.migration.hostlocal import FILE_BYTES_MAX, read_dire
     ],
 )
 def test_a_file_is_an_address_in_use(name: str, content: bytes, address: str, holder: Attachment) -> None:
-    """Its name is the address, and it contains the container. Old releases recorded no interface."""
+    """A file is named after its address, and contains the container. Old releases recorded no interface."""
     found = read_directory([(name, f"dir/{name}", content)])
 
     assert [(address, holder, f"dir/{name}")] == [
@@ -36,7 +36,7 @@ def test_a_file_is_an_address_in_use(name: str, content: bytes, address: str, ho
 
 @pytest.mark.parametrize("name", ["lock", "last_reserved_ip", "last_reserved_ip.0", "last_reserved_ip.17"])
 def test_other_files_of_host_local_are_ignored(name: str) -> None:
-    """These are the lock, and the last reserved address of each range."""
+    """The lock file and the files with each range's last reserved address are ignored."""
     found = read_directory([(name, name, b"10.1.0.2")])
 
     assert ((), ()) == (found.entries, found.faults)
@@ -44,7 +44,7 @@ def test_other_files_of_host_local_are_ignored(name: str) -> None:
 
 @pytest.mark.parametrize("name", ["10.1.0", "10.1.0.2.swp"])
 def test_a_file_without_an_address_is_a_fault(name: str) -> None:
-    """The addresses of the other files are read."""
+    """A file that is not named after an address is a fault, and the other files are read."""
     found = read_directory([(name, "dir/it", b"c1\r\neth0"), ("10.1.0.9", "dir/10.1.0.9", b"c9")])
 
     assert [("dir/it", f"the file name {name!r} is not an address")] == [

@@ -16,7 +16,7 @@ CONDITIONS = ("a=1", "a=2", "a!=1", "a!=2", "a", "!a", "b=1", "b in (1,2)")
 
 
 def test_all_forms_are_read() -> None:
-    """Values that YAML has read as numbers or as true are texts again."""
+    """All selector forms are read, and values that YAML parsed as numbers or booleans become strings."""
     expressions = [
         {"key": "c", "operator": "NotIn", "values": ["y", "x"]},
         {"key": "d", "operator": "Exists"},
@@ -35,7 +35,7 @@ def test_all_forms_are_read() -> None:
     ],
 )
 def test_wrong_selectors_are_refused(entry: object, said: str) -> None:
-    """They would otherwise select everything."""
+    """Invalid selectors are rejected, because they would otherwise select everything."""
     with pytest.raises(FormatError, match=f"of: .*{said}"):
         read_selectors({"of": [entry]}, "of")
 

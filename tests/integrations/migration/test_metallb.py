@@ -1,4 +1,4 @@
-"""The pools and advertisements of MetalLB become tables of pools."""
+"""Translating MetalLB's pools and advertisements into pool tables."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def test_the_usual_setup_has_no_gaps() -> None:
     ],
 )
 def test_buggy_addresses(text: str, excluded: list[str] | None) -> None:
-    """Only .0 and .255 are excluded, wherever the range begins and ends."""
+    """With `avoidBuggyIPs`, only .0 and .255 are excluded, wherever the range begins and ends."""
     assert read(pool(addresses=[text], avoidBuggyIPs=True))[0]["lan"].get("exclude") == excluded
 
 
@@ -141,7 +141,7 @@ def test_services_are_chosen_as_before() -> None:
     ],
 )
 def test_wrong_objects_are_refused(objects: list[Object], said: str) -> None:
-    """No pool is created with other settings than its author meant."""
+    """Invalid objects are rejected, so no pool is created with other settings than its author meant."""
     with pytest.raises(FormatError, match=said):
         read_metallb(objects)
 

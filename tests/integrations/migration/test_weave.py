@@ -42,7 +42,7 @@ def test_the_store_has_all_holders(netdata: bytes) -> None:
 
 
 def test_the_answer_of_the_daemon_has_the_same_holders() -> None:
-    """`GET /ip` has complete ids, like the store."""
+    """The response to `GET /ip` has the same holders as the store, because it has complete IDs."""
     owned = [{"containerid": POD, "addrs": ["10.32.0.10/12"]}, {"containerid": "weave:expose", "addrs": None}]
     found = read_weave(json.dumps({"owned": owned}).encode(), "ip")
 
@@ -60,7 +60,7 @@ def test_a_report_has_the_range() -> None:
 
 
 def test_weave_ps_has_shortened_ids() -> None:
-    """Its addresses get keys of their own, because these ids identify no container."""
+    """The addresses in `weave ps` get keys of their own, because its shortened IDs identify no container."""
     lines = b"""weave:expose 7a:c4:8b:a1:e6:ad 10.2.5.2/24
 b07565b06c53 ae:e3:07:9c:8c:d4
 caa1d4ee2570 ba:8c:b9:dc:e1:c9 10.2.1.1/24 bogus
@@ -86,13 +86,13 @@ caa1d4ee2570 ba:8c:b9:dc:e1:c9 10.2.1.1/24 bogus
     ],
 )
 def test_other_formats_are_refused(content: bytes, why: str) -> None:
-    """The error names the file, and what was expected."""
+    """Any other format gives an error that names the file, and what was expected."""
     with pytest.raises(FormatError, match=f"^file: .*{why}"):
         read_weave(content, "file")
 
 
 def test_a_store_of_another_program_is_refused(buckets: bytes) -> None:
-    """This is a BoltDB file without the data of Weave Net."""
+    """A BoltDB file without the data of Weave Net is rejected."""
     with pytest.raises(FormatError, match="file: there is no bucket 'top'"):
         read_weave(buckets, "file")
 
@@ -110,12 +110,12 @@ def test_a_damaged_store_is_read_or_refused(netdata: bytes, flips: list[tuple[in
 
 @given(st.binary(max_size=200))
 def test_any_bytes_are_read_or_refused(content: bytes) -> None:
-    """The only error is FormatError."""
+    """Any bytes are either read or rejected with a FormatError."""
     with suppress(FormatError):
         holders(read_weave(content, "file"))
 
 
 def test_an_entry_without_its_addresses_is_refused() -> None:
-    """Otherwise they would stay free unnoticed."""
+    """An entry without its addresses is rejected, because they would otherwise stay free unnoticed."""
     with pytest.raises(FormatError, match="no field addrs, only 'containerid, Addrs'"):
         read_weave(b'{"owned": [{"containerid": "a", "Addrs": ["10.32.0.1/12"]}]}', "answer")

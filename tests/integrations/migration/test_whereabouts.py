@@ -38,7 +38,11 @@ def test_nodes_and_networks_come_from_other_objects() -> None:
 
 
 def test_the_status_of_a_pod_decides_between_networks() -> None:
-    """Two networks can use one range. Multus notes the interface too, and adds a missing name."""
+    """
+    A pod's network status decides between two networks with one range.
+
+    Multus records the interface there too, and adds a missing name.
+    """
     backup = attachment_definition("db/backup", ipam=RANGE)
     status = {"name": "db/backup", "interface": "net2", "ips": ["10.10.0.10"], "mac": "02:00:00:00:00:01"}
     found = read_whereabouts([USED, STORAGE, backup, pod("db/web-0", "node-1", status)])
@@ -47,13 +51,13 @@ def test_the_status_of_a_pod_decides_between_networks() -> None:
 
 
 def test_new_releases_record_the_interface() -> None:
-    """It needs no status then."""
+    """Newer whereabouts releases record the interface, so the import needs no pod status for it."""
     found = read_whereabouts([range_pool("fd00::/64", {5: (1, "db/web-0")}, ifname="net7"), *PODS])
     assert {"fd00::5": Attachment(container(1), "net7", "")} == holders(found)
 
 
 def test_only_pools_with_a_nad_follow_the_nads() -> None:
-    """Such a pool has the union of their ranges, and the first of their namespaces as a label."""
+    """A pool with NADs has the union of their ranges, and the first of their namespaces as a label."""
     other = attachment_definition("app/storage", ipam=RANGE | {"range": "10.10.0.90-10.10.0.120/24"})
     derived, plain = read_whereabouts([USED, STORAGE, other, range_pool("10.20.0.0/24", {}), *PODS]).pools
     ranges = [format_range(derived.family, part) for part in derived.assignable or ()]
@@ -62,7 +66,7 @@ def test_only_pools_with_a_nad_follow_the_nads() -> None:
 
 
 def test_each_address_has_one_pool() -> None:
-    """A pool of a range inside another one, and one of a part of a node, is no pool of its own."""
+    """An IPPool inside another range, or for a node's slice, does not become a separate pool."""
     slices = {**USED, "kind": "NodeSlicePool", "metadata": {"name": "all"}, "spec": {"range": "10.20.0.0/16"}}
     inner = [range_pool(cidr, {}) for cidr in ("10.10.0.0/25", "10.20.3.0/24", "fd00::/64")]
     found = read_whereabouts([*inner, slices, USED, *PODS])
@@ -77,7 +81,7 @@ def test_each_address_has_one_pool() -> None:
     [("10.10.0.40", "10.10.0.40"), ("lan-10.10.0.40", "10.10.0.40"), ("fd00--7", "fd00::7")],
 )
 def test_reservations_count_too(name: str, address: str) -> None:
-    """They are the same addresses as in the pools, except after a crash of whereabouts."""
+    """Overlapping range reservations count as in use. They differ from the pools only after a crash."""
     reserved: Object = {
         "apiVersion": "whereabouts.cni.cncf.io/v1alpha1",
         "kind": "OverlappingRangeIPReservation",
@@ -89,7 +93,7 @@ def test_reservations_count_too(name: str, address: str) -> None:
 
 
 def test_two_networks_can_have_given_out_the_same_address() -> None:
-    """Each `network_name` gets its own pool."""
+    """Each `network_name` gets its own pool, because two networks can have allocated the same address."""
     other = {**range_pool("10.10.0.0/24", {10: (7, "db/web-1")}), "metadata": {"name": "lan-10.10.0.0-24"}}
     found = read_whereabouts([range_pool("10.10.0.0/24", {10: (1, "db/web-0")}), other, *PODS])
     assert [Attachment(container(1)), Attachment(container(7))] == [entry.holder for entry in found.entries]
@@ -97,7 +101,7 @@ def test_two_networks_can_have_given_out_the_same_address() -> None:
 
 
 def test_damaged_objects_are_reported() -> None:
-    """The others are read."""
+    """Damaged objects are reported, and the other objects are read."""
     wrong = range_pool("10.10.1.0/24", {300: (1, "db/web-0"), 7: (2, "db/web-0")})
     broken = {**STORAGE, "spec": {"config": "{"}}
     found = read_whereabouts([wrong, broken, range_pool("10.10.2.0/99", {}), *PODS])
@@ -110,13 +114,13 @@ def test_damaged_objects_are_reported() -> None:
 
 @pytest.mark.parametrize(("objects", "why"), [(PODS, "no IPPool"), ([USED], "no Pod")])
 def test_missing_kinds_are_named(objects: list[Object], why: str) -> None:
-    """Whereabouts alone does not say on which node an address is."""
+    """Missing kinds are named, because the objects of whereabouts alone do not show an address's node."""
     with pytest.raises(FormatError, match=why):
         read_whereabouts(objects)
 
 
 def test_pods_are_shortened_without_a_difference() -> None:
-    """The command can read those of a large cluster."""
+    """Shortening the pods does not change the result, so the command can read those of a large cluster."""
     status = {"name": "db/storage", "interface": "net1", "ips": ["10.10.0.10"]}
     objects = [USED, STORAGE, pod("db/web-0", "node-1", status)]
     assert read_whereabouts(objects) == read_whereabouts(
@@ -125,7 +129,7 @@ def test_pods_are_shortened_without_a_difference() -> None:
 
 
 def test_misspelt_keys_leave_no_address_free_unnoticed() -> None:
-    """One of a pool stops the import, and one of an address is a fault."""
+    """A misspelt key of a pool stops the import, and a misspelt key of an address is a fault."""
     pool, pods = range_pool("10.0.0.0/24", {1: (1, "a/b")}, ifName="net1"), pod("a/b", "node-1")
     assert ["Did you mean ifname?"] == [fault.detail[-20:] for fault in read_whereabouts([pool, pods]).faults]
 
@@ -138,7 +142,7 @@ def test_misspelt_keys_leave_no_address_free_unnoticed() -> None:
     ("name", "network"), [("node-1", ""), ("red-node-1", "red"), ("red-2-node-1", "red-2")]
 )
 def test_a_node_name_is_no_network_name(name: str, network: str) -> None:
-    """The IPPool of a slice has both in its name."""
+    """A node name is not taken for a network name, although the name of a slice's IPPool has both."""
     ipam = {"type": "whereabouts", "range": "10.10.0.0/16", "node_slice_size": "/24"}
     nads = [
         attachment_definition(f"db/n{each}", ipam=ipam | {"network_name": each})
@@ -160,7 +164,7 @@ def test_a_node_name_is_no_network_name(name: str, network: str) -> None:
     ],
 )
 def test_a_pod_of_the_same_name_may_be_another_one(phase: str, ips: list[str] | None, node: str) -> None:
-    """No DEL would ever release the entry of its predecessor."""
+    """An entry is not matched to a later pod of the same name, because no DEL would ever release it."""
     status = [] if ips is None else [{"name": "db/storage", "ips": ips}]
     web = pod("db/web-0", "node-1", *status) | {"status": {"phase": phase}}
     assert node == read_whereabouts([USED, STORAGE, web]).entries[0].node
@@ -176,14 +180,14 @@ def test_a_pod_of_the_same_name_may_be_another_one(phase: str, ips: list[str] | 
     ],
 )
 def test_nads_that_cannot_be_served_are_named(change: Object, why: str) -> None:
-    """This needs no IPPool."""
+    """A NAD that the plugin cannot serve is reported, even without an IPPool."""
     (fault,) = read_whereabouts([attachment_definition("db/bad", ipam=RANGE | change), *PODS]).faults
     assert "NetworkAttachmentDefinition db/bad" == fault.where
     assert why in fault.detail
 
 
 def test_a_network_name_from_the_defaults_file_is_noticed() -> None:
-    """The name of the IPPool reveals it."""
+    """A `network_name` from the defaults file is detected from the name of the IPPool."""
     web = pod("db/web-0", "node-1", {"name": "db/storage", "ips": ["10.10.0.10"]})
     found = read_whereabouts([USED | {"metadata": {"name": "red-10.10.0.0-24"}}, STORAGE, web])
     assert "red" == found.entries[0].network

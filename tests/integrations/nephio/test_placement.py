@@ -1,4 +1,4 @@
-"""Where claims may go, as tables."""
+"""Table-driven tests of where claims may be placed."""
 
 from __future__ import annotations
 
@@ -131,7 +131,7 @@ def test_owners_are_stored_as_valid_labels(name: str) -> None:
 
 
 def test_a_changed_plan_equals_a_new_one() -> None:
-    """Its indexes follow each prefix that comes or goes, and the earlier plan stays as it was."""
+    """A changed plan has the same indexes as a newly built one, and the earlier plan is unchanged."""
     blocks = (
         "10.0.0.0/8",
         "10.0.0.0/16",

@@ -120,7 +120,7 @@ async def test_changes_of_a_parent(vpc: Vpc) -> None:
 
 
 async def test_a_refused_change_keeps_everything(vpc: Vpc) -> None:
-    """An address, a reference, and a prefix with its content stay. A change can use its own space."""
+    """A rejected change keeps addresses, references and prefixes. A change can reuse its own space."""
     full = {"net": "full"}
     pool: dict[str, Any] = {"kind": "pool", "createPrefix": True}
     await vpc.prefix("net", "10.0.1.1/24", labels=NET)
@@ -169,7 +169,7 @@ async def test_a_reference_to_a_lost_address_goes(vpc: Vpc) -> None:
 
 
 async def test_aggregate_around_addresses(vpc: Vpc) -> None:
-    """An aggregate can be created around an address, which stays. A pool cannot."""
+    """An aggregate can be created around an existing address, which stays, but a pool cannot."""
     lone = await vpc.claim("lone", kind="loopback", prefix="10.9.0.1/32")
     assert await refusal(vpc.prefix("pool", "10.9.0.0/16", kind="pool")) is Reason.NESTING
     await vpc.prefix("inner", "10.9.0.0/16", kind="aggregate")
@@ -199,7 +199,7 @@ async def test_network_of_somebody_else(vpc: Vpc, cluster: Cluster) -> None:
 
 
 async def test_planners_at_once(vpc: Vpc) -> None:
-    """Two planners give each owner one answer, and no two owners the same."""
+    """Two concurrent planners give each owner one response, and no two owners the same."""
     await vpc.prefix("net", "10.0.1.1/24", labels=NET)
     await vpc.settled()
     name = vpc.name.name
@@ -239,7 +239,7 @@ async def test_hints_and_deletion(vpc: Vpc, cluster: Cluster) -> None:
 
 
 async def test_time_to_live(vpc: Vpc) -> None:
-    """Only claims whose time is over expire, and a permanent claim stays permanent."""
+    """Only claims whose TTL is over expire, and a permanent claim stays permanent."""
     times = {"short": 1, "long": 3600, "permanent": 1}
     await vpc.claim("permanent", kind="loopback")
     held = [

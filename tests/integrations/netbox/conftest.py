@@ -19,7 +19,7 @@ async def server() -> AsyncIterator[NetBoxServer]:
 
 @pytest.fixture
 async def netbox(server: NetBoxServer) -> AsyncIterator[NetBox]:
-    """A client for it."""
+    """A client for the NetBox test server."""
     client = NetBox(server.url, lambda: TOKEN)
     yield client
     await client.aclose()

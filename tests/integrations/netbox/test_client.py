@@ -29,20 +29,20 @@ from weaveipam.integrations.netbox.marks import Mark
 
 @pytest.mark.parametrize("end", ["", "/", "/api", "/api/", "/ "])
 def test_the_url_may_end_in_any_way(end: str) -> None:
-    """The API is below the path of NetBox."""
+    """The API is found below NetBox's path, however the URL ends."""
     assert str(api_url(f"https://example.org/netbox{end}")) == "https://example.org/netbox/api/"
 
 
 @pytest.mark.parametrize("url", ["", "example.org", "ftp://example.org", "http://[", "http://a:secret@b"])
 def test_a_wrong_url_is_refused(url: str) -> None:
-    """The message does not repeat a password."""
+    """An invalid URL is rejected with a message that does not repeat a password."""
     with pytest.raises(ManagerError, match="URL of NetBox") as caught:
         api_url(url)
     assert "secret" not in str(caught.value)
 
 
 async def test_no_other_server_is_asked(server: NetBoxServer, netbox: NetBox) -> None:
-    """All pages are read although `next` names another server, and a redirect to it is a message."""
+    """All pages are read although `next` names another server, and a redirect there is only reported."""
     for last in range(7):
         server.database.add(database.ADDRESSES, address=f"192.0.2.{last}/24")
     async with NetBoxServer() as other:
@@ -55,7 +55,7 @@ async def test_no_other_server_is_asked(server: NetBoxServer, netbox: NetBox) ->
 
 
 async def test_paging_ends_if_its_filter_is_ignored(server: NetBoxServer, netbox: NetBox) -> None:
-    """The same page again is an error."""
+    """If NetBox ignores the paging filter, getting the same page again is an error."""
     for last in range(2):
         server.database.add(database.ADDRESSES, address=f"192.0.2.{last}/24")
     server.page_max, server.database.ignored_filters = 1, {"id__gt"}
@@ -64,7 +64,7 @@ async def test_paging_ends_if_its_filter_is_ignored(server: NetBoxServer, netbox
 
 
 async def test_a_token_can_be_replaced(server: NetBoxServer, tmp_path: Path) -> None:
-    """Both versions work, the file is read again, and no message has the token."""
+    """Both token versions work, the token file is read again, and no message contains the token."""
     file = tmp_path / "token"
     server.expired.add(OLD_TOKEN)
     async with aclosing(NetBox(server.url, token_reader(file, {}))) as netbox:
@@ -126,7 +126,7 @@ async def test_an_error_has_the_reasons_of_netbox(body: object, reason: str) -> 
 
 
 async def test_a_slow_or_wrong_server_is_named(server: NetBoxServer) -> None:
-    """A request has a time limit, and a wrong path is no missing record."""
+    """A request has a time limit, and a wrong path is not mistaken for a missing record."""
     async with aclosing(NetBox(f"{server.url}/wrong", lambda: TOKEN)) as netbox:
         with pytest.raises(DeniedError, match="Correct the URL"):
             await netbox.ask("GET", ADDRESSES)
@@ -138,7 +138,7 @@ async def test_a_slow_or_wrong_server_is_named(server: NetBoxServer) -> None:
 
 @pytest.mark.parametrize("text", ["ä/<b>&\"'", "a\0b\nc\udcff", "x" * 500, "end \u00a0 ", ""])
 async def test_netbox_stores_a_description_unchanged(netbox: NetBox, text: str) -> None:
-    """Otherwise the mirror would write it again in each round."""
+    """NetBox stores our descriptions unchanged, or the mirror would write them again in each round."""
     mark = Mark.of("a cluster] with a strange name")
     description = mark.describe(text)
     await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24", "description": description})
@@ -160,7 +160,7 @@ async def test_a_broken_connection_is_an_absence() -> None:
 async def test_the_advice_for_an_unknown_authority_helps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Both ways to name it accept one with the defaults of OpenSSL, in every release of Python."""
+    """Both `ca_file` and $SSL_CERT_FILE accept a CA with OpenSSL's defaults, in every Python release."""
     (authority, _), own = certify(tmp_path / "ca"), certify(tmp_path / "server")
     sign(tmp_path)
     tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

@@ -1,4 +1,4 @@
-"""Addresses that a token cannot view are told from the end of NetBox's list."""
+"""Distinguishing addresses that a token cannot view from the end of NetBox's list."""
 
 from __future__ import annotations
 

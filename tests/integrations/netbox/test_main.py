@@ -62,7 +62,7 @@ def daemons(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Daemon]]:
 
 @pytest.fixture
 async def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> AsyncIterator[Build]:
-    """Makes a synchroniser beside daemon a, as after a start."""
+    """Makes a newly started synchronizer that uses daemon a."""
 
     def make(**flags: object) -> Synchroniser:
         config = load_netbox(
@@ -118,7 +118,7 @@ async def kinds(sync: Synchroniser) -> list[str]:
 
 
 async def test_a_pool_grows_ahead_of_need(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
-    """A pool takes a block when it is low, then one of its second prefix, and says when all are full."""
+    """A low pool takes a block, then one from its second prefix, and reports when all are full."""
     for prefix in ("10.1.0.0/28", "10.2.0.0/28", "10.2.0.0/29"):
         server.database.add(PREFIXES, prefix=prefix)
     sync = build(source=tuple(f"pool=grow,prefix=10.{n}.0.0/28,block=29,low=3" for n in (1, 2)))
@@ -139,7 +139,7 @@ async def test_a_pool_grows_ahead_of_need(daemons: list[Daemon], server: NetBoxS
 
 
 async def test_a_crash_neither_leaks_nor_doubles(server: NetBoxServer, build: Build) -> None:
-    """The next process adds the block whose answer was lost, and takes no other."""
+    """After a crash, the next process adds the block whose response was lost, and takes no other."""
     server.database.add(PREFIXES, prefix="10.3.0.0/16")
     server.faults.append(Fault(502, "POST", carried_out=True))
     source = "pool=crash,prefix=10.3.0.0/16"
@@ -173,7 +173,7 @@ async def test_blocks_spare_what_is_in_use(daemons: list[Daemon], server: NetBox
 async def test_blocks_spare_what_the_token_cannot_view(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """Also at both ends of a block. Addresses that the mirror has written are ours."""
+    """A block excludes addresses that the token cannot view, even at its ends, but not the mirror's own."""
     server.database.add(PREFIXES, prefix="10.41.0.0/24")
     for last in (0, 5, 15):
         server.database.add(ADDRESSES, address=f"10.41.0.{last}/24", description="secret")
@@ -196,7 +196,11 @@ async def test_blocks_spare_what_the_token_cannot_view(
 async def test_a_large_block_with_hidden_addresses_waits(
     daemons: list[Daemon], server: NetBoxServer, build: Build, name: str, page_max: int
 ) -> None:
-    """NetBox only tells about its beginning. No other block is taken meanwhile."""
+    """
+    A large block with hidden addresses waits, because NetBox only reveals its beginning.
+
+    No other block is taken meanwhile.
+    """
     server.page_max, pool = page_max, f"large-{page_max}"
     server.database.add(PREFIXES, prefix=f"{name}/48")
     server.database.add(ADDRESSES, address=f"{name}9/64")
@@ -213,7 +217,7 @@ async def test_a_large_block_with_hidden_addresses_waits(
 async def test_a_block_that_the_token_cannot_view_stops_the_source(
     server: NetBoxServer, build: Build
 ) -> None:
-    """It cannot be checked, and further ones would use up the prefix."""
+    """A block that the token cannot view stops the source, as more unchecked ones would use up the prefix."""
     server.database.add(PREFIXES, prefix="10.44.0.0/16")
     server.constraint = lambda record: not record["description"]
     sync = build(source="pool=unseen,prefix=10.44.0.0/16,manual=true")
@@ -227,7 +231,7 @@ async def test_a_block_that_the_token_cannot_view_stops_the_source(
 async def test_a_block_that_another_pool_has_is_skipped(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """The source goes on with the next one."""
+    """The source skips a block that another pool has, and continues with the next one."""
     server.database.add(PREFIXES, prefix="10.46.0.0/16")
     create(daemons[0], "earlier", "10.46.0.0/24", manual=True)
     sync = build(source="pool=later,prefix=10.46.0.0/16,manual=true")
@@ -351,7 +355,11 @@ async def test_the_mirror_names_services(daemons: list[Daemon], server: NetBoxSe
 async def test_records_of_others_are_left_alone(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """Also if NetBox ignores filters, or a user has removed our mark. One bad record stops no other."""
+    """
+    Others' records are left alone, even if NetBox ignores filters or a user has removed our mark.
+
+    One bad record stops no other.
+    """
     create(daemons[0], "mixed", "10.9.0.0/24")
     for last in range(10, 16):
         allocate(daemons[0], "mixed", f"mixed-{last}", address=f"10.9.0.{last}")
@@ -375,7 +383,7 @@ async def test_records_of_others_are_left_alone(
 
 
 async def test_only_the_backlog_grows(daemons: list[Daemon], server: NetBoxServer, build: Build) -> None:
-    """While the token has expired, allocations go on. Afterwards each is written once, despite faults."""
+    """Allocations continue while the token is expired. Afterwards each is written once, despite faults."""
     create(daemons[0], "down", "10.10.0.0/24")
     server.expired.add(TOKEN)
     sync = build(mirror="down", interval=0.01)
@@ -400,7 +408,7 @@ async def test_only_the_backlog_grows(daemons: list[Daemon], server: NetBoxServe
 async def test_a_silent_member_deletes_nothing(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """Its records stay, new ones are written, and a pool gets its block."""
+    """An unreachable member's records stay, new ones are written, and a pool still gets its block."""
     a, b = daemons
     server.database.add(PREFIXES, prefix="10.12.0.0/16")
     create(a, "silent", "10.11.0.0/24")
@@ -474,7 +482,7 @@ def watch_offers(server: NetBoxServer, daemon: Daemon, parent: Record, pool: str
 async def test_netbox_never_offers_an_address_of_a_pool(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """This holds after every request, so a process that is killed between two of them exposes nothing."""
+    """NetBox offers no pool address after any request, so a process killed in between exposes nothing."""
     parent = server.database.add(PREFIXES, prefix="10.50.0.0/16")
     offered = watch_offers(server, daemons[0], parent, "covered")
     sync = build(source="pool=covered,prefix=10.50.0.0/16,manual=true", mirror="covered")
@@ -502,7 +510,7 @@ async def test_a_block_waits_for_its_range(server: NetBoxServer, build: Build) -
 async def test_an_uncommitted_address_of_another_client_is_excluded(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """NetBox validated the address before our range existed, and commits it afterwards."""
+    """An address that NetBox validated before our range existed, and commits afterwards, is excluded."""
     server.database.add(PREFIXES, prefix="10.58.0.0/16")
     sync = build(source="pool=raced,prefix=10.58.0.0/16,manual=true,subnet=none")
     async with asyncio.TaskGroup() as tasks, server.address_lock:
@@ -532,7 +540,7 @@ async def test_an_interrupted_write_leaves_no_staged_record(
     carried_out: bool,
     restarts: bool,
 ) -> None:
-    """The next round completes the write, in the same process or in a new one."""
+    """The next round completes an interrupted write, in the same process or in a new one."""
     name = f"staged-{number}"
     parent = server.database.add(PREFIXES, prefix=f"10.{number}.0.0/16")
     await build(source=f"pool={name},prefix=10.{number}.0.0/16,manual=true,subnet=none").once()
@@ -580,7 +588,7 @@ async def test_uniqueness_beats_records(
 async def test_only_our_own_ranges_get_staged_records(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """A populated range of others still rejects our record. One rejected record stops no other."""
+    """A populated range that is not ours still rejects our record. One rejected record stops no other."""
     for first, last, description in ((2, 9, "DHCP"), (10, 19, "[weaveipam-block:c] pool dhcp")):
         ends = {"start_address": f"10.67.0.{first}/24", "end_address": f"10.67.0.{last}/24"}
         server.database.add(RANGES, **ends, mark_populated=True, description=description)
@@ -599,7 +607,7 @@ async def test_only_our_own_ranges_get_staged_records(
 
 
 async def test_a_range_that_was_left_open_is_closed(server: NetBoxServer, build: Build) -> None:
-    """A user can clear `mark_populated`, and so could 0.3.0 if it was killed. The range keeps its id."""
+    """A range whose `mark_populated` a user or a killed 0.3.0 cleared is closed again, and keeps its ID."""
     server.database.add(PREFIXES, prefix="10.59.0.0/16")
     sync = build(source="pool=reopened,prefix=10.59.0.0/16,manual=true")
     await sync.once()
@@ -616,7 +624,11 @@ async def test_a_range_that_was_left_open_is_closed(server: NetBoxServer, build:
 async def test_a_covered_block_is_added_again(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """Its range stays populated, and remembers the addresses that the token cannot view."""
+    """
+    A covered block that is added again keeps its range populated.
+
+    The range remembers the addresses that the token cannot view.
+    """
     server.database.add(PREFIXES, prefix="10.51.0.0/16")
     server.database.add(ADDRESSES, address="10.51.0.7/24", description="secret")
     server.constraint = lambda record: record["description"] != "secret"
@@ -632,7 +644,7 @@ async def test_a_covered_block_is_added_again(
 async def test_a_token_that_cannot_cover_gets_advice(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """The source and the mirror work without problems."""
+    """A token that cannot create IP ranges gets advice, and the source and the mirror still work."""
     name = "advice"
     server.database.add(PREFIXES, prefix="10.52.0.0/16")
     server.forbidden = {("POST", RANGES)}
@@ -648,7 +660,11 @@ async def test_a_token_that_cannot_cover_gets_advice(
 async def test_later_records_stay_out_of_use(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """Also while a member is off. One that is in use is reported, and the pool grows in place of the rest."""
+    """
+    Addresses that others record later are kept out of use, even while a member is down.
+
+    One that is already in use is reported, and the pool grows to replace the rest.
+    """
     a, b = daemons
     server.database.add(PREFIXES, prefix="10.54.0.0/16")
     server.forbidden = {("POST", RANGES)}
@@ -679,7 +695,11 @@ async def test_later_records_stay_out_of_use(
 async def test_the_next_user_gets_a_new_record(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """A sticky name keeps its record, whichever key has it. The token needs no permission for ranges."""
+    """
+    The next user of an address gets a new record, but a sticky name keeps its record under any key.
+
+    The token needs no permission for ranges.
+    """
     a, b = daemons
     server.forbidden = {("GET", RANGES)}
     create(a, "next", "10.55.0.0/24")
@@ -704,7 +724,11 @@ async def test_the_next_user_gets_a_new_record(
 async def test_the_address_of_an_interface_stays(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """It is reported and reserved. Its record is neither deleted nor passed on, until it is unassigned."""
+    """
+    An address that is assigned to an interface is reported and reserved.
+
+    Its record is neither deleted nor passed on until it is unassigned.
+    """
     a = daemons[0]
     server.database.add(PREFIXES, prefix="10.56.0.0/16")
     sync = build(source="pool=primary,prefix=10.56.0.0/16,manual=true", mirror="primary")
@@ -736,7 +760,7 @@ def checked(daemon: Daemon, *flags: str) -> dict[str, str]:
 async def test_check_reports_what_diff_knows(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """The daemon beside the process lists lasting differences, and `--all` lists them at any daemon."""
+    """`check` lists lasting differences at the daemon beside the process, and with `--all` at any daemon."""
     a, b = daemons
     server.database.add(PREFIXES, prefix="10.68.0.0/16")
     server.forbidden = {("POST", RANGES)}
@@ -758,7 +782,7 @@ async def test_check_reports_what_diff_knows(
 async def test_check_follows_the_running_process(
     daemons: list[Daemon], server: NetBoxServer, build: Build
 ) -> None:
-    """An error is listed until a round succeeds."""
+    """`check` lists an error until a round succeeds."""
     server.expired.add(TOKEN)
     sync = build(mirror="pods", interval=0.01)
     async with asyncio.TaskGroup() as tasks:

@@ -69,7 +69,7 @@ async def test_an_address_is_active_until_it_is_released(server: NetBoxServer, b
 
 
 async def test_allocators_never_take_the_same_address(server: NetBoxServer, build: Build) -> None:
-    """Five clusters ask at the same time for four addresses."""
+    """Five clusters that compete for four addresses never take the same one."""
     server.delay_s = 0.002
     wanted = Wanted(service="shop/web", families=(V4,))
 
@@ -83,7 +83,7 @@ async def test_allocators_never_take_the_same_address(server: NetBoxServer, buil
 
 
 async def test_a_lost_answer_takes_no_second_address(server: NetBoxServer, build: Build) -> None:
-    """The next attempt finds the address that NetBox has made active."""
+    """After a lost response, the next attempt finds the address that NetBox has made active."""
     server.faults.append(Fault(502, "PATCH", carried_out=True))
     wanted = Wanted(service="shop/web", families=(V4,))
     with pytest.raises(AbsentError):
@@ -150,7 +150,7 @@ def copy_to_vrf(server: NetBoxServer, name: str) -> None:
 
 
 async def test_an_address_in_two_vrfs_is_given_once(server: NetBoxServer, build: Build) -> None:
-    """Five clusters ask at the same time for four addresses with eight records."""
+    """Five clusters that compete for four addresses with records in two VRFs get each address only once."""
     copy_to_vrf(server, "red")
     server.delay_s = 0.002
     wanted = Wanted(service="shop/web", families=(V4,))
@@ -170,7 +170,7 @@ async def test_an_address_in_two_vrfs_is_given_once(server: NetBoxServer, build:
 
 
 async def test_a_vrf_is_a_network_of_its_own(server: NetBoxServer, build: Build) -> None:
-    """Each VRF gives out its record of an address. A release also works after the setting has changed."""
+    """Each VRF allocates its own record of an address. A release also works after the setting has changed."""
     copy_to_vrf(server, "red")
     wanted = Wanted(service="shop/web", families=(V4,))
 
@@ -185,7 +185,7 @@ async def test_a_vrf_is_a_network_of_its_own(server: NetBoxServer, build: Build)
 
 
 async def test_required_custom_fields_are_filled(server: NetBoxServer, build: Build) -> None:
-    """Records are often older than the field. Values that they have stay."""
+    """Required custom fields are filled, as records are often older than the field. Existing values stay."""
     server.database.custom_fields[ADDRESSES] = {"team": True, "cost": False}
     record(server, "192.0.2.9")["custom_fields"] = {"cost": 0}
     wanted = Wanted(service="shop/web", families=(V4,))

@@ -1,4 +1,4 @@
-"""Writing a status into a text."""
+"""Writing a status into YAML or JSON text."""
 
 from __future__ import annotations
 
@@ -50,7 +50,11 @@ ADDED = {
 
 @pytest.mark.parametrize(("before", "after"), ADDED.values(), ids=ADDED)
 def test_a_status_is_added_in_the_style_of_the_text(before: str, after: str) -> None:
-    """Adding it again changes nothing, and removing it gives the first text."""
+    """
+    A status is added in the style of the text.
+
+    Adding it again changes nothing, and removing it restores the original text.
+    """
     assert filled(before) == after
     assert filled(after) == after
     assert filled(after, {}) == before
@@ -75,12 +79,12 @@ CHANGED = {
 
 @pytest.mark.parametrize(("before", "after"), CHANGED.values(), ids=CHANGED)
 def test_a_status_is_changed_in_place(before: str, after: str) -> None:
-    """Its place, comments and quotes stay."""
+    """A changed status keeps its position, comments and quotes."""
     assert filled(before) == after
 
 
 def test_a_status_that_others_share_is_not_changed() -> None:
-    """An alias would carry the change into another value."""
+    """A status that other values share is not changed, because the alias would change them too."""
     with pytest.raises(TextError, match="without changing other values") as caught:
         filled("# first\nstatus: &x\n  prefix: old\ncopy: *x\n")
     assert caught.value.line == 2
@@ -107,7 +111,7 @@ VALUES = st.recursive(
 def test_other_readers_find_the_new_status(
     rest: dict[str, Any], status: dict[str, Any], style: str, indent: int
 ) -> None:
-    """This holds for any old status, in any style. JSON stays JSON."""
+    """Other parsers find the new status, whatever the old status and its style. JSON stays JSON."""
     document = {"kind": "x", **rest}
     wanted = {**document, "status": status}
     if not status:

@@ -34,5 +34,5 @@ def host(segments: Segments) -> str:
 
 @pytest.fixture
 def on_host(host: str) -> Callable[[Callable[[], T]], T]:
-    """Calls a function in the namespace of that host."""
+    """Calls a function in the namespace of the fixture `host`."""
     return lambda job: within(host, job)

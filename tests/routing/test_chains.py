@@ -90,7 +90,7 @@ class Network:
 
 @pytest.fixture(params=VARIANTS)
 def network(segments: Segments, request: pytest.FixtureRequest) -> Network:
-    """Without our rules."""
+    """The two nodes and their pods, without our rules."""
     return Network(segments, request.param)
 
 
@@ -131,7 +131,7 @@ def reached(sender: str, receiver: str, address: str, source: str = "") -> set[P
 
 
 def test_pods_do_not_reach_the_ports_of_nodes(network: Network) -> None:
-    """This holds for each address of each node. Nodes reach each other, and pods do."""
+    """Pods cannot reach the closed ports at any node address, but nodes reach each other, and so do pods."""
     one, two, pod = network.one, network.two, network.pod
     ip(two, "addr add 10.32.0.102 dev lo", "addr add fd00:32::102 dev lo")  # as in the tunnel
     for version, service, node in ((4, "10.96.0.1", "172.30.0.2"), (6, "fd00:96::1", "fd30::2")):
@@ -157,7 +157,7 @@ def test_pods_do_not_reach_the_ports_of_nodes(network: Network) -> None:
 
 
 def test_a_pod_with_another_source_address(network: Network) -> None:
-    """Its interface gives it away, also in a family for which pods have no pool."""
+    """A pod with another source address is recognized by its interface, even in a family without a pool."""
     ip(network.pod, "addr add 192.0.2.9 dev eth0")
     ip(network.one, "route add 192.0.2.9 dev veth1")
     ip(network.two, "route add 192.0.2.9 via 172.30.0.1")
@@ -169,7 +169,7 @@ def test_a_pod_with_another_source_address(network: Network) -> None:
 
 
 def test_a_pod_answers_a_client_with_any_port(network: Network) -> None:
-    """A router with NAT can give a client the number of the gossip port."""
+    """A pod can reply to any client port, as a NAT router can give a client the gossip port's number."""
     keep(network.one, NEEDS)
 
     with within(network.pod, lambda: socket.create_server(("", 80))):
@@ -178,7 +178,11 @@ def test_a_pod_answers_a_client_with_any_port(network: Network) -> None:
 
 
 def test_the_source_of_a_node_that_calls_a_service(network: Network) -> None:
-    """It changes only towards pods on other nodes, and never from the node's own address, as one on `lo`."""
+    """
+    A node's Service traffic is masqueraded only towards remote pods, and never from its own address.
+
+    This holds even if the node's own address is on `lo`.
+    """
     one, own, other = network.one, "192.0.2.1", "192.0.2.77"
     ip(one, f"addr add {own} dev lo", f"addr add {other} dev lo")
     ip(network.two, "route add 192.0.2.0/24 via 172.30.0.1")
@@ -206,7 +210,11 @@ def test_the_source_of_a_node_that_calls_a_service(network: Network) -> None:
     [("172.30.0.200", "172.30.0.1", "10.32.0.1"), ("fd30::200", "fd30::1", "fd00:32::1")],
 )
 def test_only_the_ports_of_a_service_answer(network: Network, address: str, node: str, pod: str) -> None:
-    """Programs of the node, and ports that kube-proxy opens at all its addresses, do not. ICMP does."""
+    """
+    A Service address responds only to its own ports and to ICMP.
+
+    The node's programs, and the ports that kube-proxy opens on all node addresses, do not respond there.
+    """
     one, client, version = network.one, network.two, ip_address(address).version
     ip(one, f"addr add {address} dev eth0" + (" nodad" if ":" in address else ""))
     ports = {OPEN, Port("udp", 53), Port("sctp", 9), *(Port("tcp", number) for number in range(1, 21))}
@@ -282,7 +290,7 @@ def test_a_host_port_takes_no_client_of_a_service(
 
 
 def test_host_port_exemptions_follow_the_services(network: Network) -> None:
-    """They replace those of an earlier process, and return to the top of the chain."""
+    """Host port exemptions replace those of an earlier process, and return to the top of the chain."""
     one, out = network.one, io.StringIO()
     firewall = Firewall(masquerade=False, forward_accept=False, log=PlainLog("json", Level.WARNING, out))
     needs = Needs(services={ip_address("192.0.2.2"): [OPEN]})
@@ -298,7 +306,7 @@ def test_host_port_exemptions_follow_the_services(network: Network) -> None:
 
 
 def test_all_chains_are_removed(network: Network) -> None:
-    """Nothing of them stays in any table."""
+    """After the removal, no table has any of our chains or rules."""
     keep(
         network.one, NEEDS._replace(services={ip_address(text): [OPEN] for text in ("192.0.2.1", "fd30::9")})
     )

@@ -67,7 +67,11 @@ def test_rules_are_kept_in_the_variant_of_the_host(host: str, variant: str) -> N
 
 
 def test_a_move_without_its_rule_is_no_finding(host: str) -> None:
-    """Some kernels refuse the rule. Here iptables does, because the families differ."""
+    """
+    A handover rule that cannot be set is not a finding, because some kernels reject the rule.
+
+    Here iptables rejects it, because the families differ.
+    """
     log = PlainLog("json", Level.INFO, io.StringIO())
     firewall = Firewall(masquerade=False, forward_accept=False, log=log)
     address = ip_address("192.0.2.200")
@@ -86,7 +90,11 @@ def test_a_move_without_its_rule_is_no_finding(host: str) -> None:
 
 @pytest.mark.parametrize("start", ["172.30.0.", "fd30::"])
 def test_two_nodes_do_not_pass_a_packet_for_ever(segments: Segments, host: str, start: str) -> None:
-    """Each takes the other for the previous node. The packet resets a connection that neither knows."""
+    """
+    A packet does not loop forever between two nodes that each take the other for the previous node.
+
+    The packet is a reset for a connection that neither knows.
+    """
     nodes = {host: ip_address(f"{start}2"), segments.add("other", 0, 2): ip_address(f"{start}1")}
     address = nodes[host]
 
@@ -151,7 +159,11 @@ def test_rules_of_others_may_say_anything(host: str) -> None:
 
 
 def test_a_host_without_the_legacy_variant_stays_so(host: str) -> None:
-    """Reading its rules would load kernel modules, and other programs would think that it is used."""
+    """
+    Legacy iptables is not read on a host that does not use it.
+
+    Reading its rules would load kernel modules, and other programs would think that it is used.
+    """
     tables = Path("/proc/thread-self/net/ip_tables_names")
 
     assert within(host, lambda: (remove_rules(), tables.read_text())) == ([], "")
@@ -164,7 +176,7 @@ def saved(variant: str) -> str:
 
 
 def test_pools_and_destinations_can_be_left_out_of_masquerading() -> None:
-    """The setting of an inner pool comes before that of the pool around it."""
+    """The masquerading setting of an inner pool takes precedence over that of the pool around it."""
     pods = {ip_network("10.32.0.0/16"): True, ip_network("10.32.5.0/24"): False}
 
     chain = masquerade_chain(pods, [ip_network("192.168.0.0/16"), ip_network("fd00::/8")])
@@ -180,7 +192,7 @@ def test_pools_and_destinations_can_be_left_out_of_masquerading() -> None:
 
 
 def test_the_setting_of_a_pool_overrides_that_of_the_node(host: str) -> None:
-    """Only the pool that asks for it is masqueraded, and the chain goes with that setting."""
+    """Only a pool that enables masquerading is masqueraded, and the chain is removed with that setting."""
     firewall = Firewall(
         masquerade=False, forward_accept=True, log=PlainLog("json", Level.INFO, io.StringIO())
     )

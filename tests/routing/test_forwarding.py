@@ -43,7 +43,7 @@ def keep(host: str, versions: set[int], uplink: str | None = None) -> list[str]:
 
 
 def test_only_the_families_of_pools_are_forwarded(host: str) -> None:
-    """Each is turned on once, and stays on without a pool."""
+    """Forwarding is enabled once for each family with a pool, and stays enabled when the pool is gone."""
     assert ["forwarding-changed"] == keep(host, {4}, UPLINK)
     assert ["1", "0", "1"] == values(host, *SWITCHES, ACCEPT_RA)
 
@@ -54,7 +54,7 @@ def test_only_the_families_of_pools_are_forwarded(host: str) -> None:
 
 @pytest.mark.parametrize(("before", "after"), [("0", "0"), ("1", "2")])
 def test_the_uplink_listens_as_before(host: str, before: str, after: str) -> None:
-    """It accepts later advertisements, unless the operator has turned that off. Other devices do not."""
+    """Only the uplink still accepts router advertisements, unless the operator has disabled that."""
     set_sysctl(host, ACCEPT_RA, before)
 
     keep(host, {6}, UPLINK)
@@ -64,7 +64,7 @@ def test_the_uplink_listens_as_before(host: str, before: str, after: str) -> Non
 
 @pytest.mark.slow
 def test_an_advertised_route_stays(host: str, segments: Segments) -> None:
-    """This holds also on another device than the one with the node's address."""
+    """An advertised default route stays, even on another device than the one with the node's address."""
     advertise(segments.add("router", 0, 2), UPLINK, host)
 
     keep(host, {6})
@@ -74,7 +74,7 @@ def test_an_advertised_route_stays(host: str, segments: Segments) -> None:
 
 
 def test_the_tunnel_forwards_whatever_the_default_is(host: str) -> None:
-    """Otherwise pods would get no packets from other segments."""
+    """The tunnel forwards whatever the default is, or pods would get no packets from other segments."""
     keep(host, {4})
     set_sysctl(host, "net.ipv4.conf.default.forwarding", "0")
     within(host, lambda: subprocess.run(["ip", "link", "add", "weaveipam0", "type", "bridge"], check=True))

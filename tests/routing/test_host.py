@@ -1,4 +1,4 @@
-"""The routes of a host follow the answers of its daemon."""
+"""The routes of a host follow the responses of its daemon."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Kernel:
         """Why pools of the last answer are not routed."""
 
     def follow(self, view: View, config: RoutesConfig = RoutesConfig()) -> dict[str, str]:  # noqa: B008 - it is frozen
-        """Applies an answer, and returns the gateways by prefix."""
+        """Applies a response, and returns the gateways by prefix."""
 
         def job() -> dict[str, str]:
             with Netlink() as netlink:
@@ -99,7 +99,7 @@ ALL = {"10.32.0.0/24": "None", "10.32.0.64/26": "172.30.0.2", FAR: "172.30.1.1 t
 
 
 def test_the_node_has_an_address_of_a_named_pool(kernel: Kernel) -> None:
-    """If all pools are routed, a new one does not change the address."""
+    """The node takes its address from a named pool, so a new pool that `*` matches does not change it."""
     view = replace(VIEW, pools=(RoutedPool("new", (ip_network("10.40.0.0/24"),)), *VIEW.pools))
 
     def needed(*pools: str) -> Mapping[int, str]:
@@ -124,7 +124,7 @@ def test_the_tunnel_comes_and_goes_with_far_nodes(kernel: Kernel) -> None:
 
 
 def test_without_a_tunnel_neighbours_are_reached(kernel: Kernel) -> None:
-    """If another program uses its port, only distant nodes are unreachable, and the log has the reason."""
+    """If another program has the tunnel's port, only distant nodes are unreachable, and the log says why."""
     taken = "ip link add taken type vxlan dstport 6785 external"
     kernel.run(
         lambda: [subprocess.run(command.split(), check=True) for command in (taken, "ip link set taken up")]
@@ -148,7 +148,7 @@ def test_without_evidence_nothing_is_deleted(kernel: Kernel) -> None:
 
 
 def test_a_pool_that_would_cut_hosts_off_is_left_out(kernel: Kernel) -> None:
-    """Other pools are routed, and the log says what to do."""
+    """A pool that would make hosts unreachable is not routed, other pools are, and the log gives advice."""
     hosts = RoutedPool("hosts", (ip_network("172.30.0.0/16"),))
 
     assert kernel.follow(replace(VIEW, pools=(hosts, *VIEW.pools))) == ALL
@@ -157,7 +157,7 @@ def test_a_pool_that_would_cut_hosts_off_is_left_out(kernel: Kernel) -> None:
 
 
 def test_a_manual_pool_for_the_network_of_the_hosts_is_no_problem(kernel: Kernel) -> None:
-    """`*` cannot leave it out. So the remedy is `manual`, and that ends the finding."""
+    """A pool for the hosts' network stops being a finding once it is `manual`, as `*` cannot exclude it."""
     lan, config = RoutedPool("lan", (ip_network("172.30.0.0/16"),)), RoutesConfig(pools=("pods", "*"))
 
     assert kernel.follow(replace(VIEW, pools=(lan._replace(manual=True), *VIEW.pools)), config) == ALL
@@ -169,7 +169,7 @@ def test_a_manual_pool_for_the_network_of_the_hosts_is_no_problem(kernel: Kernel
 
 
 def test_a_network_that_comes_later_costs_no_routes(kernel: Kernel) -> None:
-    """The host gets a network inside a routed pool. Pods keep their routes, and the log has the problem."""
+    """If the host gets a network inside a routed pool, pods keep their routes, and the problem is logged."""
     kernel.follow(VIEW)
     address = "ip addr add 10.32.0.200/28 dev eth0"
     kernel.run(lambda: subprocess.run(address.split(), check=True))
@@ -179,7 +179,7 @@ def test_a_network_that_comes_later_costs_no_routes(kernel: Kernel) -> None:
 
 
 def test_other_nodes_know_the_hardware_address(kernel: Kernel) -> None:
-    """It follows from the address that the daemon advertises, even if packets have another source."""
+    """The tunnel's MAC follows from the daemon's advertised address, even if packets have another source."""
     kernel.follow(VIEW, RoutesConfig(node_address=ip_address("172.30.0.9")))
     show = ["ip", "-j", "link", "show", "weaveipam0"]
     (link,) = json.loads(kernel.run(lambda: subprocess.run(show, check=True, capture_output=True).stdout))
@@ -188,7 +188,7 @@ def test_other_nodes_know_the_hardware_address(kernel: Kernel) -> None:
 
 
 def test_pods_keep_their_mtu_while_a_node_has_no_address(kernel: Kernel) -> None:
-    """While a link is down, new pods would otherwise send packets that are too large for the tunnel."""
+    """Pods keep their MTU while a link is down, or new pods would send packets too large for the tunnel."""
 
     def job() -> list[int]:
         with Netlink() as netlink:
@@ -231,7 +231,7 @@ def test_everything_can_be_undone(kernel: Kernel, tmp_path: Path) -> None:
 
 
 def test_no_node_counts_as_a_pod(host: str) -> None:
-    """Gossip goes on if a node gets an address of a routed pool, or the uplink is named like a pod's."""
+    """Gossip continues if a node gets an address of a routed pool, or the uplink is named like a pod's."""
 
     def job() -> None:
         with Netlink() as netlink:
@@ -263,7 +263,7 @@ def test_ipv4_outlives_the_loss_of_ipv6(kernel: Kernel, nodes: Mapping[str, Addr
 
 
 def test_the_node_takes_no_address_of_a_range_that_drains(kernel: Kernel) -> None:
-    """It uses another pool if there is one, and otherwise keeps the address that it has."""
+    """The node leaves a draining range for another pool if there is one, and otherwise keeps its address."""
     draining = VIEW.pools[0]._replace(reserved=frozenset(VIEW.pools[0].prefixes))
 
     def needed(sources: dict[int, Address], *others: RoutedPool) -> Mapping[int, str]:

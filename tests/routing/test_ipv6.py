@@ -12,7 +12,7 @@ pytestmark = pytest.mark.root
 
 
 def test_each_cause_is_named(host: str) -> None:
-    """A host that has turned IPv6 on again for new devices has it."""
+    """Each reason for missing IPv6 is named, and re-enabling IPv6 for new devices is enough to fix a host."""
 
     def why(mtu: int) -> str:
         return within(host, lambda: why_no_ipv6(mtu, has_tunnel=False)) or ""

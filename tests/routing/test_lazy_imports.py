@@ -8,7 +8,7 @@ import sys
 
 
 def test_the_process_imports_little() -> None:
-    """It runs on each node, so it must not import an event loop or a database."""
+    """The routes process imports no event loop or database, because it runs on every node."""
     program = (
         "from weaveipam.routing.lazy_imports import import_messages_only; import_messages_only()\n"
         "import sys, weaveipam.cli.routes, weaveipam.routing.main\n"

@@ -1,4 +1,4 @@
-"""The threads that ask a real daemon."""
+"""The threads of the routes process that poll a real daemon."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def wait(holds: Callable[[], object]) -> None:
 
 
 def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> None:
-    """Each new answer wakes the main loop. While the daemon is down, the last answer stays."""
+    """Each new response wakes the main loop. While the daemon is down, the last response stays."""
     socket, end = daemon
     out, woken = io.StringIO(), threading.Event()
     answers = OwnersWatch(RoutesClient(socket), ["p"], PlainLog("json", Level.INFO, out), woken.set)
@@ -71,7 +71,7 @@ def test_answers_follow_the_daemon(daemon: tuple[str, Callable[[], None]]) -> No
 
 
 def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> None:
-    """A pool that is created later is in the next answer, if it has a gateway for pods."""
+    """A pool that is created later is in the next response, if it has a gateway for pods."""
     socket, _ = daemon
     answers = OwnersWatch(
         RoutesClient(socket), ["p", "*"], PlainLog("json", Level.INFO, io.StringIO()), lambda: None
@@ -95,7 +95,7 @@ def test_a_busy_cluster_takes_a_fifth_of_a_core() -> None:
 
 
 def test_a_slow_name_server_holds_up_nothing() -> None:
-    """After the time limit, the loop continues with known addresses. New ones come with the next answer."""
+    """After a DNS timeout, the loop continues with known addresses. New ones come with the next response."""
     nobody = "x" * 64  # too long for a name, so no name server is asked
     names, address = ["localhost", nobody], ip_address("192.0.2.1")
     known: dict[str, Address | None] = {nobody: address}
@@ -111,7 +111,7 @@ def test_a_slow_name_server_holds_up_nothing() -> None:
 
 
 def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callable[[], None]]) -> None:
-    """The address has a key of the node. It is the same after a restart, and is released at the end."""
+    """The node's address has its own key, is the same after a restart, and is released at the end."""
     client = RoutesClient(daemon[0])
     wait(lambda: Path(daemon[0]).exists())
     sources = TunnelAddresses(client, PlainLog("json", Level.INFO, io.StringIO()), lambda: None)

@@ -64,7 +64,7 @@ def _members(rng: Random) -> list[str | None]:
 
 
 def _view(rng: Random) -> View:
-    """An answer of daemon `me` about a pool of each family."""
+    """A response of daemon `me` about a pool of each family."""
     pools, owned, lent = [], [], []
     for family in Family:
         start = rng.randrange(SIZE)
@@ -93,7 +93,7 @@ def _view(rng: Random) -> View:
 
 
 def _pairs(seed: int) -> Iterator[tuple[frozenset[NodeRoute], View]]:
-    """Existing routes and the next answer."""
+    """Existing routes and the next response."""
     rng = Random(seed)
     for _ in range(30):
         yield wanted(_view(rng)), _view(rng)
@@ -159,7 +159,7 @@ def test_a_daemon_that_does_not_know_changes_nothing(seed: int) -> None:
 
 
 def _shared(pool: str, count: int, *, owned: bool = True) -> View:
-    """The answer of the first of several daemons that have just formed a cluster with one pool."""
+    """The response of the first of several daemons that have just formed a cluster with one pool."""
     family, whole, _ = parse_cidr(pool)
     peers = [Peer(f"n{number:04}", 1) for number in range(1, count + 1)]
     runs = divide(whole, peers) if owned else ()
@@ -178,7 +178,7 @@ def _shared(pool: str, count: int, *, owned: bool = True) -> View:
 
 
 def test_three_nodes_need_seven_routes() -> None:
-    """The table in docs/design/details.md has these routes."""
+    """A cluster of three nodes needs the seven routes that docs/design/details.md lists."""
     routes = wanted(_shared("10.32.0.0/16", 3))
     assert {
         "10.32.0.0/16": None,
@@ -200,6 +200,6 @@ def test_pools_bring_routes_and_take_them_along() -> None:
 
 
 def test_a_plan_costs_as_the_ring(steps: Callable[[Callable[[], object]], int]) -> None:
-    """The cost grows in proportion to the ring, not with its square."""
+    """The cost of a plan grows in proportion to the ring, not with its square."""
     few, many = (_shared("10.0.0.0/8", count) for count in (100, 800))
     assert steps(lambda: wanted(many, wanted(many))) < 1.5 * 8 * steps(lambda: wanted(few, wanted(few)))

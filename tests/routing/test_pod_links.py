@@ -1,4 +1,4 @@
-"""The parts of a pod's link in a real kernel."""
+"""The routes and addresses on a pod's link, in a real kernel."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.root
 @pytest.mark.parametrize("address", ["10.32.0.7", "fd00:32::7"])
 @pytest.mark.parametrize("is_route", [True, False])
 def test_a_part_that_is_added_is_read(host: str, address: str, *, is_route: bool) -> None:
-    """It is found on any device, but the host's uplink is not that of a pod."""
+    """An added route or address is read back on any device, but the host's uplink is not a pod's device."""
 
     def add_and_read() -> None:
         part = Part(socket.if_nametoindex("eth0"), ip_address(address), is_route)

@@ -33,7 +33,7 @@ class Node:
         self.connect("veth1")
 
     def restart(self) -> None:
-        """Begins as a new process does."""
+        """Starts over as a new process does."""
         self.pods = PodRoutes(str(self.directory / "api.sock"), PlainLog("json", Level.INFO, io.StringIO()))
         self.pods.follow(PREFIXES)
 
@@ -62,7 +62,7 @@ class Node:
         return {row[0]: row[2] for row in rows if row[0].endswith("7")}
 
     def findings(self, now: float) -> list[str]:
-        """The kind and the cause of each."""
+        """The kind and the cause of each finding."""
         return [f"{report.event}: {dict(report.fields)['why']}" for report in self.pods.findings(now)]
 
 
@@ -92,7 +92,7 @@ def node(host: str, tmp_path: Path) -> Iterator[Node]:
     ids=" and ".join,
 )
 def test_what_is_deleted_comes_back(node: Node, commands: list[str]) -> None:
-    """An event of the kernel causes the repair. Without one, nothing is due."""
+    """A deleted route or address is restored on the kernel's event. Without an event, nothing is due."""
     node.keep()
     assert math.inf == node.pods.due_at
     node.ip(*commands)
@@ -103,14 +103,14 @@ def test_what_is_deleted_comes_back(node: Node, commands: list[str]) -> None:
 
 
 def test_a_route_that_is_deleted_at_once_comes_back(node: Node) -> None:
-    """The events show it, although it was never read."""
+    """A route that is deleted before it was ever read is restored, because the kernel's events show it."""
     node.ip("route del 10.32.0.7")
 
     assert node.keep() == BOTH
 
 
 def test_the_next_process_restores_without_the_daemon(node: Node) -> None:
-    """It knows no pools then."""
+    """A new process restores routes without the daemon, although it knows no pools yet."""
     node.keep()
     node.ip("route del 10.32.0.7", "route del fd00:32::7")
     node.events.take(())
@@ -121,7 +121,11 @@ def test_the_next_process_restores_without_the_daemon(node: Node) -> None:
 
 
 def test_a_deleted_pod_gets_nothing_back(node: Node) -> None:
-    """Neither does another device with the same index, as after a reboot that keeps the file."""
+    """
+    Nothing is restored for a deleted pod, nor for another device with its index, as after a reboot.
+
+    The file of known routes can survive a reboot.
+    """
     node.keep()
     index = node.ip("link show veth1").partition(":")[0]
     node.ip("link del veth1", f"link add veth2 index {index} up type veth peer name other")
@@ -143,7 +147,7 @@ def test_an_address_stays_with_its_last_pod(node: Node) -> None:
 
 
 def test_routes_of_others_are_left_alone(node: Node) -> None:
-    """Those outside the pools, or on other devices, are not restored. One in place of ours stays."""
+    """Routes outside the pools or on other devices are not restored, and one that replaces ours stays."""
     node.ip("route add 10.99.0.7 dev veth1", "route add 10.32.0.77 dev eth0")
     node.keep()
     node.ip("route del 10.99.0.7", "route del 10.32.0.77", "route replace 10.32.0.7 dev eth0 proto static")
@@ -153,7 +157,7 @@ def test_routes_of_others_are_left_alone(node: Node) -> None:
 
 
 def test_a_deletion_that_recurs_is_a_finding(node: Node) -> None:
-    """It lasts for some minutes. A program that deletes without a pause cannot keep the process busy."""
+    """Repeated deletions are a finding for some minutes, and cannot keep the process busy."""
     for now in (0, RECURS_S):
         node.ip("route del 10.32.0.7")
         assert (BOTH, []) == (node.keep(now), node.findings(now))
@@ -167,7 +171,7 @@ def test_a_deletion_that_recurs_is_a_finding(node: Node) -> None:
 
 
 def test_a_device_that_stays_down_is_a_finding(node: Node) -> None:
-    """It names the command that helps, and ends after that."""
+    """A pod's device that stays down is a finding with the command that fixes it, until it is up again."""
     node.keep()
     node.ip("link set veth1 down")
     node.keep()
@@ -180,7 +184,7 @@ def test_a_device_that_stays_down_is_a_finding(node: Node) -> None:
 
 
 def test_a_route_that_was_never_seen_is_a_finding(node: Node) -> None:
-    """The pod began and lost it while no process ran. A damaged file counts as none."""
+    """A route that a pod lost before any process saw it is a finding. A damaged file counts as missing."""
     node.ip("route del fd00:32::7")
     node.events.take(())
     (node.directory / NAME).write_text("[[1")

@@ -65,7 +65,7 @@ def connects(client: str, server: str, address: str, port: int) -> bool:
 @pytest.mark.parametrize("variant", VARIANTS)
 @pytest.mark.parametrize("is_enforcer_first", [True, False])
 def test_denied_connections_stay_denied(segments: Segments, variant: str, *, is_enforcer_first: bool) -> None:
-    """This holds whichever program starts first, and after our rules were repaired or created again."""
+    """Denied connections stay denied whichever program starts first, and after our rules are restored."""
     node, client, server = segments.switch, segments.add("client", 0, 1), segments.add("server", 1, 1)
     iptables = Iptables(variant)
     within(node, lambda: iptables.restore(4, "*mangle\n:KUBE-KUBELET-CANARY - [0:0]\nCOMMIT\n"))

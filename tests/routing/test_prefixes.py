@@ -43,7 +43,7 @@ def _mapped(stretches: list[Stretch[str]]) -> list[str | None]:
 
 @given(_prefixes)
 def test_flattened_prefixes_say_the_same(prefixes: list[Stretch[str]]) -> None:
-    """The result is sorted and disjoint, and each address keeps the target of its longest prefix."""
+    """Flattened prefixes are sorted and disjoint, and each address keeps the target of its longest prefix."""
     flat = flattened(prefixes)
     assert all(stretch.stop <= other.start for stretch, other in pairwise(flat))
     assert all(stretch.start < stretch.stop for stretch in flat)
@@ -52,7 +52,7 @@ def test_flattened_prefixes_say_the_same(prefixes: list[Stretch[str]]) -> None:
 
 @given(_maps, _maps)
 def test_what_is_laid_over_wins(below: list[str | None], above: list[str | None]) -> None:
-    """For addresses in both tables the upper one counts. No address is added."""
+    """For addresses in both tables, the overlaid table wins. No address is added."""
     laid = laid_over(joined(_stretches(below)), joined(_stretches(above)))
     expected = [upper or lower if lower else None for lower, upper in zip(below, above, strict=True)]
     assert expected == _mapped(laid)
@@ -60,7 +60,7 @@ def test_what_is_laid_over_wins(below: list[str | None], above: list[str | None]
 
 @given(_maps)
 def test_aggregated_prefixes_are_right_and_the_fewest(hops: list[str | None]) -> None:
-    """Each address keeps its target, none is added, and there is no smaller table."""
+    """Aggregation keeps each address's target, adds no address, and gives the smallest possible table."""
     found = list(aggregated(_stretches(hops), HOPS))
     assert hops == _mapped(found)
     assert len({(stretch.start, stretch.stop) for stretch in found}) == len(found)

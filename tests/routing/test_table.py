@@ -26,9 +26,9 @@ NOWHERE = NodeRoute(ip_network("10.32.2.0/24"), ip_address("192.0.2.1"))
 
 def test_routes_become_those_wanted(host: str) -> None:
     """
-    Each refused route is counted and reported.
+    Each rejected route is counted and reported.
 
-    It does not stop the others, nor do routes with an old metric.
+    Neither a rejected route nor one with an old metric stops the others.
     """
     out = io.StringIO()
 

@@ -96,7 +96,7 @@ def test_a_route_through_the_tunnel_is_read_as_it_was_set(host: str, text: str, 
 
 
 def test_no_two_nodes_share_a_gateway(host: str) -> None:
-    """In a tunnel without IPv6, nodes whose stand-ins would be the same get two, and keep them."""
+    """In a tunnel without IPv6, nodes whose derived gateways would collide get different, stable ones."""
     by_bits: dict[int, Address] = {}
     second = next(
         node

@@ -1,4 +1,4 @@
-"""The way of packets to each node."""
+"""The choice between a direct route and the tunnel for each node."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_what_no_way_leads_to_is_unreachable() -> None:
 
 @pytest.mark.parametrize(("mode", "is_direct"), [("auto", False), ("direct", True)])
 def test_a_vpn_needs_the_tunnel(mode: str, is_direct: bool) -> None:
-    """Direct routes are only used if they are configured."""
+    """Nodes on a VPN are reached through the tunnel, unless direct routes are configured."""
     vpn = Underlay(UNDERLAY.assigned, (), without_segment=frozenset({2}))
 
     assert NextHops(mode, vpn, OWN, SOURCES, TUNNEL).is_direct(NEAR, 4) is is_direct

@@ -47,7 +47,7 @@ def test_neighbours_are_on_the_segment(underlay: Underlay) -> None:
 )
 def test_a_pool_that_cuts_hosts_off_is_refused(underlay: Underlay, pool: str, threat: str | None) -> None:
     """
-    The sentence names the hosts that would be unreachable.
+    A pool that would make hosts unreachable is rejected with a message that names them.
 
     A part of a segment without hosts is allowed.
     """
@@ -57,7 +57,7 @@ def test_a_pool_that_cuts_hosts_off_is_refused(underlay: Underlay, pool: str, th
 
 
 def test_a_pool_with_addresses_of_services_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In a Kubernetes pod, the sentence names a Service that each cluster has."""
+    """In a Kubernetes pod, a pool with cluster IPs is rejected, naming a Service that each cluster has."""
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.43.0.1")
     nothing = Underlay((), ())
 

@@ -1,4 +1,4 @@
-"""The ways to other nodes in a real kernel."""
+"""The uplinks that lead to other nodes, in a real kernel."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ HOST = (
     ids=["default", "IPv6", "two hops", "route", "rule", "itself", "alone on a dummy", "alone on a link"],
 )
 def test_routes_decide(host: str, own: str, device: str, nodes: list[str], expected: dict[str, int]) -> None:
-    """The devices and MTUs are those of the routes to the nodes, or of the way to later nodes."""
+    """The uplinks and their MTUs are those of the routes to current nodes, or of the path to future ones."""
 
     def look() -> dict[str, int]:
         subprocess.run(["ip", "-batch", "-"], input="\n".join(HOST), text=True, check=True)

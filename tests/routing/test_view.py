@@ -1,4 +1,4 @@
-"""Reading the daemon's answer in the routes process."""
+"""Parsing the daemon's response in the routes process."""
 
 from __future__ import annotations
 

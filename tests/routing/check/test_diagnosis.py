@@ -27,7 +27,7 @@ def said(**changes: Any) -> str:
 
 
 def routed(**changes: Any) -> dict[str, Any]:
-    """The change in which another route wins."""
+    """The change to the healthy host that makes another route win."""
     return {"ways": [FAR._replace(to_address=OURS._replace(**changes))]}
 
 
@@ -71,7 +71,7 @@ def test_these_hosts_are_healthy(changes: dict[str, Any]) -> None:
     ],
 )
 def test_each_cause_has_one_finding_with_its_command(changes: dict[str, Any], kind: str, words: str) -> None:
-    """Also if several ways show it."""
+    """Each cause gives one finding with its command, even if several paths show it."""
     (line,) = said(**changes).splitlines()
 
     assert line.startswith(kind)
@@ -90,7 +90,7 @@ def test_each_cause_has_one_finding_with_its_command(changes: dict[str, Any], ki
     ],
 )
 def test_the_command_fits_the_firewall(hook: str, drop: Drop, command: str) -> None:
-    """A manager of rules would undo a change that is made without it."""
+    """The suggested command uses the host's firewall manager, which would undo a change made without it."""
     drops = {packet: drop for packet in packets(HEALTHY) if packet.hook == hook}
 
     (line,) = said(drops=drops).splitlines()
@@ -99,7 +99,7 @@ def test_the_command_fits_the_firewall(hook: str, drop: Drop, command: str) -> N
 
 @pytest.mark.parametrize(("ports", "count"), [([6783], 1), ([6783, 7000], 0)])
 def test_one_open_port_is_enough_for_a_daemon(ports: list[int], count: int) -> None:
-    """Behind NAT, it advertises another port than the one that it listens on."""
+    """One open port is enough, because a daemon behind NAT advertises another port than it listens on."""
     changes: dict[str, Any] = {"gossip_ports": ports, "peers": {NEAR.node: UPLINK}, "nodes": [NEAR.node]}
     sent = packets(replace(HEALTHY, **changes))
     closed = [packet for packet in sent if (packet.hook, packet.port) == ("input", 6783)]

@@ -72,7 +72,7 @@ ANNOUNCE = f"ip address add 172.30.0.200/32 metric {SERVICE_METRIC} valid_lft 60
     ],
 )
 def test_each_change_of_a_host_has_its_finding(change: str, expected: str) -> None:
-    """`expected` has the kind, and words of the sentence."""
+    """Each change to a host gives the finding whose kind and words are in `expected`."""
     if shutil.which("iptables") is None:
         pytest.skip("not installed: iptables")
 

@@ -10,7 +10,7 @@ from weaveipam.system.log import PlainLog
 
 
 def test_a_finding_lasts_as_long_as_its_report() -> None:
-    """The level of the log does not matter."""
+    """A finding lasts as long as its report, whatever the log level."""
     log = PlainLog("json", Level.ERROR, io.StringIO())
     log.update("forwarding", Report.warning("forwarding-off", why="set it"))
     log.update_all("pool", {name: Report.error("pool-overlaps", pool=name, why="move it") for name in "ab"})
@@ -22,7 +22,7 @@ def test_a_finding_lasts_as_long_as_its_report() -> None:
 
 
 def test_reports_without_an_outage_are_no_findings() -> None:
-    """A configuration that was changed by hand works; one that cannot be written does not."""
+    """An edited configuration works and is not a finding, but one that cannot be written is."""
     harmless = [Report.info("cni-installed"), Report.warning("cni-not-installed", why="kept")]
 
     assert [] == findings_of(harmless)
@@ -30,7 +30,7 @@ def test_reports_without_an_outage_are_no_findings() -> None:
 
 
 def test_findings_are_few_and_short() -> None:
-    """The advice stays, also with thousands of nodes or addresses."""
+    """Findings stay few and short and keep their advice, even with thousands of nodes or addresses."""
     nodes = Report.error("nodes-unreachable", nodes="10.0.0.1 " * 5000, why="set the mode")
     addresses = [Report.warning("address-not-announced", address=n, why="no link") for n in range(100)]
 

@@ -42,12 +42,12 @@ PACKET = Packet(
     ],
 )
 def test_the_chain_that_drops_is_named(policy: str, rules: list[str], chain: str | None) -> None:
-    """Only if the packet is dropped for all values that are not known."""
+    """The dropping chain is named only if it drops the packet for all values of the unknown fields."""
     lines = [f"-P FORWARD {policy}", "-N X", *(f"-A {rule}" for rule in rules)]
 
     assert chain == FilterTable("\n".join(lines)).dropping_chain(PACKET)
 
 
 def test_a_host_without_rules_drops_nothing() -> None:
-    """Neither does one without the program."""
+    """A host without rules, or without iptables, drops nothing."""
     assert FilterTable("").dropping_chain(PACKET) is None

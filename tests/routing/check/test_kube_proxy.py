@@ -83,7 +83,11 @@ CASES = {
 
 @pytest.mark.parametrize(("script", "words"), CASES.values(), ids=CASES)
 def test_only_unrecognized_pods_are_reported(segments: Segments, script: str, words: str) -> None:
-    """`words` are part of the only finding, or empty if there must be none."""
+    """
+    Only pods that kube-proxy does not recognize are reported, in one finding that contains `words`.
+
+    Empty `words` mean that there must be no finding.
+    """
 
     def findings() -> list[str]:
         subprocess.run(["sh", "-ec", script], check=True)
@@ -93,7 +97,11 @@ def test_only_unrecognized_pods_are_reported(segments: Segments, script: str, wo
 
 
 def test_a_manual_pool_counts_only_with_a_local_pod(segments: Segments) -> None:
-    """Otherwise the pool may belong to a secondary network, which kube-proxy need not know."""
+    """
+    A manual pool counts only if it has a local pod.
+
+    Otherwise the pool may belong to a secondary network, which kube-proxy need not know.
+    """
     pool = {"name": "static", "manual": True, "ranges": [{"range": "10.32.0.0/13"}]}
     state = {"version": "1", "name": "a", "state": "ready", "ready": True, "known": True}
     view = read({**state, "unrouted": {}, "pools": [pool], "members": []})

@@ -55,7 +55,7 @@ def packet(version: int) -> Packet:
 
 
 def kernel_drops(version: int) -> bool:
-    """Whether the kernel refuses to send that datagram."""
+    """Whether the kernel refuses to send the datagram of `packet`."""
     with socket.socket(socket.AF_INET if version == 4 else socket.AF_INET6, socket.SOCK_DGRAM) as sender:
         sender.bind((HERE[version], packet(version).source_port))
         try:
@@ -94,7 +94,7 @@ def kernel_drops(version: int) -> bool:
     ],
 )
 def test_the_verdict_is_that_of_the_kernel(namespace: str, rules: str, policy: str) -> None:
-    """In both families."""
+    """The computed verdict matches the kernel's, in both families."""
 
     def compare() -> None:
         load(rules, policy)
@@ -115,14 +115,14 @@ def test_the_verdict_is_that_of_the_kernel(namespace: str, rules: str, policy: s
     ],
 )
 def test_a_doubt_is_no_drop(namespace: str, rules: str, *, is_dropped: bool) -> None:
-    """A packet counts as dropped only if that is so for all values that are not known."""
+    """A packet counts as dropped only if it is dropped for all values of the unknown fields."""
     within(namespace, lambda: load(rules))
 
     assert is_dropped == bool(within(namespace, lambda: Nftables().drops([packet(4)], afresh=False)))
 
 
 def test_changes_are_seen_without_listing_all_chains(namespace: str) -> None:
-    """The answer names the chain that drops. A dormant table drops nothing."""
+    """Rule changes are seen, and the result names the chain that drops. A dormant table drops nothing."""
     nftables = Nftables()
 
     def after(rules: str, flags: str = "") -> list[tuple[str, str]]:

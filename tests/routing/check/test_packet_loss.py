@@ -8,7 +8,7 @@ from weaveipam.routing.check.packet_loss import ProbeResult, judge
 
 
 def test_probes_that_pass_or_were_not_sent_are_no_finding() -> None:
-    """If large packets pass, the loss of small ones is chance."""
+    """Lost small probes are not a finding if large ones pass, because the loss is then random."""
     results = [
         ProbeResult("b", 4, 1450, 9, 9),
         ProbeResult("c", 4, 1450, None, 9),
@@ -29,7 +29,7 @@ def test_probes_that_pass_or_were_not_sent_are_no_finding() -> None:
     ],
 )
 def test_the_cause_depends_on_the_way_and_the_size(result: ProbeResult, kind: str, words: str) -> None:
-    """One finding names the node with both families."""
+    """The cause of a loss depends on the path and size. One finding names the node with both families."""
     (report,) = judge([result, result._replace(family=6)], 6785)
 
     assert report.event == kind

@@ -41,7 +41,7 @@ def calico(mark: int) -> str:
     ids=["both", "other-mask", "only-calico", "only-kube-router"],
 )
 def test_only_a_shared_mark_is_reported(segments: Segments, script: str, expected: list[str]) -> None:
-    """The mask that the finding recommends ends it."""
+    """Only a mark that both enforcers use is reported, and the recommended mask ends the finding."""
 
     def findings() -> list[str]:
         subprocess.run(["sh", "-ec", script], check=True)

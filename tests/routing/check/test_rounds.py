@@ -9,7 +9,7 @@ from weaveipam.routing.check.rounds import Rounds
 
 
 def test_a_round_that_has_begun_does_not_count() -> None:
-    """It may have read the kernel before the operator's change."""
+    """`await_next` skips a round in progress, which may have read the kernel before an operator's change."""
     woken, inside = threading.Event(), threading.Event()
     rounds, ended = Rounds(woken.set), []
 

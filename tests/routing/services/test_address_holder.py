@@ -1,4 +1,4 @@
-"""The addresses of Services in a real kernel."""
+"""Service addresses in a real kernel."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ def ip(namespace: str, words: str) -> Any:
 
 
 class Node:
-    """A host with a holder."""
+    """A host with an address holder."""
 
     def __init__(self, namespace: str, **options: Any) -> None:
         self.namespace = namespace
@@ -79,7 +79,7 @@ class Node:
         return within(self.namespace, lambda: self._holder.look(now))
 
     def take(self, *choices: Choice, now: float = 0.0) -> None:
-        """Acts on an answer to the last report."""
+        """Acts on the daemon's response to the last report."""
         within(self.namespace, lambda: self._holder.keep(choices, now, self.calico))
 
     def until(self, holds: Callable[[], object], *choices: Choice) -> None:
@@ -91,7 +91,7 @@ class Node:
             time.sleep(0.05)
 
     def held(self) -> dict[str, int]:
-        """The addresses that end, with their seconds."""
+        """The addresses with a limited lifetime, and their remaining seconds."""
         entries = [entry for link in ip(self.namespace, "address") for entry in link["addr_info"]]
         return {f"{e['local']}/{e['prefixlen']}": e["valid_life_time"] for e in entries if e.get("dynamic")}
 
@@ -120,7 +120,7 @@ def node(host: str) -> Iterator[Node]:
 
 
 def test_the_host_does_not_use_them(node: Node) -> None:
-    """Addresses of Services end by themselves, are no source, and are no networks of the host."""
+    """Service addresses expire automatically, and are neither source addresses nor networks of the host."""
     before = read_underlay(node.netlink, None, 0)
 
     node.keep(local(V4), local(V6), remote("198.51.100.7", 24))
@@ -132,7 +132,7 @@ def test_the_host_does_not_use_them(node: Node) -> None:
 
 
 def test_addresses_are_renewed_together(node: Node) -> None:
-    """Each renewal of an IPv6 address makes the kernel send packets."""
+    """Addresses are renewed together, because each IPv6 renewal makes the kernel send packets."""
     choices = (local(V4), local("172.30.0.201"))
     node.keep(*choices)
     for choice, left_s in zip(choices, (LOCAL_S // 2, LOCAL_S - 10), strict=True):
@@ -147,7 +147,11 @@ def test_addresses_are_renewed_together(node: Node) -> None:
 
 
 def test_the_own_address_is_set_again(node: Node) -> None:
-    """It becomes the source again, although the kernel has promoted the address of a Service meanwhile."""
+    """
+    The host's own address becomes the source again when it is re-added.
+
+    The kernel has promoted a Service address meanwhile.
+    """
     set_sysctl(node.namespace, "net.ipv4.conf.all.promote_secondaries", "1")
     choices = (local(V4), local("172.30.0.201"))
     node.keep(*choices)
@@ -161,7 +165,7 @@ def test_the_own_address_is_set_again(node: Node) -> None:
 
 @pytest.mark.parametrize("address", [V4, V6])
 def test_neighbours_are_told(segments: Segments, node: Node, address: str) -> None:
-    """A client that sends nothing replaces the hardware address of the previous node."""
+    """An announcement replaces the previous node's MAC address even at a client that sends nothing."""
     client = segments.add("client", 0, 100)
     assert ping(client, "fd30::1", 30) is not None
     ip(client, f"neighbour add {address} lladdr 02:00:00:00:00:01 dev eth0 nud stale")
@@ -188,7 +192,7 @@ def test_a_duplicate_waits(segments: Segments, node: Node, address: str) -> None
 
 
 def test_the_previous_node_may_still_have_it(segments: Segments, node: Node) -> None:
-    """The address is taken if the daemon says so."""
+    """An address that the previous node still has is taken if the daemon decides so."""
     ip(segments.add("other", 0, 2), f"address add {V4}/24 dev eth0")
     assert ping(node.namespace, "172.30.0.2", 30) is not None
     choice = local(V4, probes=True)
@@ -200,7 +204,11 @@ def test_the_previous_node_may_still_have_it(segments: Segments, node: Node) -> 
 
 
 def test_an_address_of_another_network(node: Node) -> None:
-    """It gets no network, and stays behind the host's own address, which a kubelet would otherwise miss."""
+    """
+    An address of another network gets no subnet, and stays behind the host's own address.
+
+    A kubelet would otherwise miss the host's address.
+    """
     set_sysctl(node.namespace, "net.ipv4.conf.all.promote_secondaries", "1")
     choice = local("198.51.100.9")._replace(length=24)
     node.keep(choice)
@@ -226,7 +234,7 @@ def test_the_states_of_a_link(node: Node) -> None:
 
 
 def test_a_short_loss_of_the_carrier_changes_nothing(segments: Segments, node: Node) -> None:
-    """The addresses would move there and back."""
+    """A short loss of carrier does not change the report, or the addresses would move away and back."""
     before = node.look()
     segments.cut("one")
     assert before == node.look(1) == node.look(CARRIER_S)
@@ -235,7 +243,7 @@ def test_a_short_loss_of_the_carrier_changes_nothing(segments: Segments, node: N
 
 
 def test_pods_do_not_change_the_report(node: Node) -> None:
-    """Each change of it would reach all members."""
+    """Pods do not change the report, because each change would reach all members."""
     before = node.look()
     ip(node.namespace, "link add veth1 up type veth peer name cali1")
     ip(node.namespace, "address add 10.32.0.1/32 dev veth1")
@@ -244,7 +252,7 @@ def test_pods_do_not_change_the_report(node: Node) -> None:
 
 
 def test_all_gateways_are_reported(node: Node) -> None:
-    """Also those of a default route with several paths."""
+    """All gateways are reported, including those of a multipath default route."""
     ip(node.namespace, "route replace default nexthop via 172.30.0.252 nexthop via 172.30.0.253")
 
     report = node.look()
@@ -257,7 +265,11 @@ def test_all_gateways_are_reported(node: Node) -> None:
 def test_an_address_that_moves_stays_until_it_has_arrived(
     segments: Segments, node: Node, address: str
 ) -> None:
-    """The next node may be slow. Its answer turns no client away from the node that it uses."""
+    """
+    A moving address stays until the next node, which may be slow, has it.
+
+    The probe for it does not redirect a client away from the node that the client uses.
+    """
     moved = local(address)._replace(here=False, node="other", device=None)
     node.keep(local(address))
     for turn in range(10):
@@ -275,7 +287,7 @@ def test_an_address_that_moves_stays_until_it_has_arrived(
 
 @pytest.mark.parametrize("reason", ["NoNode", "AddressInUse"])
 def test_only_a_lasting_outage_is_reported(node: Node, reason: str) -> None:
-    """Both reasons can appear for a moment while an address moves."""
+    """NoNode and AddressInUse are reported only if they last, as both can appear briefly during a move."""
     lost = local(V4)._replace(here=False, device=None, reason=reason)
     node.keep(lost)
     assert "address-not-announced" not in node.log.getvalue()
@@ -286,7 +298,7 @@ def test_only_a_lasting_outage_is_reported(node: Node, reason: str) -> None:
 
 
 def test_addresses_without_a_place(host: str, node: Node) -> None:
-    """The daemon hears of the node's own address, and of interfaces other than the configured ones."""
+    """The report marks interfaces that are not configured, and a Service with the node's own address."""
     with closing(Node(host, interfaces=("eth", "bond.*"))) as limited:
         assert ["unused"] == [link.state for link in limited.look().links]
     node.keep(local("172.30.0.1"))
@@ -296,7 +308,7 @@ def test_addresses_without_a_place(host: str, node: Node) -> None:
 
 
 def test_remote_addresses(node: Node) -> None:
-    """Their networks never cover the host's, they outlast their neighbours, and all can be removed."""
+    """Remote addresses never cover the host's network, outlast others in their subnet, and can be removed."""
     choices = [remote("198.51.100.7", 24), remote("198.51.100.8", 24), remote("172.30.9.1", 16)]
     node.keep(*choices)
 
@@ -309,7 +321,7 @@ def test_remote_addresses(node: Node) -> None:
 
 
 def test_the_device_of_another_program_stays(node: Node) -> None:
-    """It is used, and not removed."""
+    """A device that another program created is used, and not removed."""
     ip(node.namespace, "link add kube-lb0 type bridge")
     node.keep(remote("198.51.100.7", 32))
 
@@ -348,7 +360,11 @@ def calico(method: str) -> list[Detection]:
 def test_no_address_that_calico_could_choose(
     host: str, method: str, far: str | None, refused: set[str]
 ) -> None:
-    """A remote address moves to a device that Calico skips. Otherwise the failure names the setting."""
+    """
+    A remote address moves to a device that Calico skips.
+
+    Any other address that Calico could choose fails, and the failure names the setting.
+    """
     index = ip(host, "link show dev eth0")[0]["ifindex"] + 1
     ip(host, f"link add vlan9 index {index} up type veth peer name port9 index {index + 1}")
     ip(host, "link set port9 up")
@@ -366,7 +382,7 @@ def test_no_address_that_calico_could_choose(
 
 
 def test_a_refusal_lasts_until_calico_is_safe(node: Node) -> None:
-    """It does not expire while the daemon chooses no node, so the Service's condition does not flap."""
+    """A refusal stands while the daemon chooses no node, so the Service's condition does not flap."""
     unchosen = local(V6)._replace(here=False, device=None)
     node.calico = calico("first-found")
     node.keep(local(V6))
@@ -379,7 +395,7 @@ def test_a_refusal_lasts_until_calico_is_safe(node: Node) -> None:
 
 
 def test_annotations_left_by_a_migration(node: Node) -> None:
-    """They restrict nothing where weaveipam is the pod network."""
+    """Calico annotations left by a migration restrict nothing where weaveipam is the pod network."""
     node.calico = calico("")
     node.keep(local(V6), remote(FAR, 32))
 
@@ -404,7 +420,7 @@ def test_an_upgrade_keeps_addresses_until_calico_takes_one(host: str, node: Node
 
 @pytest.mark.parametrize(("key", "value"), [("interfaces", ("eth[",)), ("service_device", "a/b")])
 def test_wrong_options(key: str, value: object) -> None:
-    """The message names the flag."""
+    """An invalid option gives a message that names the flag."""
     with pytest.raises(ConfigError, match=f"--{key.replace('_', '-')}: expected"):
         load_routes({"pools": ("pods",), key: value}, {}, None)
 

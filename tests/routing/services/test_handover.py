@@ -1,4 +1,4 @@
-"""For how long open connections go on to the previous node."""
+"""How long open connections are forwarded to the previous node after an address moves."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ MOVED = Choice(ADDRESS, "a/web", is_remote=False, here=True, previous=NODE)
 
 
 def test_it_begins_before_the_address_is_taken() -> None:
-    """The time counts from the last turn without the address."""
+    """A handover begins before the address is taken, and its time counts from the last turn without it."""
     moves = Handovers()
 
     assert {ADDRESS: NODE} == moves.previous([MOVED], [], 0)
@@ -21,6 +21,6 @@ def test_it_begins_before_the_address_is_taken() -> None:
 
 
 def test_it_needs_a_move() -> None:
-    """Nothing is passed on for an address that the host had before, or whose previous node is lost."""
+    """Nothing is forwarded for an address that the host had before, or whose previous node is lost."""
     assert {} == Handovers().previous([MOVED], [ADDRESS], 0)
     assert {} == Handovers().previous([MOVED._replace(previous=None)], [], 0)

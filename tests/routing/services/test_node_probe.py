@@ -46,7 +46,7 @@ class Watcher:
         self.now = 0.0
 
     def until(self, holds: Callable[[], object]) -> None:
-        """Turns until a condition is true."""
+        """Runs the loop until a condition is true."""
         deadline = time.monotonic() + PATIENCE_S
         while not holds():
             assert time.monotonic() < deadline, self.log.getvalue()
@@ -56,7 +56,7 @@ class Watcher:
 
 @pytest.fixture(params=["172.30.0.", "fd30::"])
 def watcher(segments: Segments, host: str, request: pytest.FixtureRequest) -> Iterator[Watcher]:
-    """Both neighbours have answered. The parameter is the beginning of the addresses."""
+    """A watcher that both neighbours have replied to. The parameter is the prefix of the addresses."""
     made = Watcher(host, segments.add("other", 0, 2), request.param)
     assert all(ping(host, str(target.address), PATIENCE_S) for target in made.targets)
     made.until(lambda: made.now > 20 and "node-answers" in made.log.getvalue())
@@ -65,7 +65,7 @@ def watcher(segments: Segments, host: str, request: pytest.FixtureRequest) -> It
 
 
 def test_a_node_is_silent_while_it_is_off(segments: Segments, watcher: Watcher) -> None:
-    """Its kernel answers before and afterwards."""
+    """A node counts as silent while it is powered off, and its kernel replies before and afterwards."""
     segments.cut("other")
     watcher.until(lambda: watcher.probes.probe_results.silent == (watcher.address,))
 
@@ -76,7 +76,7 @@ def test_a_node_is_silent_while_it_is_off(segments: Segments, watcher: Watcher) 
 
 
 def test_a_watcher_that_is_cut_off(segments: Segments, watcher: Watcher) -> None:
-    """The gateway does not answer either, so the node is not silent."""
+    """An isolated watcher does not report the node as silent, because the gateway does not reply either."""
     with segments.gap("one"):
         watcher.until(lambda: watcher.probes.probe_results.is_deaf)
 
@@ -84,7 +84,7 @@ def test_a_watcher_that_is_cut_off(segments: Segments, watcher: Watcher) -> None
 
 
 def test_a_node_that_stops_answering_pings(watcher: Watcher) -> None:
-    """It is not silent."""
+    """A node that only stops replying to pings does not count as silent."""
     set_sysctl(watcher.other, "net.ipv4.icmp_echo_ignore_all", "1")
     set_sysctl(watcher.other, "net.ipv6.icmp.echo_ignore_all", "1")
 
@@ -94,7 +94,7 @@ def test_a_node_that_stops_answering_pings(watcher: Watcher) -> None:
 
 
 def test_a_silence_ends_without_an_answer(segments: Segments, watcher: Watcher) -> None:
-    """It ends when the daemon names the node no more, and so do the probes."""
+    """A node's silence and its probes end when the daemon no longer lists the node."""
     segments.cut("other")
     watcher.until(lambda: watcher.probes.probe_results.silent)
 

@@ -1,4 +1,4 @@
-"""What missing answers on a segment mean."""
+"""How missing probe replies on a segment are interpreted."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Watcher:
         self._now = 0.0
 
     def run(self, seconds: float, *answering: Address, late_s: float = 0.0) -> SegmentWatch:
-        """Rounds in which only these hosts answer."""
+        """Runs rounds in which only these hosts reply."""
         until = self._now + seconds
         while self._now < until:
             asked = self.watch.round({NODE: True, GATEWAY: False}, self._pace, self._answered, self._now)
@@ -38,14 +38,18 @@ def test_a_late_watcher_still_sends_all_probes() -> None:
 
 
 def test_probes_that_never_passed_mean_nothing() -> None:
-    """The network may drop them."""
+    """Probes that never got a reply are no evidence, because the network may drop them."""
     watch = Watcher().run(60)
 
     assert ([], False) == (watch.silent, watch.is_isolated)
 
 
 def test_a_watcher_that_hears_nobody_blames_itself() -> None:
-    """It does so a while longer, until its daemon has met the others again."""
+    """
+    A watcher that gets no replies counts itself as isolated, and for a while after they return.
+
+    That gives its daemon time to meet the others again.
+    """
     watcher = Watcher()
     watch = watcher.run(5, NODE, GATEWAY)
 
@@ -55,7 +59,7 @@ def test_a_watcher_that_hears_nobody_blames_itself() -> None:
 
 
 def test_pings_need_a_witness() -> None:
-    """Otherwise each of two nodes would take the addresses of the other."""
+    """Lost pings count only with a witness, or each of two nodes would take the addresses of the other."""
     watcher = Watcher(PINGS)
     watcher.run(20, NODE)
 
@@ -63,7 +67,11 @@ def test_pings_need_a_witness() -> None:
 
 
 def test_a_new_firewall_for_pings_is_accepted() -> None:
-    """So the node keeps its addresses in its next upgrade."""
+    """
+    A node that starts to filter pings eventually stops counting as silent.
+
+    It therefore keeps its addresses during its next upgrade.
+    """
     watcher = Watcher(PINGS)
     watcher.run(20, NODE, GATEWAY)
 

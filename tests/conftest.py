@@ -61,7 +61,7 @@ def _start_hypothesis(_: None) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call() -> Generator[None, None, None]:
-    """Skip a test that starts a network tool which this machine lacks. Too many do so to mark each."""
+    """Skip a test that starts a network tool which this machine lacks. Too many tests do so to mark each."""
     try:
         return (yield)
     except (FileNotFoundError, MissingPluginError) as error:
@@ -118,7 +118,7 @@ def _steps(work: Callable[[], object]) -> int:
 
 @pytest.fixture(scope="module")
 def api_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ApiServer]:
-    """An API server for the tests of one module. So the order of modules cannot change a result."""
+    """An API server for the tests of one module, so that the order of modules cannot change a result."""
     with _new_api_server(tmp_path_factory) as server:
         yield server
 
@@ -146,7 +146,7 @@ def _new_api_server(folders: pytest.TempPathFactory) -> ApiServer:
 
 @pytest.fixture
 def no_collector() -> Iterator[None]:
-    """Stops the garbage collector. Its time depends on what earlier tests have left in the process."""
+    """Stops the garbage collector, whose run time depends on what earlier tests have left in the process."""
     gc.disable()
     yield
     gc.enable()

@@ -1,22 +1,25 @@
 """
-Encodes and decodes packets and records. The only module that imports msgpack.
+Encodes and decodes packets and stored records. This is the only module that imports msgpack.
 
-The content of a packet is one version byte and a msgpack array `[header, message, ...]`. A message is `[tag,
-field, ...]`. In an unencrypted packet four bytes of checksum follow the version byte. A record is one
-version byte, eight bytes of digest and a msgpack array `[tag, field, ...]`.
+The *content* of a packet is a version byte followed by the msgpack array `[header, message, ...]`, in which
+each message is `[tag, field, ...]`. An unencrypted packet also has a four-byte checksum after the version
+byte. A record is a version byte, an eight-byte digest, and the msgpack array `[tag, field, ...]`. Both
+formats use only arrays, integers, strings, bytes, booleans and None. Maps and extension types are rejected.
 
-To change a message, raise `WIRE_VERSION`. A new message has a new tag, and that version as its `SINCE`. A new
-field has a default and `Since`, and stands after the other fields of its class. A `Wire` reads and writes
-this version and the one before, for which it leaves out what is new. If a value has another meaning without a
-new field, give that field `Mark.NEEDED` too. A message with such a value is then not sent in the version
-before. The frame and the header never change, except for new last fields of the header. Give new fields of a
-`ClusterGenesis` `Mark.UNHASHED`.
+To change a message, increment `WIRE_VERSION`. A `Wire` reads and writes the current version and the previous
+one, and omits whatever is new when it writes the previous one.
 
-To change a record, append a field with a default. The default then never changes, as last fields with their
-defaults are not written. List a new kind of record in `OPTIONAL_KINDS`. Anything else that the previous
-release cannot read is written one release after the first one that reads it. So users can go back by one.
+- Give a new message a new tag, and set its `SINCE` to the new version.
+- Append a new field to its class, with a default and a `Since` annotation.
+- If a value would change its meaning without the new field, also annotate the field with `Mark.NEEDED`. A
+  message that contains such a value is then never sent in the previous version.
+- Annotate new fields in a `ClusterGenesis` with `Mark.UNHASHED`.
+- Never change the framing or the header, except by appending fields to the header.
 
-Use arrays, integers, text, bytes, booleans and None. Maps and extension types are refused.
+To change a record, append a field with a default. That default must never change, because trailing fields
+that have their defaults are not written. List a new kind of record in `OPTIONAL_KINDS`. For any other change
+that the previous release cannot read, first ship a release that reads the new format, and start writing it in
+the release after that. Users can then always downgrade by one release.
 """
 
 from __future__ import annotations
@@ -68,36 +71,37 @@ from weaveipam.errors import OtherReleaseError, PeerError, StorageError
 
 WIRE_VERSION = 4
 """
-First byte of a packet's content, below 128 (see `gossip.seal`).
+The current wire version, which is the first byte of a packet's content.
 
-Only this version and the one before are read.
+It must stay below 128, because `gossip.seal` uses the high bit to identify encrypted packets. Only this
+version and the previous one can be read.
 """
 
 CHECKSUM_BYTES = 4
 """
-Length of the CRC-32 over all that follows, in network order. Only in unencrypted packets.
+The length of the checksum in an unencrypted packet: a big-endian CRC-32 of all bytes after it.
 
-UDP's 16 bits and network adapters let some errors through. All members would accept a flipped bit in a run
-or in an incarnation, for good. It does not protect against attackers.
+UDP's 16-bit checksum and network adapters let some errors through, and all members would permanently accept a
+flipped bit in a run or an incarnation number. The checksum does not protect against attackers.
 """
 
 RECORD_VERSION = 1
-"""First byte of every record."""
+"""The version of the record format, which is the first byte of every record."""
 
 RECORD_DIGEST_BYTES = 8
-"""Length of blake2b over version and body. One damaged record in 2^64 is not detected."""
+"""The length of a record's BLAKE2b digest of version and body. It misses one corrupt record in 2^64."""
 
 MESSAGES_MAX = (1 << 16) - 2
-"""Messages of one packet: the highest two-byte count, without the header."""
+"""The most messages in one packet. The array has a two-byte length, and the header takes one entry."""
 
 FRAME_BYTES = 1 + 3
-"""Bytes of the content besides its entries: the version, and the head of the array."""
+"""The framing overhead of a packet's content: the version byte and the msgpack array header."""
 
 SHARED_MAX = 1 << 14
-"""Messages whose bytes are cached, and the reverse; some 10 MB if full."""
+"""The number of messages in each encoding or decoding cache. Full caches take roughly 10 MB."""
 
 _SHARED_BYTES_MAX = 256
-"""Longest message that is cached: any rumour without a very long name, or a few runs."""
+"""The size of the largest message whose decoding is cached. It fits a typical rumour, or a few runs."""
 
 _MESSAGES: Mapping[int, type] = {
     1: membership.Ping,
@@ -156,9 +160,9 @@ _MESSAGES: Mapping[int, type] = {
     83: profiles.ProfileQuery,
 }
 """
-Tags of messages. A tag is never used again for another message.
+The message classes by tag. A tag is never reused for another message.
 
-Version 1 also had 20 to 23, 35 to 39 and 60.
+Tags 20 to 23, 35 to 39 and 60 were used in wire version 1.
 """
 
 _RECORDS: Mapping[int, type] = {
@@ -191,21 +195,23 @@ _RECORDS: Mapping[int, type] = {
     42: records.Departing,
     90: records.Cooled,
 }
-"""Tags of records. A tag is never used again for another record."""
+"""The record classes by tag. A tag is never reused for another record."""
 
 OPTIONAL_KINDS = frozenset(
     kind.__name__
     for kind in (records.StoredName, records.EndedName, records.NamesListed, records.Cooled, records.Recalled)
 )
 """
-Kinds of records, as in `RecordKey`, that a release may not know. A released kind never changes sides.
+The kinds of records (see `RecordKey.kind`) that a release is allowed not to know.
 
-The store keeps them apart. A release that does not know one starts without it, and leaves it as it is.
+The store keeps these records in a separate table. A release that does not know one of the kinds starts
+without its records, and leaves them unchanged. Once a kind has been released, it must never be added to this
+set or removed from it.
 """
 
 
 def _tagged(classes: Mapping[int, type], style: Style) -> tuple[dict[type, int], dict[int, Codec]]:
-    """The tag of each class, and the codec of each tag, without those that the version lacks."""
+    """Returns tags by class and codecs by tag, omitting the classes in `style.lacking`."""
     known = {tag: of for tag, of in classes.items() if of.__name__ not in style.lacking}
     return {of: tag for tag, of in known.items()}, {tag: codec_of(of, style) for tag, of in known.items()}
 
@@ -214,7 +220,7 @@ assert set(_MESSAGES.values()) == set(get_args(Message)), "every message has a t
 assert set(_RECORDS.values()) == set(get_args(Record)), "every record has a tag"
 _RECORD_TAGS, _RECORD_CODECS = _tagged(_RECORDS, Style(terse=True))
 _SHARED = (Rumour, Ownership)
-"""Messages that many members send to many others. Caching their bytes saves time."""
+"""The messages that are gossiped to many members, so that caching their encoding saves time."""
 _SHARED_TAGS = frozenset(bytes((tag,)) for tag, of in _MESSAGES.items() if of in _SHARED)
 
 
@@ -225,10 +231,11 @@ def _pack(value: Any) -> bytes:
 
 def _unpack(packed: bytes | memoryview) -> tuple[Any, ...]:
     """
-    The non-empty array in some bytes, with tuples for arrays.
+    Unpacks a non-empty msgpack array. Arrays are returned as tuples, at any depth.
 
     Raises:
-        ValueError, msgpack.UnpackException: It is something else, or has maps or extension types.
+        ValueError, msgpack.UnpackException: The bytes are not such an array, or contain maps or extension
+            types.
     """
     entries_max = min(len(packed), ENTRIES_MAX)
     raw = msgpack.unpackb(packed, use_list=False, max_array_len=entries_max, max_map_len=0, max_ext_len=0)
@@ -239,23 +246,24 @@ def _unpack(packed: bytes | memoryview) -> tuple[Any, ...]:
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Schema:
-    """All messages of a release. The product's is `SCHEMA`; simulations of an upgrade use others."""
+    """The messages of a release. Daemons use `SCHEMA`, and upgrade simulations create other schemas."""
 
     version: int = WIRE_VERSION
-    """1 to 127."""
+    """The release's wire version, from 1 to 127."""
     messages: Mapping[int, type] = field(default_factory=lambda: _MESSAGES)
-    """Classes by tag. Tags are below 128, and never used again for another class."""
+    """The message classes by tag. Tags are below 128, and are never reused for another class."""
     since: Mapping[str, int] = field(default_factory=lambda: versions_of(Header, *_MESSAGES.values()))
-    """The version that brought a message (`Grant`) or a field (`Peer.name`), if it is new."""
+    """The version that introduced each new message or field, by name (`Grant`, `Peer.name`)."""
     needed: frozenset[str] = field(default_factory=lambda: marked(Mark.NEEDED, *_MESSAGES.values()))
+    """The fields with `Mark.NEEDED`, as `Class.field`."""
 
     def lacks(self, version: int) -> frozenset[str]:
-        """The names of the messages and fields that a version does not have, as in `since`."""
+        """Returns the names of the messages and fields that were introduced after `version`."""
         return frozenset(name for name, since in self.since.items() if since > version)
 
 
 class VersionError(PeerError):
-    """A packet has an unsupported version. Its header can be read."""
+    """A packet has an unsupported wire version. Its header is still readable, and is in `header`."""
 
     def __init__(self, why: str, header: Header) -> None:
         super().__init__(why)
@@ -263,7 +271,7 @@ class VersionError(PeerError):
 
 
 class Dialect:
-    """Encodes and decodes packets of one version."""
+    """Encodes and decodes packets in one wire version."""
 
     def __init__(self, schema: Schema, version: int) -> None:
         lacking = schema.lacks(version)
@@ -279,19 +287,20 @@ class Dialect:
 
     def encode_message(self, message: Message) -> bytes:
         """
-        The bytes of a message, which do not depend on the rest of the packet.
+        Encodes a single message. The result does not depend on the rest of the packet.
 
-        They are empty if this version has no such message, or lacks a field that it needs (`NEEDED`). They
-        are never more than in a later version.
+        The result is empty if this version lacks the message, or lacks a `Mark.NEEDED` field that the message
+        uses. It is never longer than in a later version.
 
-        Invariant: as of `encode_content`.
+        Raises:
+            ValueError: A field is outside its limits.
         """
         if type(message) is Rumour or (type(message) is Ownership and len(message.runs) == 1):
             return self._encode_shared(message)
         return self._encode(message)
 
     def encode_slowly(self, message: voting.ConfigShare, count: int) -> Generator[None, None, bytes]:
-        """As `encode_message`, with a yield after each `count` pools."""
+        """Encodes a `ConfigShare` like `encode_message`, but yields after every `count` pools."""
         tag, pools, config = self._tags[type(message)], list[Any](), message.config
         for start in range(0, len(config.pools), count):
             pools += map(self._pool.encode, config.pools[start : start + count])
@@ -301,23 +310,24 @@ class Dialect:
         return _pack([tag, (number, electors, pools, *others), *rest])
 
     def encoded_size(self, message: Message) -> int:
-        """The length of `encode_message`."""
+        """Returns the size of the encoded message in bytes."""
         return len(self.encode_message(message))
 
     def encode_header(self, header: Header) -> bytes:
         """
-        The first entry of a packet.
+        Encodes a header, which is the first entry of a packet.
 
-        Invariant: as of `encode_content`.
+        Raises:
+            ValueError: A field is outside its limits.
         """
         return _pack(self._header.encode(header))
 
     def encode_content(self, header: Header, messages: Sequence[Message]) -> bytes:
         """
-        The content of a packet with these messages, in this order. It may be too long for a channel.
+        Encodes a header and messages as a packet's content. The result may be too long for a channel.
 
-        Invariant: header and messages are within the limits of this module, and at most `MESSAGES_MAX`. If
-        not, a ValueError says why.
+        Raises:
+            ValueError: A field is outside its limits, or there are more than `MESSAGES_MAX` messages.
         """
         if len(messages) > MESSAGES_MAX:
             raise ValueError(f"more than {MESSAGES_MAX} messages")
@@ -326,20 +336,20 @@ class Dialect:
         )
 
     def encode_packet(self, header: Header, messages: Sequence[Message]) -> bytes:
-        """The unencrypted packet with the content of `encode_content`."""
+        """Encodes a header and messages as an unencrypted packet."""
         return plain_packet(self.encode_content(header, messages))
 
     def join_content(self, entries: Sequence[bytes]) -> bytes:
-        """The content with these encoded entries, header first. It has `FRAME_BYTES` more than they have."""
-        # The count has two bytes even if it is small, so that a message adds the same bytes to every packet.
+        """Joins an encoded header and encoded messages into a packet's content, adding `FRAME_BYTES`."""
+        # Always use msgpack's two-byte array length, so that a message adds the same size to every packet.
         return b"".join((self._first, b"\xdc", len(entries).to_bytes(2, "big"), *entries))
 
     def decode_entries(self, entries: Sequence[bytes]) -> tuple[Header, tuple[Message, ...]]:
         """
-        The header and messages of a packet's entries. Messages with unknown tags are skipped.
+        Decodes a packet's entries into its header and messages. Messages with unknown tags are skipped.
 
         Raises:
-            ValueError, msgpack.UnpackException: They are malformed.
+            ValueError, msgpack.UnpackException: An entry is malformed.
         """
         first, *rest = entries
         header = self._decode_header(first)
@@ -353,10 +363,10 @@ class Dialect:
 
     def decode_header(self, entry: bytes) -> Header:
         """
-        The header of a packet of any version.
+        Decodes the header of a packet, whatever the packet's version.
 
         Raises:
-            ValueError, msgpack.UnpackException: It is malformed.
+            ValueError, msgpack.UnpackException: The header is malformed.
         """
         header: Header = self._header.decode(_unpack(entry))
         return header
@@ -371,7 +381,7 @@ class Dialect:
             return b""
 
     def _decode(self, entry: bytes) -> Message | None:
-        """A message; None if its tag is unknown."""
+        """Decodes a message. Returns None if its tag is unknown."""
         tag, *fields = _unpack(entry)
         if type(tag) is not int:
             raise ValueError("a message is not an array with a tag")
@@ -380,36 +390,37 @@ class Dialect:
 
 
 class Wire:
-    """The two versions that a release supports: its own, and the one before."""
+    """The two wire versions that a release supports: its own and the previous one."""
 
     def __init__(self, schema: Schema) -> None:
         self.own = Dialect(schema, schema.version)
-        """For peers that are known to support it."""
+        """The current version, for peers that are known to support it."""
         self.common = Dialect(schema, schema.version - 1) if schema.version > 1 else self.own
-        """For all other peers: the version before, if there is one."""
+        """The previous version (if there is one), for all other peers."""
         self._versions = sorted({self.common.version, self.own.version})
 
     def decode_packet(self, packet: bytes) -> tuple[Header, tuple[Message, ...]]:
-        """As `decode_content`, for an unencrypted packet."""
+        """Verifies the checksum of an unencrypted packet, and decodes it like `decode_content`."""
         return self.decode_content(plain_content(packet))
 
     def decode_content(self, content: bytes) -> tuple[Header, tuple[Message, ...]]:
         """
-        The header and messages of a packet's content. Messages with unknown tags are skipped.
+        Decodes a packet's content into its header and messages. Messages with unknown tags are skipped.
+
+        The time is linear in the size of the content, even for malicious input. Memory use is at most a few
+        hundred times that size.
 
         Raises:
-            VersionError: The version is not supported.
-            PeerError: It is malformed.
-
-        Cost: linear in the bytes, also for malicious ones. The memory is at most some hundred times their
-        length.
+            VersionError: The wire version is not supported.
+            PeerError: The content is malformed.
         """
         if not 1 < len(content) <= STREAM_BYTES_MAX:
             raise PeerError(f"packet of {len(content)} bytes")
         try:
             entries = _entries(content[1:])
             if content[0] in self._versions:
-                # Both are read alike. No checksum covers the version, and a flipped bit must drop no field.
+                # Decode both versions with the current dialect. The checksum does not cover the version byte,
+                # so a flipped bit there must not cause fields to be dropped.
                 return self.own.decode_entries(entries)
             header = self.own.decode_header(entries[0])
         except (ValueError, msgpack.UnpackException) as error:
@@ -421,20 +432,21 @@ class Wire:
 
 
 def plain_packet(content: bytes) -> bytes:
-    """The unencrypted packet with this content: `CHECKSUM_BYTES` more."""
+    """Returns the unencrypted packet for `content`, which is `CHECKSUM_BYTES` longer."""
     return content[:1] + _checksum(content[1:]) + content[1:]
 
 
 def plain_content(packet: bytes) -> bytes:
     """
-    The content of an unencrypted packet.
+    Verifies the checksum of an unencrypted packet, and returns the packet's content.
 
     Raises:
-        PeerError: It is damaged, or no packet.
+        PeerError: The packet is corrupt, or has an impossible length.
     """
     if not 1 + CHECKSUM_BYTES < len(packet) <= STREAM_BYTES_MAX:
         raise PeerError(f"packet of {len(packet)} bytes")
-    body = memoryview(packet)[1 + CHECKSUM_BYTES :]  # a view, as the packet may be large and invalid
+    # Avoid a copy, because the packet may be large and invalid.
+    body = memoryview(packet)[1 + CHECKSUM_BYTES :]
     if packet[1 : 1 + CHECKSUM_BYTES] != _checksum(body):
         raise PeerError("the checksum does not match the content")
     return b"".join((packet[:1], body))
@@ -446,7 +458,7 @@ def _checksum(body: bytes | memoryview) -> bytes:
 
 def _entries(body: bytes) -> list[bytes]:
     """
-    The bytes of each entry of a packet's array; at least one. They are not decoded.
+    Splits a packet's array into its entries, without decoding them. There is at least one entry.
 
     Raises:
         ValueError, msgpack.UnpackException: The body is not a single non-empty array.
@@ -464,7 +476,7 @@ def _entries(body: bytes) -> list[bytes]:
 
 
 SCHEMA = Schema()
-"""All messages of this release."""
+"""The messages of this release."""
 WIRE = Wire(SCHEMA)
 encode_message = WIRE.own.encode_message
 encoded_size = WIRE.own.encoded_size
@@ -477,20 +489,21 @@ _COMPARED = Style(marked(Mark.UNCOMPARED, Pool), terse=True)
 
 
 def encode_history(entry: HistoryEntry) -> bytes:
-    """The bytes that are stored for an ended allocation."""
+    """Encodes an entry of the allocation history for storage."""
     return _pack(codec_of(HistoryEntry).encode(entry))
 
 
 def decode_history(stored: bytes) -> HistoryEntry:
-    """The reverse of `encode_history`. Raises ValueError if the bytes are damaged."""
+    """Decodes a stored history entry. Raises ValueError if it is corrupt."""
     return HistoryEntry(*codec_of(HistoryEntry).decode(_unpack(stored)))
 
 
 def encode_record(record: Record) -> bytes:
     """
-    The bytes that are stored for a record.
+    Encodes a record for storage.
 
-    Invariant: the record is within the limits of this module. If not, a ValueError says why.
+    Raises:
+        ValueError: A field is outside its limits.
     """
     tag = _RECORD_TAGS[type(record)]
     body = _pack([tag, *_RECORD_CODECS[tag].encode(record)])
@@ -499,11 +512,11 @@ def encode_record(record: Record) -> bytes:
 
 def decode_record(stored: bytes) -> Record:
     """
-    The record in these bytes.
+    Decodes a stored record.
 
     Raises:
-        OtherReleaseError: They are intact, but written by a release that this one does not understand.
-        StorageError: They are damaged.
+        OtherReleaseError: The record is intact, but another release wrote it in an unknown format.
+        StorageError: The record is corrupt.
     """
     if not stored:
         raise StorageError("an empty record")
@@ -534,32 +547,32 @@ def _record_digest(body: bytes, version: int = RECORD_VERSION) -> bytes:
 
 @cache
 def _record_hash(version: int) -> blake2b:
-    """The hash of an empty record. Copying it takes half as long as creating one."""
+    """Returns an empty hash object to copy for each record. Copying is twice as fast as creating one."""
     return blake2b(digest_size=RECORD_DIGEST_BYTES, person=bytes((version,)))
 
 
 def cluster_id(genesis: ClusterGenesis) -> bytes:
-    """The 8 bytes that name a cluster in packets: a hash of its `ClusterGenesis`."""
+    """Returns the 8-byte ID that identifies a cluster in packets. It is a hash of the genesis."""
     return blake2b(_pack(_GENESIS.encode(genesis)), digest_size=8, person=b"birth").digest()
 
 
 def digest_key(genesis: ClusterGenesis) -> bytes:
     """
-    The key of all digests in a cluster. It never changes.
+    Returns the key for a cluster's keyed digests. It never changes.
 
-    Only members know the birth's nonce. So if packets are encrypted no outsider can construct two different
-    states with the same fingerprint.
+    The key depends on the nonce in the genesis, which only members know. So if packets are encrypted, an
+    outsider cannot construct two different states with the same fingerprint.
     """
     return blake2b(_pack(_GENESIS.encode(genesis)), digest_size=16, person=b"digests").digest()
 
 
 @cache
 def run_digests(ring_id: RingId, key: bytes) -> Callable[[Run], int]:
-    """A function that returns 64 bits for each run of a ring. They depend on every bit of the run."""
+    """Returns a function that computes a 64-bit digest of all fields of a run in the given ring."""
     name = _pack(ring_id)
 
     def digest(run: Run) -> int:
-        # Called for every run that changes. This is three times as fast as the codec of runs.
+        # This is called for every changed run, and is three times as fast as the generic run codec.
         start, stop = run.start.to_bytes(17, "big"), run.stop.to_bytes(17, "big")
         content = name + _pack((start, stop, run.token, run.owner, run.author))
         return int.from_bytes(blake2b(content, digest_size=8, key=key).digest(), "big")
@@ -568,7 +581,7 @@ def run_digests(ring_id: RingId, key: bytes) -> Callable[[Run], int]:
 
 
 def value_digest(value: object) -> int:
-    """64 bits over a pool or another value of messages, without the fields that `==` ignores."""
+    """Returns a 64-bit digest of a pool or another protocol value, omitting fields that `==` ignores."""
     of: type = type(value)
     content = _pack(codec_of(of, _COMPARED).encode(value))
     return int.from_bytes(blake2b(content, digest_size=8).digest(), "big")
@@ -576,7 +589,7 @@ def value_digest(value: object) -> int:
 
 @lru_cache(1 << 16)
 def member_digest(peer: Peer, endpoint: Endpoint, refutation: int, key: bytes) -> tuple[int, int]:
-    """16 bits that depend only on the member's name, and 64 bits that depend on all arguments."""
+    """Returns a 16-bit hash of a member's name, and a 64-bit digest of all arguments."""
     place = blake2b(peer.name.encode(), digest_size=2, key=key).digest()
     content = _pack((peer, endpoint, refutation))
     return int.from_bytes(place, "big"), int.from_bytes(
@@ -589,4 +602,4 @@ HEADER_BYTES_MAX = len(
         Header(bytes(8), Peer("n" * NAME_BYTES_MAX, U64_MAX), Endpoint("h" * NAME_BYTES_MAX, 65535), 255), ()
     )
 )
-"""The size of a packet's content without messages, if name and host are as long as allowed."""
+"""The size of a packet's content without messages, if the name and the host have their maximum length."""

@@ -1,4 +1,8 @@
-"""Digests of configurations, by which members find out that two decisions have the same number."""
+"""
+Computes digests of the cluster configuration.
+
+Members compare these digests to detect a split brain, in which two different decisions have the same number.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +16,13 @@ from weaveipam.core.protocol.values import Pool, RingRuns
 
 
 class PoolSum(NamedTuple):
-    """Pools, and the sum of their digests."""
+    """A list of pools and the sum of their digests, which can be updated incrementally."""
 
     pools: Sequence[Pool] = ()
     total: int = 0
 
     def of(self, pools: Sequence[Pool]) -> PoolSum:
-        """The same for other pools. Only those that differ are hashed."""
+        """Returns the sum for another list of pools, hashing only the pools that differ."""
         total = self.total
         for _, before, after in differences(self.pools, pools):
             total += 0 if after is None else value_digest(after)
@@ -28,14 +32,15 @@ class PoolSum(NamedTuple):
 
 def config_digest(config: ClusterConfig, known: PoolSum) -> int:
     """
-    64 bits over a configuration; never 0.
+    Returns a 64-bit digest of a configuration. The digest is never 0.
 
-    Of removals and owners it has only those of the last decision. That is enough, as members compare their
-    digests before each decision.
+    It covers only the removals and ownership statements of the last decision. That is enough, because members
+    compare their digests before each decision.
 
     Args:
-        config: The configuration.
-        known: Any pools. The more of them the configuration has, the quicker this is.
+        config: The configuration to hash.
+        known: The sum for any list of pools. The more of these pools are in `config`, the less has to be
+            hashed.
     """
     number = config.number
     statements = (

@@ -1,7 +1,11 @@
 """
-The values of decisions, and the configuration of the cluster that results from them.
+The value types of decisions, and the cluster configuration that decisions produce.
 
-Decisions are numbered from 1. `weaveipam.core.decisions` makes them, with Paxos.
+A decision is one instance of Paxos, in which the members agree on a `Command`. Decisions are numbered from 1,
+and applying their commands in order yields the `ClusterConfig`. A *statement* is a versioned run of the ring,
+which assigns a range of addresses to an owner.
+
+`weaveipam.core.decisions` implements the protocol, and docs/design/safety.md explains it.
 """
 
 from __future__ import annotations
@@ -32,147 +36,166 @@ from weaveipam.core.protocol.values import (
 
 ELECTORS_MAX = 7
 """
-With seven electors a majority remains after three failures, and a new daemon has to ask only seven members.
+The maximum number of electors (voting members).
+
+Seven electors keep a quorum after three failures, and a new daemon has to ask only seven members for
+admission.
 """
 
 REMOVED_MAX = 10_000
 """
-Removals that a `ClusterConfig` lists.
+The number of removals that a `ClusterConfig` remembers.
 
-A daemon that has missed more of them takes a new identity, as it may be among them.
+A daemon that has missed more removals takes a new identity, because its own may be among the forgotten ones.
 """
 
 SURVIVORS_SKIP = 1_000_000
-"""Numbers that a decision of survivors skips: more than the lost electors can have used without them."""
+"""
+How many decision numbers the survivors skip after a loss of quorum.
+
+This is more than the lost electors can have used without the survivors' knowledge.
+"""
 
 _NAME = attrgetter("name")
 
 
 class Ballot(NamedTuple):
-    """Identifies one attempt to decide. Members follow the highest one."""
+    """The ID of one attempt to reach a decision. Members follow the highest ballot."""
 
     fenced: int
-    """The number of fenced members. An attempt that waits for fewer members has priority."""
+    """The number of fenced members (those being removed). A ballot that waits for fewer members wins."""
     round: int
-    """From 1. No member uses a ballot twice, even if its disk was lost."""
+    """A counter that starts at 1. No member uses the same ballot twice, even after it has lost its disk."""
     proposer: Peer
 
 
 @dataclass(frozen=True, slots=True)
 class RingRanges:
-    """Ranges of one ring."""
+    """Address ranges in one ring."""
 
     ring: RingId
     ranges: tuple[Range, ...]
-    """Sorted, disjoint."""
+    """Sorted and disjoint."""
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the ranges fit the ring's address family."""
         return inside(self.ring.family, self.ranges)
 
 
 @dataclass(frozen=True, slots=True)
 class NameRecord:
-    """The record of a name or a durable allocation in use. A majority of the electors stores it."""
+    """
+    The record of a sticky name, cluster-wide key or durable allocation that is in use.
+
+    A quorum of the electors stores the record, so that it survives the loss of its owner.
+    """
 
     ring: RingId
     address: Range
-    """The address that stands for the name. Of an allocation without a name: one of its own addresses."""
+    """The name address. An allocation without a name is filed under one of its own addresses."""
     token: Token
-    """The token of this address when its owner sent the record. A later use has a higher one."""
+    """The token of `address` when its owner sent the record. A later use has a higher token."""
     kept: Allocation | None = None
-    """What survives the owner's removal: a durable allocation, or the addresses of a sticky name."""
+    """The allocation that survives the owner's removal: a durable one, or a sticky name's addresses."""
     number: Annotated[int, Since(4)] = 0
-    """The number of the next decision when an elector stored it. 0 if none has, or COMPAT(0.2.0, stored)."""
+    """
+    The number of the next decision at the time when an elector stored the record.
+
+    It is 0 if no elector has stored it yet. COMPAT(0.2.0, stored): it is also 0 in that release's records.
+    """
     origin: Annotated[str, Since(4)] = ""
     """
-    Of an allocation without a name: the node at which its key is requested, also while an heir has it.
+    For an allocation without a name, the node at which clients request its key.
 
-    COMPAT(0.4.0, running): it drops this field.
+    It stays the same while an heir has the allocation. COMPAT(0.4.0, running): that release drops this field.
     """
 
     @property
     def place(self) -> tuple[RingId, Range]:
-        """The ring and the address."""
+        """The ring and the address under which the record is filed."""
         return self.ring, self.address
 
     def is_consistent(self) -> bool:
-        """Whether it has one address, of its family."""
+        """Returns whether `address` is a single address of the ring's family."""
         return self.address.size == 1 and inside(self.ring.family, (self.address,))
 
 
 @dataclass(frozen=True, slots=True)
 class RecordPage:
-    """One page of the records that a member stores. The first three fields are as in `Promise`."""
+    """
+    One page of the name records that a member stores.
+
+    `names`, `ended` and `listed` have the same meaning as in `Promise`.
+    """
 
     names: tuple[NameRecord, ...]
     ended: tuple[NameRecord, ...]
     listed: int
     is_cut: bool
-    """Whether more records may follow, under later addresses."""
+    """Whether the page is truncated, so that more records may follow at higher addresses."""
 
     @property
     def continues_after(self) -> tuple[RingId, Range] | None:
-        """The place after which the next page starts; None if this page is the last one."""
+        """The ring and address after which the next page starts, or None if this is the last page."""
         if not self.is_cut:
             return None
         return max((record.place for record in (*self.names, *self.ended)), default=None)
 
 
 class Absence(NamedTuple):
-    """The mark of a member that is down. Whoever knows of it transfers no addresses to that member."""
+    """Marks a member as absent. Members that know of the mark transfer no addresses to that member."""
 
     peer: Peer
     since: int
-    """The number of the decision that made the mark."""
+    """The number of the decision that set the mark."""
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """The changes that one decision makes: the value that Paxos agrees on."""
+    """The changes that one decision makes. This is the value that Paxos agrees on."""
 
     removes: tuple[Peer, ...]
-    """Members to remove; sorted."""
+    """The members to remove, sorted."""
     statements: tuple[RingRuns, ...]
     """
-    The new owners of the removed members' addresses, and all statements that those members made; by ring.
+    The new owners of the removed members' addresses, and all statements that those members made.
 
-    New statements have the number of the decision as their generation.
+    They are grouped by ring. New statements have the decision's number as their generation.
     """
     electors: tuple[Peer, ...]
-    """The members that admit new ones from now on; sorted."""
+    """The electors after this decision, sorted."""
     put: tuple[Pool, ...] = ()
-    """Pools to create, or to replace by name; sorted by name."""
+    """The pools to create or replace, sorted by name."""
     drop: tuple[str, ...] = ()
-    """Names of pools to delete; sorted."""
+    """The names of the pools to delete, sorted."""
     open: tuple[str, ...] = ()
-    """Networks to create; sorted."""
+    """The networks to create, sorted."""
     close: tuple[str, ...] = ()
-    """Networks to delete, which have no pools; sorted."""
+    """The networks to delete, sorted. They must have no pools."""
     by_majority: bool = False
-    """As in `ClusterConfig`, from now on. The following fields are only used with it."""
+    """The new value of `ClusterConfig.by_majority`. The fields below are used only if it is set."""
     closes: tuple[Peer, ...] = ()
-    """Members to remove, whose addresses a later decision takes; sorted."""
+    """The members to close, sorted. They are removed, but a later decision reclaims their addresses."""
     all_promised: bool = False
     """Whether every remaining member has promised, and so has the statements of all earlier decisions."""
     skips: int = 0
-    """Numbers to skip before that of this decision."""
+    """How many decision numbers to skip before this decision. See `SURVIVORS_SKIP`."""
     kept: Annotated[tuple[Allocation, ...], Mark.BULKY] = ()
-    """Sticky names and durable allocations of the removed members. Their new owners keep them."""
+    """The sticky names and durable allocations of the removed members, which the new owners adopt."""
     absent: Annotated[tuple[Absence, ...] | None, Since(4)] = None
-    """As in `ClusterConfig`, from now on."""
+    """The new value of `ClusterConfig.absent`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Vote:
-    """A command that a member has accepted. Of several votes the one with the highest ballot counts."""
+    """A command that a member has accepted. Among several votes, the one with the highest ballot counts."""
 
     ballot: Ballot
     command: Command
 
 
 class Removal(NamedTuple):
-    """A member that was removed."""
+    """A member that a decision has removed."""
 
     number: int
     """The number of the decision."""
@@ -181,46 +204,47 @@ class Removal(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ClusterConfig:
-    """The result of all decisions so far."""
+    """The cluster configuration, which is the combined result of all decisions so far."""
 
     number: int
-    """The number of the last decision. 0: there was none."""
+    """The number of the last decision, or 0 if there has been none."""
     electors: tuple[Peer, ...]
-    """Sorted."""
+    """The voting members, sorted."""
     pools: tuple[Pool, ...]
     """Sorted by name."""
     removed: tuple[Removal, ...] = ()
-    """The latest `REMOVED_MAX` removals, in the order of decisions."""
+    """The latest `REMOVED_MAX` removals, oldest first."""
     networks: tuple[str, ...] = ()
-    """All networks except `DEFAULT_NETWORK`; sorted."""
+    """All networks except `DEFAULT_NETWORK`, sorted."""
     by_majority: bool = False
-    """Whether a majority of the electors makes the next decision. Otherwise see `decisions.unanimous`."""
+    """Whether a quorum of electors makes the next decision. Otherwise see `decisions.unanimous`."""
     closed: tuple[Peer, ...] = ()
-    """Identities that are no members any more, and whose addresses are not taken yet; sorted."""
+    """The identities that are no longer members, but whose addresses are not reclaimed yet; sorted."""
     statements: tuple[RingRuns, ...] = ()
-    """The owners that decisions have named, as far as a member that was away may lack them; by ring."""
+    """The statements of past decisions that a member may have missed while it was down, grouped by ring."""
     kept: Annotated[tuple[Allocation, ...], Mark.BULKY] = ()
-    """As in `Command`, for the decisions among these statements. Read `still_kept`."""
+    """The `Command.kept` of the decisions in `statements`. Use `still_kept`, which omits stale entries."""
     absent: Annotated[tuple[Absence, ...] | None, Since(4)] = None
-    """The members that are marked as absent; sorted. None while a member may still run 0.3.0."""
+    """The members that are marked as absent, sorted. None while a member may still run 0.3.0."""
 
     @property
     def absent_since(self) -> dict[Peer, int]:
-        """`absent`, by member."""
+        """For each member that is marked as absent, the number of the decision that set the mark."""
         return dict(self.absent or ())
 
     @property
     def stated(self) -> dict[RingId, Ring]:
-        """`statements`, as rings."""
+        """The `statements` as `Ring` objects, by ring ID."""
         return {statement.ring: Ring.of(statement.runs) for statement in self.statements}
 
     @property
     def still_kept(self) -> tuple[Allocation, ...]:
-        """`kept`, without the names that a later decision has found unused: they were released since."""
+        """The allocations in `kept`, except for released names that a later decision has found unused."""
         if not self.kept or self.absent is not None:
             return self.kept  # only 0.3.0 leaves such names in the list
         tokens = {run.token for statement in self.statements for run in statement.runs}
-        # A removal also repeats the last transfers of its members. These are older, and have an epoch.
+        # A removal also repeats the last transfers of the removed members. Those statements are older than
+        # the removal, and have a non-zero epoch.
         removal = min((token.generation for token in tokens if not token.epoch), default=math.inf)
         if all(token.generation <= removal for token in tokens):
             return self.kept
@@ -239,29 +263,29 @@ class ClusterConfig:
 
     @property
     def former_peers(self) -> frozenset[Peer]:
-        """The identities that are removed or closed."""
+        """The identities that have been removed or closed."""
         return self.removed_peers.union(self.closed)
 
     def has_forgotten_since(self, number: int) -> bool:
-        """Whether `removed` may lack members that were removed after the decision with this number."""
+        """Returns whether `removed` may be missing members that were removed after decision `number`."""
         return len(self.removed) >= REMOVED_MAX and self.removed[0].number > number
 
     @property
     def all_networks(self) -> tuple[str, ...]:
-        """All networks, sorted."""
+        """All networks including the default one, sorted."""
         return tuple(sorted((DEFAULT_NETWORK, *self.networks)))
 
     def has_network(self, name: str) -> bool:
-        """Whether a network exists."""
+        """Returns whether a network with this name exists."""
         return name == DEFAULT_NETWORK or name in self.networks
 
     def pool(self, name: str) -> Pool | None:
-        """The pool of a name; None if there is none."""
+        """Returns the pool with this name, or None if there is none."""
         index = bisect_left(self.pools, name, key=_NAME)
         return self.pools[index] if index < len(self.pools) and self.pools[index].name == name else None
 
     def after(self, command: Command) -> ClusterConfig:
-        """The configuration after the next decision. Pools that it does not change stay the same objects."""
+        """Returns the configuration after applying `command`. Unchanged pools remain the same objects."""
         pools = with_changes(self.pools, command.put, command.drop)
         number = self.number + 1 + command.skips
         removed = (*self.removed, *(Removal(number, peer) for peer in command.removes))[-REMOVED_MAX:]
@@ -287,7 +311,7 @@ class ClusterConfig:
         return replace(after, kept=(*self._kept_until(after), *command.kept))
 
     def _kept_until(self, later: ClusterConfig) -> list[Allocation]:
-        """Those of `still_kept` about whose addresses the later configuration has no other statement."""
+        """Returns the allocations in `still_kept` whose name address has the same token in `later`."""
         if not self.kept:
             return []
         before, after = self.stated, later.stated
@@ -300,7 +324,12 @@ class ClusterConfig:
         return [kept for kept in self.still_kept if token(before, kept) == token(after, kept)]
 
     def _without_forgotten_statements(self) -> ClusterConfig:
-        """Drop the statements that only a member would lack for which `has_forgotten_since` is true."""
+        """
+        Returns a copy without the statements that are older than all remembered removals.
+
+        Only a member for which `has_forgotten_since` is true could lack those statements, and such a member
+        takes a new identity.
+        """
         if len(self.removed) < REMOVED_MAX:
             return self
         oldest, removed = self.removed[0].number, self.removed_peers
@@ -313,10 +342,11 @@ class ClusterConfig:
         return replace(self, statements=tuple(statement for statement in needed if statement.runs))
 
     def _statements_after(self, command: Command, pools: Sequence[Pool]) -> tuple[RingRuns, ...]:
-        """The newest statements about the addresses of the pools after a decision; by ring."""
+        """Returns the newest statements after applying `command`, limited to the addresses in `pools`."""
         earlier = () if command.all_promised else self.statements
         merged = _merged(earlier, command.statements)
-        # Statements can be outside of the pools only where a pool was before, or if they are new.
+        # A statement can lie outside the pools only if it is new or a pool has shrunk, so only the rings with
+        # such changes need trimming.
         changed = filter(None, map(self.pool, (*command.drop, *map(_NAME, command.put))))
         before, after = _ranges(changed if earlier else ()), _ranges(command.put)
         for statement in command.statements:
@@ -332,7 +362,7 @@ class ClusterConfig:
 
 
 def _merged(earlier: Iterable[RingRuns], new: Iterable[RingRuns]) -> dict[RingId, tuple[Run, ...]]:
-    """The newest of some statements. `earlier` has at most one for each ring."""
+    """Merges statements by ring, keeping the newest. `earlier` must have at most one entry per ring."""
     merged = {statement.ring: statement.runs for statement in earlier}
     for statement in new:
         runs, known = Ring.of(statement.runs), merged.get(statement.ring)
@@ -345,7 +375,7 @@ def _ranges(pools: Iterable[Pool]) -> dict[RingId, list[Range]]:
 
 
 def with_changes(pools: tuple[Pool, ...], put: Sequence[Pool], drop: Sequence[str]) -> tuple[Pool, ...]:
-    """Pools that are sorted by name, after the changes of a `Command`."""
+    """Applies the `put` and `drop` of a `Command` to `pools`, which are and remain sorted by name."""
     if not put and not drop:
         return pools
     changed = list(pools)
@@ -359,7 +389,7 @@ def with_changes(pools: tuple[Pool, ...], put: Sequence[Pool], drop: Sequence[st
 
 
 class PoolDifference(NamedTuple):
-    """A pool before and after a change. None: it does not exist then."""
+    """A pool before and after a change. None means that the pool does not exist at that time."""
 
     name: str
     before: Pool | None
@@ -368,9 +398,9 @@ class PoolDifference(NamedTuple):
 
 def differences(before: Sequence[Pool], after: Sequence[Pool]) -> list[PoolDifference]:
     """
-    The pools that differ in any field between two lists, sorted by name.
+    Returns the pools that differ between two lists, sorted by name.
 
-    It is quick if both begin and end with the same objects, as after `with_changes`.
+    This is fast if the lists start and end with identical objects, as they do after `with_changes`.
     """
     if before is after:
         return []
@@ -390,6 +420,6 @@ def _is_same(pool: Pool | None, other: Pool | None) -> bool:
 
 
 def first_config(genesis: ClusterGenesis) -> ClusterConfig:
-    """The configuration before the first decision."""
+    """Returns the configuration of a new cluster, before its first decision."""
     networks = {pool.network for pool in genesis.pools} - {DEFAULT_NETWORK}
     return ClusterConfig(0, genesis.seeds[:ELECTORS_MAX], genesis.pools, networks=tuple(sorted(networks)))

@@ -1,8 +1,9 @@
 """
-Effects that a node asks its daemon for, and steps that the parts of a node ask the node for.
+The outputs of the I/O-free core: effects, which the daemon performs, and steps, which the node performs.
 
-A node returns effects as an ordered tuple. The daemon performs them in this order, and makes a `Persist` as
-durable as it says before the next effect begins. It may crash between any two effects.
+The components of a node return *steps*. The node translates them into *effects*, and returns those as an
+ordered tuple. The daemon performs the effects in that order, and makes each `Persist` as durable as requested
+before it starts the next effect. It may crash between any two effects.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ from weaveipam.core.protocol.values import Endpoint
 
 
 class Channel(IntEnum):
-    """How a packet travels."""
+    """The transport that carries a packet."""
 
     DATAGRAM = 1
-    """At most `DATAGRAM_BYTES_MAX` bytes. It may be lost, duplicated or reordered."""
+    """UDP, for up to `DATAGRAM_BYTES_MAX` bytes. The packet may be lost, duplicated or reordered."""
     STREAM = 2
-    """At most `STREAM_BYTES_MAX` bytes. It is lost if the connection breaks."""
+    """TCP, for up to `STREAM_BYTES_MAX` bytes. The packet is lost if the connection breaks."""
 
 
 class Durability(IntEnum):
@@ -44,7 +45,7 @@ class Durability(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """Send bytes to a peer. They may be lost: the node repeats what matters."""
+    """Sends a packet to a peer once. The packet may be lost, so the node retransmits when necessary."""
 
     target: Endpoint
     packet: bytes
@@ -53,15 +54,19 @@ class Send:
 
 @dataclass(frozen=True, slots=True)
 class HangUp:
-    """Close the connection that brought a packet that no peer sends. Does nothing for a datagram."""
+    """Closes the connection on which a rejected packet arrived. Does nothing if it was a datagram."""
 
     source: Endpoint
-    """The source of the packet: the same object, as a datagram can name the source of a connection."""
+    """
+    The very object that was passed in as the packet's source.
+
+    It is compared by identity, because a datagram could forge the source address of a connection.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Persist:
-    """Write and delete records, all or none of them."""
+    """Writes and deletes records atomically."""
 
     put: tuple[Record, ...]
     delete: tuple[RecordKey, ...]
@@ -70,7 +75,7 @@ class Persist:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """Answer the client's request `request_id`. There is at most one for each request."""
+    """Responds to a client's request. Each request gets at most one reply."""
 
     request_id: int
     response: Response
@@ -79,30 +84,30 @@ class Reply:
 @dataclass(frozen=True, slots=True)
 class Restart:
     """
-    Create the node again from the disk, which has a new identity by now. It is always a node's last effect.
+    Recreates the node from the disk, which now has a new identity. This is always a node's last effect.
 
-    The daemon keeps its sockets, and hands waiting inputs to the new node.
+    The daemon keeps its sockets, and passes the queued inputs to the new node.
     """
 
     keyring: KeyRing
-    """The present keys, which may have changed since the start."""
+    """The current encryption keys, which may have changed since the daemon started."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stop:
-    """Exit normally: the daemon has nothing left to do."""
+    """Makes the daemon exit normally, because it has nothing left to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class NoteHistory:
-    """Add to the history of allocations. Nothing waits for that, and a crash may lose it."""
+    """Appends to the allocation history. Nothing waits for the write, so a crash may lose it."""
 
     transitions: tuple[Transition, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Notify:
-    """Tell the other parts of the daemon."""
+    """Passes a notification to the other components of the daemon."""
 
     notification: Notification
 
@@ -112,52 +117,53 @@ Effect: TypeAlias = (
 )
 
 DATAGRAM_BYTES_MAX = 1400
-"""Payload of a datagram: below the MTU of any path that users run.  memberlist uses the same."""
+"""The largest datagram payload. It is below the MTU of any realistic path, and memberlist uses the same."""
 
 STREAM_BYTES_MAX = 64 << 20
-"""Bytes of one packet on a stream. 100,000 runs take about 1 MiB."""
+"""The largest packet on a stream. For comparison, 100,000 runs take about 1 MiB."""
 
 
 @dataclass(frozen=True, slots=True)
 class SendMessage:
-    """Send a message. The node combines messages to one target into packets."""
+    """Sends a message. The node combines the messages for each target into packets."""
 
     target: Endpoint
     message: Message
     stream: bool = False
-    """Whether the message may exceed a datagram."""
+    """Whether to send the message on a stream, for example because it may not fit into a datagram."""
 
 
 @dataclass(frozen=True, slots=True)
 class Publish:
-    """Spread a statement of ownership to all members."""
+    """Gossips an ownership change to all members."""
 
     ownership: Ownership
 
 
 @dataclass(frozen=True, slots=True)
 class TakeNewIdentity:
-    """End this identity and begin a new one. The node performs no later steps."""
+    """Replaces this daemon's identity with a new one. The node ignores all later steps."""
 
     why: str
-    """One sentence for the operator."""
+    """The reason, as one sentence for the operator."""
     later: Peer | None = None
-    """Another known identity of this daemon. The new one must be later than it, too."""
+    """Another known identity of this daemon. The new identity must be newer than that one too."""
     keeps_names: bool = False
     """
-    Whether the names that this daemon stored as an elector stay on disk until it learns of a new decision.
+    Whether to keep the name records that this daemon stored as an elector, until the next decision.
 
-    If all electors were restored from snapshots, the removal of their earlier identities has no other source.
+    If all electors were restored from snapshots, these records are the only source of names for the decision
+    that removes their earlier identities.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class FinishLeave:
     """
-    This daemon has left the cluster.
+    Completes this daemon's leave from the cluster.
 
-    The disk belongs to its next identity from then on. Until `Stop` the old one only tells others that it
-    has left.
+    From then on, the disk belongs to the daemon's next identity. Until `Stop`, the old identity only tells
+    other members that it has left.
     """
 
 
@@ -173,4 +179,4 @@ Step: TypeAlias = (
     | TakeNewIdentity
     | FinishLeave
 )
-"""The result of a part of a node. The node turns steps into effects, in order."""
+"""An output of one of the node's components. The node translates steps into effects, in order."""

@@ -1,9 +1,11 @@
 """
-Converts values to and from arrays of integers, text, bytes, booleans and None, by their type hints.
+Builds codecs from type hints. They convert dataclasses and named tuples to and from msgpack's types.
 
-Each class becomes the array of its fields, in the order of their definition. The type hints, with their
-`Between`, determine how each field is written and checked. A condition on several fields is the method
-`is_consistent` of their class. `codec` adds tags and versions.
+An instance becomes an array of its fields, in the order of their definition. Each field's type hint, with its
+optional `Between` limits, determines how the field is encoded and validated. A class can validate several
+fields together by defining the method `is_consistent`. The `codec` module adds tags and versions.
+
+In this module, the argument `where` is the name of a field for error messages, such as `Peer.name`.
 """
 
 from __future__ import annotations
@@ -22,32 +24,36 @@ from weaveipam.core.protocol import runs, values
 from weaveipam.core.protocol.marks import Mark, Since
 from weaveipam.core.protocol.messages import membership
 
-# Limits. They are checked in both directions, so that everything that is sent or stored can be read.
+# Limits are checked when encoding as well as decoding, so that whatever is sent or stored can be read back.
 
 TEXT_BYTES_MAX = 4096
-"""UTF-8 bytes of a text without own limits: twice the longest key (512 characters of 4 bytes)."""
+"""The default limit for strings, in UTF-8 bytes. It is twice the longest key (512 four-byte characters)."""
 
 ENTRIES_MAX = 1 << 22
-"""Entries of any tuple, and integers of runs: seven times the 100,000 runs that a ring is designed for."""
+"""
+The most entries in a tuple, or integers in a list of runs.
+
+This allows seven times the 100,000 runs that a ring is designed for.
+"""
 
 U64_MAX = (1 << 64) - 1
-"""The highest integer of msgpack, and of any field without limits of its own."""
+"""The largest msgpack integer, and the default limit for integer fields."""
 
 _USUAL_LIMITS = {int: Between(0, U64_MAX), str: Between(0, TEXT_BYTES_MAX)}
 
 _SHARED = frozenset((Peer, Token, Run, values.Endpoint, values.RingId, values.Attributes, membership.Rumour))
-"""Values that are decoded again and again. Equal ones are one object, which saves memory and time."""
+"""The classes whose values are decoded very often. Equal values share one object, to save memory and time."""
 
 _FLAT = frozenset((Peer, Token, values.Endpoint, values.RingId, values.Attributes))
 """
-Classes whose values are looked up by the array in the message.
+The classes whose decoding is cached, with the raw array as the cache key.
 
-The look-up distinguishes True from 1 in the array itself, but not in nested arrays. So those may have only
-text.
+The cache distinguishes True from 1 in the top-level array, but not in nested arrays. Nested arrays in these
+classes must therefore contain only strings.
 """
 
 _SHARED_MAX = 1 << 15
-"""Cached values of one class."""
+"""The number of cached values per class."""
 
 
 _ONLY_INTEGERS = frozenset((int,))
@@ -58,23 +64,23 @@ _TOKEN_OF = operator.attrgetter("token")
 
 class Codec(NamedTuple):
     """
-    Converts values of one type into what msgpack writes, and back.
+    A pair of functions that convert values of one type to and from msgpack's types.
 
-    Both directions check the value, and raise a ValueError that names the field.
+    Both functions validate the value, and raise a ValueError that names the invalid field.
     """
 
     encode: Callable[[Any], Any]
     decode: Callable[[Any], Any]
     plain: str = "False"
     """
-    An expression on `{0}`.
+    A Python expression for the fast path, with `{0}` as a placeholder for the value.
 
-    Where it is true both directions return the value unchanged, and need not be called.
+    If the expression is true, both functions would return the value unchanged, so the call can be skipped.
     """
 
 
 def _codec(hint: Any, where: str, style: Style) -> Codec:
-    """The codec of a type hint, for the field `where`."""
+    """Returns the codec for a type hint."""
     hint, *marks = get_args(hint) if get_origin(hint) is Annotated else (hint,)
     limits = next((mark for mark in marks if isinstance(mark, Between)), _USUAL_LIMITS.get(hint))
     assert (limits is not None) == (hint in {int, str, bytes}), (
@@ -102,17 +108,21 @@ def _codec(hint: Any, where: str, style: Style) -> Codec:
 
 
 def _sequence(hint: Any, where: str, style: Style) -> Codec:
-    """Tuples of any length, whose entries have the type `hint`."""
+    """Returns the codec for variable-length tuples whose entries have the type `hint`."""
     return _runs(where) if hint is Run else _tuple(_codec(hint, where, style), where)
 
 
 class _Bulky:
-    """Converts tuples with `Mark.BULKY`. All such fields share one, which remembers the last tuple."""
+    """
+    The codec for tuples with `Mark.BULKY`, which caches the last tuple that it converted.
+
+    All fields with the same entry type share one instance.
+    """
 
     def __init__(self, of: type) -> None:
         self._plain = _tuple(codec_of(of, Style(terse=True)), f"a list of {of.__name__}")
         self._last: tuple[Any, Any] = (), ()
-        """A tuple and its encoding. Methods read it once, because the store encodes in another thread."""
+        """The last tuple and its encoding. Methods read it once, because the store encodes in a thread."""
         self.codec = self._plain._replace(encode=self._encode, decode=self._decode)
 
     def _encode(self, value: Any) -> Any:
@@ -123,11 +133,12 @@ class _Bulky:
 
     def _decode(self, raw: Any) -> Any:
         known = self._last
-        if known[1] != raw:  # a proposer repeats its request until all have accepted
+        if known[1] != raw:  # a proposer retransmits its proposal until all members have accepted
             known = self._last = self._plain.decode(raw), raw
         return known[0]
 
     def prepare(self, value: tuple[Any, ...], size: int) -> Iterator[None]:
+        """Encodes `value` into the cache, yielding before each slice of `size` entries."""
         raw: list[Any] = []
         for start in range(0, len(value), size):
             yield
@@ -139,14 +150,18 @@ _bulky = cache(_Bulky)
 
 
 def encode_ahead(value: tuple[Any, ...], size: int) -> Iterator[None]:
-    """Encode the value of a field with `Mark.BULKY`, `size` entries per step, so that using it is quick."""
+    """
+    Encodes the value of a `Mark.BULKY` field in advance, so that later uses find it in the cache.
+
+    The work is spread over the steps of the returned iterator, each of which encodes `size` entries.
+    """
     if size < len(value) <= ENTRIES_MAX:
         kind: type = type(value[0])
         yield from _bulky(kind).prepare(value, size)
 
 
 def _integer(least: int, greatest: int, where: str) -> Codec:
-    """Integers. From 2^64 on they are the shortest big-endian bytes, as msgpack has no such integers."""
+    """Returns a codec for integers. Values too large for msgpack become minimal big-endian bytes."""
     wrong = f"{where} is not an integer of {least} to {greatest}"
 
     def encode(value: Any) -> int | bytes:
@@ -167,7 +182,7 @@ def _integer(least: int, greatest: int, where: str) -> Codec:
 
 
 def _text(least: int, greatest: int, where: str) -> Codec:
-    """Text whose UTF-8 form has `least` to `greatest` bytes."""
+    """Returns a codec for strings that are `least` to `greatest` bytes long in UTF-8."""
     wrong = f"{where} is not text of {least} to {greatest} bytes"
 
     def check(value: Any) -> str:
@@ -183,7 +198,7 @@ def _text(least: int, greatest: int, where: str) -> Codec:
 
 
 def _binary(least: int, greatest: int, where: str) -> Codec:
-    """Bytes with a length within these limits."""
+    """Returns a codec for byte strings whose length is `least` to `greatest`."""
     wrong = f"{where} is not {least} to {greatest} bytes"
 
     def check(value: Any) -> bytes:
@@ -195,7 +210,7 @@ def _binary(least: int, greatest: int, where: str) -> Codec:
 
 
 def _boolean(where: str) -> Codec:
-    """True and False, but not 1 and 0."""
+    """Returns a codec for booleans, which rejects 0 and 1."""
 
     def check(value: Any) -> bool:
         if value is not True and value is not False:
@@ -206,7 +221,7 @@ def _boolean(where: str) -> Codec:
 
 
 def _seconds(where: str) -> Codec:
-    """Durations in seconds, as whole milliseconds."""
+    """Returns a codec for durations in seconds, which are encoded as whole milliseconds."""
     milliseconds = _integer(0, U64_MAX, where)
     return Codec(
         lambda value: milliseconds.encode(round(value * 1000)),
@@ -215,7 +230,7 @@ def _seconds(where: str) -> Codec:
 
 
 def _enumeration(members: type[IntEnum], where: str) -> Codec:
-    """Members of an enumeration, as their values."""
+    """Returns a codec for the members of an enum, which are encoded as their integer values."""
     by_value = {member.value: member for member in members}
 
     def encode(value: Any) -> int:
@@ -232,7 +247,7 @@ def _enumeration(members: type[IntEnum], where: str) -> Codec:
 
 
 def _runs(where: str) -> Codec:
-    """Sorted, disjoint runs in the format of `runs`: peers, then integers."""
+    """Returns a codec for sorted, disjoint runs, in the compact format of the `runs` module."""
     peers, integer = _tuple(codec_of(Peer), where), _codec(Address, where, FULL)
 
     def encode(value: Any) -> list[Any]:
@@ -262,7 +277,7 @@ def _runs(where: str) -> Codec:
 
 
 def _optional(of: Codec) -> Codec:
-    """None, or a value of the other codec."""
+    """Returns a codec that accepts None in addition to the values of the given codec."""
     encode, decode, plain = of
     return Codec(
         lambda value: None if value is None else encode(value),
@@ -272,7 +287,7 @@ def _optional(of: Codec) -> Codec:
 
 
 def _tuple(of: Codec, where: str) -> Codec:
-    """Tuples of any length with entries of one type."""
+    """Returns a codec for variable-length tuples, given the codec for their entries."""
     wrong = f"{where} is not an array of at most {ENTRIES_MAX}"
 
     def both(convert: Callable[[Any], Any]) -> Callable[[Any], tuple[Any, ...]]:
@@ -287,26 +302,22 @@ def _tuple(of: Codec, where: str) -> Codec:
 
 
 class UnsayableError(ValueError):
-    """A value cannot be written, as this version lacks a field that it needs."""
+    """A value cannot be encoded, because it uses a `Mark.NEEDED` field that the wire version lacks."""
 
 
 class Style(NamedTuple):
-    """Selects the fields that a codec writes."""
+    """The options that select which fields a codec writes."""
 
     lacking: frozenset[str] = frozenset()
-    """
-    Fields that are left out, as `Class.field`.
-
-    They are the last ones of their class, and have defaults.
-    """
+    """The fields to omit, as `Class.field`. They must come last in their class, and have defaults."""
     terse: bool = False
-    """Whether last fields with their defaults are left out too."""
+    """Whether to also omit trailing fields that have their default values."""
     needed: frozenset[str] = frozenset()
-    """Fields of `lacking` that must have their defaults. Other values cannot be written."""
+    """The fields in `lacking` that must have their defaults. Any other value raises `UnsayableError`."""
 
 
 FULL = Style()
-"""All fields."""
+"""The style that writes all fields."""
 
 
 @cache
@@ -316,7 +327,7 @@ def _hints(of: type) -> dict[str, Any]:
 
 @cache
 def _marks(hint: Any) -> frozenset[tuple[str, object]]:
-    """The marks of all fields in a type, at any depth, each with its `Class.field`."""
+    """Returns the marks of all fields in a type, at any depth, as pairs of `Class.field` and mark."""
     if not isinstance(hint, type) or not (is_dataclass(hint) or issubclass(hint, tuple)):
         return frozenset().union(*map(_marks, get_args(hint)))
     hints = _hints(hint)
@@ -328,7 +339,7 @@ def _marks(hint: Any) -> frozenset[tuple[str, object]]:
 
 
 def _written_in(hint: Any) -> list[object]:
-    """The marks of one field, wherever they stand in its type hint."""
+    """Returns the marks of a single field, wherever they appear in its type hint."""
     return (
         [hint]
         if isinstance(hint, Since | Mark)
@@ -337,19 +348,23 @@ def _written_in(hint: Any) -> list[object]:
 
 
 def marked(mark: Mark, *classes: type) -> frozenset[str]:
-    """The fields with a mark in these classes, at any depth, as `Style` takes them."""
+    """Returns the fields that have `mark` in these classes, at any depth, as `Class.field`."""
     return frozenset(name for of in classes for name, found in _marks(of) if found is mark)
 
 
 def versions_of(*classes: type) -> dict[str, int]:
-    """The version of each of these classes that has `SINCE`, and of each field in them that has `Since`."""
+    """
+    Returns the wire version that introduced each class with `SINCE` and each field with `Since`.
+
+    The keys are `Class` and `Class.field`. Fields are found at any depth.
+    """
     found = {name: mark.version for of in classes for name, mark in _marks(of) if isinstance(mark, Since)}
     return found | {of.__name__: of.SINCE for of in classes if hasattr(of, "SINCE")}
 
 
 @cache
 def codec_of(of: type, style: Style = FULL) -> Codec:
-    """The codec of a dataclass or NamedTuple."""
+    """Returns the codec for a dataclass or named tuple."""
     hints = _hints(of)
     if is_dataclass(of):
         names = [field.name for field in fields(of)]
@@ -375,9 +390,10 @@ def codec_of(of: type, style: Style = FULL) -> Codec:
 
 def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: Sequence[str] = ()) -> Codec:
     """
-    The codec of a class, with one entry for each part.
+    Returns the codec for a class that is encoded as an array, given a codec for each field in `parts`.
 
-    Further entries are ignored. Missing entries after the required ones get the defaults of the class.
+    The decoder ignores extra entries. The first `required` entries must be present, and missing entries after
+    those get the defaults of the class.
     """
     plain = [part.plain for part in parts]
     encoders = cache(lambda: _entrywise([part.encode for part in parts], plain))
@@ -386,9 +402,9 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
     build = _builder(of)
     entries_of: Callable[[Any], tuple[Any, ...]]
     if issubclass(of, tuple) and len(getattr(of, "_fields", parts)) == len(parts):
-        entries_of = lambda value: value  # noqa: E731  # as below
+        entries_of = lambda value: value  # noqa: E731  # a def would hide the symmetry
     elif len(names) == 1:
-        entries_of = lambda value: (getattr(value, names[0]),)  # noqa: E731  # one of three ways, side by side
+        entries_of = lambda value: (getattr(value, names[0]),)  # noqa: E731  # one of three parallel cases
     else:
         entries_of = operator.attrgetter(*names)
 
@@ -403,10 +419,10 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
     def decode(raw: Any) -> Any:
         if type(raw) is not tuple or len(raw) < required:
             raise ValueError(f"{where} is not an array of at least {required}")
-        entries = decoders(min(len(raw), len(parts)))(*raw)  # bounded, whatever a peer sends
+        entries = decoders(min(len(raw), len(parts)))(*raw)  # bounds the cache, whatever a peer sends
         try:
             value = build(*entries)
-        except AssertionError as error:  # an empty `Range` cannot even be created
+        except AssertionError as error:  # the constructor of `Range` asserts that it is not empty
             raise ValueError(f"{where} contradicts itself") from error
         if rule is not None and not rule(value):
             raise ValueError(f"{where} contradicts itself")
@@ -416,7 +432,7 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
 
 
 def _terse(codec: Codec, required: int, usual: tuple[Any, ...]) -> Codec:
-    """The same codec, but last entries with their usual values, after the required ones, are left out."""
+    """Wraps a codec so that it omits optional trailing entries that equal their encoded defaults."""
 
     def encode(value: Any) -> tuple[Any, ...]:
         entries: tuple[Any, ...] = codec.encode(value)
@@ -429,7 +445,7 @@ def _terse(codec: Codec, required: int, usual: tuple[Any, ...]) -> Codec:
 
 
 def _refusing(of: type, codec: Codec, usual: Mapping[str, Any]) -> Codec:
-    """The same codec, but values are refused if a field that is left out is not the usual one."""
+    """Wraps a codec so that it raises `UnsayableError` if an omitted field does not have its default."""
 
     def encode(value: Any) -> Any:
         for name, default in usual.items():
@@ -444,30 +460,32 @@ def _entrywise(
     functions: Iterable[Callable[[Any], Any]], plain: Sequence[str]
 ) -> Callable[..., tuple[Any, ...]]:
     """
-    A function that returns a tuple of its converted arguments. Further arguments are ignored.
+    Returns a function that converts each of its arguments, and returns the results as a tuple.
 
-    An argument is unchanged if its `plain` expression is true. The function is generated and compiled, as in
-    `dataclasses`: most of the time for packets and records is spent here, and a loop takes half as long
-    again.
+    Extra arguments are ignored, and an argument is passed through unchanged if its `plain` expression is
+    true.
+
+    The function is generated and compiled, as `dataclasses` does it, because packets and records spend most
+    of their encoding and decoding time here, and a loop takes 50% longer.
     """
     names = [f"x{index}" for index in range(len(plain))]
     each = zip(names, plain, strict=True)
     made = [f"{name} if {test.format(name)} else of_{name}({name})," for name, test in each]
     known = {f"of_{name}": function for name, function in zip(names, functions, strict=True)}
     text = f"lambda {', '.join([*names, '*_'])}: ({' '.join(made)})"
-    return cast("Callable[..., tuple[Any, ...]]", eval(text, known))  # noqa: S307  # our own text
+    return cast("Callable[..., tuple[Any, ...]]", eval(text, known))  # noqa: S307  # the source is generated above
 
 
 @cache
 def _builder(of: type) -> Callable[..., Any]:
-    """A function that creates a value from checked entries."""
+    """Returns a function that creates an instance of a class from validated entries."""
     if of is tuple:
         return lambda *entries: entries
     return lru_cache(_SHARED_MAX)(of) if of in _SHARED else of
 
 
 def _cached(of: type, codec: Codec) -> Codec:
-    """The same codec with a cache: for encoding, and for decoding if the class is in `_FLAT`."""
+    """Wraps a codec in a cache for encoding and, if the class is in `_FLAT`, another for decoding."""
     encode = lru_cache(_SHARED_MAX, typed=True)(codec.encode)
     if of not in _FLAT:
         return Codec(encode, codec.decode)

@@ -1,9 +1,9 @@
 """
-Holds: addresses of a pool that are set aside until a restore has claimed them.
+Finds the held addresses of a pool. A *hold* sets an address aside until a restore has claimed it.
 
-A held address is in `PoolRange.reserved` without being in the operator's `reserve` setting. So daemons that
-predate holds do not assign it either, and the definition of the pool, which WeavePools and configuration
-files replace, does not contain it.
+A held address is in `PoolRange.reserved`, but not in the operator's `reserve` setting. This has two
+advantages: daemons that predate holds do not allocate the address either, and the hold is not part of the
+pool's definition, which WeavePools and configuration files overwrite.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from weaveipam.core.protocol.values import PoolRange
 
 
 def held_in(part: PoolRange, within: Range | None = None) -> tuple[Range, ...]:
-    """The held addresses of a pool's range, or only those `within` another range; sorted."""
+    """Returns the held addresses of a pool range, sorted, and optionally limited to the range `within`."""
     if part.written is None or not (reserved := meeting(part.reserved, within or part.range)):
         return ()
     gateway = () if part.gateway is None else (Range(part.gateway, part.gateway + 1),)

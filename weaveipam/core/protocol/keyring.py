@@ -1,9 +1,11 @@
 """
-Keys that encrypt packets, and the format of the key ring file.
+The encryption keys for gossip, and the format of the key ring file.
 
-The file has one key a line, in base64. The first key is used for sending, and all are accepted. The word
-`plain` instead of a key allows unencrypted packets. With it a running cluster can start or stop to use
-encryption, like any other change of keys. Blank lines and text after `#` are ignored.
+The file has one base64-encoded key per line. The first key encrypts outgoing packets, and all keys are
+accepted for incoming packets. Blank lines and text after `#` are ignored.
+
+The word `plain` in place of a key allows unencrypted packets. A running cluster can therefore enable or
+disable encryption with the same steps as any other key rotation.
 """
 
 from __future__ import annotations
@@ -17,62 +19,62 @@ from hashlib import blake2b
 from weaveipam.errors import ConfigError
 
 KEY_BYTES = (16, 32)
-"""Lengths of a key: AES-128 and AES-256."""
+"""The valid key lengths, for AES-128 and AES-256."""
 KEY_ID_BYTES = 3
-"""Length of a key's id. In one of 100,000 full rings two keys have the same one."""
+"""The length of a key's ID. Two IDs collide in about one of 100,000 full key rings."""
 KEYS_MAX = 16
-"""Keys of one ring. A rotation needs two."""
+"""The most keys in a key ring. A rotation needs only two."""
 PLAIN_WORD = "plain"
-"""Stands for unencrypted packets in the file."""
+"""The word in the file that stands for unencrypted packets."""
 
 
 @dataclass(frozen=True)
 class Key:
     """
-    A key, or `PLAIN`.
+    An encryption key, or `PLAIN` for no encryption.
 
     Raises:
-        ConfigError: The length is wrong.
+        ConfigError: The secret has an invalid length.
     """
 
     secret: bytes
-    """16 or 32 random bytes. Empty: packets are not encrypted."""
+    """16 or 32 random bytes, or empty if packets are not encrypted."""
 
     def __post_init__(self) -> None:
         if self.secret and len(self.secret) not in KEY_BYTES:
             raise ConfigError(f"a key has 16 or 32 bytes, not {len(self.secret)}")
 
     def __repr__(self) -> str:
-        """Only its id, so that no key gets into a log."""
+        """Shows only the ID, so that the secret never appears in a log."""
         return f"Key({self.id})"
 
     @cached_property
     def tag(self) -> bytes:
-        """The `KEY_ID_BYTES` that name the key in packets. They reveal nothing about it."""
-        # Nobody can search 128 random bits, so even the whole hash would reveal nothing.
+        """The `KEY_ID_BYTES` bytes that identify the key in packets. They reveal nothing about the secret."""
+        # 128 random bits cannot be brute-forced, so even the whole hash would reveal nothing.
         return blake2b(self.secret, digest_size=KEY_ID_BYTES, person=b"weaveipam key id").digest()
 
     @property
     def id(self) -> str:
-        """The name of the key for operators: six hexadecimal digits, or `plain`."""
+        """The ID that operators see: six hexadecimal digits, or `plain`."""
         return self.tag.hex() if self.secret else PLAIN_WORD
 
     @property
     def text(self) -> str:
-        """Its line in the file."""
+        """The key as it is written in the file."""
         return base64.b64encode(self.secret).decode() if self.secret else PLAIN_WORD
 
 
 PLAIN = Key(b"")
-"""No encryption."""
+"""The pseudo-key for unencrypted packets."""
 
 
 def parse_key(text: str) -> Key:
     """
-    The key in one line, without a comment.
+    Parses a key from a line whose comment has been removed.
 
     Raises:
-        ConfigError: It is no key. The message does not contain the line.
+        ConfigError: The text is not a key. The message does not quote the text, which may be secret.
     """
     if text == PLAIN_WORD:
         return PLAIN
@@ -88,10 +90,10 @@ def parse_key(text: str) -> Key:
 @dataclass(frozen=True)
 class KeyRing:
     """
-    The first key is used for sending. All are accepted.
+    A daemon's encryption keys. The first key is used for sending, and all keys are accepted.
 
     Raises:
-        ConfigError: There are no keys, too many, or two with one id.
+        ConfigError: There are no keys, too many keys, or two keys with the same ID.
     """
 
     keys: tuple[Key, ...]
@@ -106,29 +108,29 @@ class KeyRing:
 
     @property
     def used(self) -> Key:
-        """The key that encrypts new packets."""
+        """The key that encrypts outgoing packets."""
         return self.keys[0]
 
     def adding(self, key: Key) -> KeyRing:
-        """The ring with this key added at the end, if it is not there yet."""
+        """Returns a key ring with `key` appended, unless this one already contains it."""
         return self if key in self.keys else KeyRing((*self.keys, key))
 
     def using(self, key_id: str) -> KeyRing:
         """
-        The ring with this key first.
+        Returns a key ring in which the given key comes first, and is therefore used for sending.
 
         Raises:
-            ConfigError: There is no key with this id.
+            ConfigError: There is no key with this ID.
         """
         key = self._find(key_id)
         return KeyRing((key, *(other for other in self.keys if other != key)))
 
     def removing(self, key_id: str) -> KeyRing:
         """
-        The ring without this key. Unchanged if there is none with this id.
+        Returns a key ring without the given key. An unknown ID is ignored.
 
         Raises:
-            ConfigError: The key is in use.
+            ConfigError: The key is the one that is used for sending.
         """
         if key_id == self.used.id:
             raise ConfigError(f"key {key_id} is in use: choose another key first")
@@ -143,15 +145,15 @@ class KeyRing:
 
 
 UNSEALED = KeyRing((PLAIN,))
-"""The ring of a daemon without keys."""
+"""The key ring of a daemon that does not use encryption."""
 
 
 def parse_keyring(text: str) -> KeyRing:
     """
-    The key ring in the text of a file.
+    Parses the contents of a key ring file.
 
     Raises:
-        ConfigError: Names the wrong line, without its content.
+        ConfigError: The file is invalid. For a bad line, the message has its number but not its content.
     """
     keys: list[Key] = []
     for number, line in enumerate(text.split("\n"), 1):
@@ -168,5 +170,5 @@ def parse_keyring(text: str) -> KeyRing:
 
 
 def format_keyring(keys: Iterable[Key]) -> str:
-    """The text of a file: a line for each key, with its id as a comment."""
+    """Returns the contents of a key ring file: one line per key, with the key's ID as a comment."""
     return "".join(f"{key.text}  # {key.id}\n" if key.secret else f"{key.text}\n" for key in keys)

@@ -1,4 +1,8 @@
-"""What a field can say in `Annotated`, besides `ring.limits`. `codec` says how to change a message."""
+"""
+The annotations that control how a field is encoded, for use with `typing.Annotated`.
+
+`ring.limits` has the annotations for size limits, and `codec` explains how to change a message.
+"""
 
 from __future__ import annotations
 
@@ -8,31 +12,34 @@ from typing import Annotated, NamedTuple, TypeAlias
 from ring.limits import Between
 
 Sentence: TypeAlias = Annotated[str, Between(0, 1 << 24)]
-"""A text that can name all members of a large cluster."""
+"""A string field that is large enough to list all members of a large cluster."""
 
 
 class Since(NamedTuple):
-    """The wire version that brought a field. Both supported versions have all other fields."""
+    """The wire version that introduced a field. A field without it exists in both supported versions."""
 
     version: int
 
 
 class Mark(Enum):
-    """A property of a field."""
+    """A flag that changes how a field is encoded or hashed."""
 
     NEEDED = auto()
     """
-    Beside `Since`: it changes the meaning of its value, unless it has its default.
+    Used with `Since`: unless the field has its default, omitting it would change the value's meaning.
 
-    Otherwise two members could accept different pools in one decision, because one of them got fewer fields.
+    Such a value is never sent in an older wire version. Otherwise two members could accept different pools in
+    the same decision, because one of them received fewer fields.
     """
     UNHASHED = auto()
-    """It was added to `ClusterGenesis` after version 1. The hash omits it, or cluster IDs would change."""
+    """
+    The field was added to `ClusterGenesis` after version 1. The hash omits it, to keep cluster IDs stable.
+    """
     UNCOMPARED = auto()
-    """`==` ignores it. A field has this mark by `field(compare=False)`."""
+    """`==` ignores the field. This mark is implied by `field(compare=False)`."""
     BULKY = auto()
     """
-    A tuple that can have many thousand entries, and that is sent and stored several times.
+    The field is a tuple that can have many thousands of entries, and is sent and stored repeatedly.
 
-    Its entries are written without last fields that have their defaults, and the same tuple is encoded once.
+    Its entries omit trailing fields that have their defaults, and the same tuple is encoded only once.
     """

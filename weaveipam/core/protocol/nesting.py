@@ -1,13 +1,13 @@
 """
-The rules for nested pools: which kind of prefix may be directly in which, with advice if not.
+Validates nested pools: which kinds of prefixes may contain which, and how to fix a violation.
 
-A prefix is a CIDR with a purpose, its kind. Its parent is the longest other prefix that covers it. CIDRs
-are disjoint or contain each other, and never overlap in part. An address is a /32 or a /128. It has a kind
-and a parent too, but no children.
+A *prefix* is a CIDR with a *kind*, which states its purpose. Its parent is the longest other prefix that
+covers it. Two CIDRs never overlap partly, so prefixes form a tree. An address is a /32 or /128, which also
+has a kind and a parent, but no children.
 
-Source: nokia/k8s-ipam, "ipam use cases" in its README, and pkg/backend/ipam/validator_functions.go. One
-difference: a prefix with children cannot be removed, while k8s-ipam deletes the children and tells their
-owners.
+The rules come from nokia/k8s-ipam ("ipam use cases" in its README, and
+pkg/backend/ipam/validator_functions.go). There is one difference: here a prefix with children cannot be
+removed, whereas k8s-ipam deletes the children and notifies their owners.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ class PrefixKind(StrEnum):
     """The purpose of a prefix."""
 
     AGGREGATE = "aggregate"
-    """A range to divide. It is the top of every hierarchy."""
+    """A range to be subdivided. Every hierarchy has an aggregate at its top."""
     NETWORK = "network"
-    """A subnet that hosts share, and their addresses in it."""
+    """A subnet that hosts share, or a host's address in that subnet."""
     POOL = "pool"
-    """Addresses without a subnet, such as for NAT or for subscribers."""
+    """Addresses without a subnet, for example for NAT or for subscribers."""
     LOOPBACK = "loopback"
-    """Addresses of hosts without a subnet."""
+    """Host addresses without a subnet."""
 
 
 PARENTS: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
@@ -39,7 +39,7 @@ PARENTS: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
     PrefixKind.POOL: (PrefixKind.POOL, PrefixKind.AGGREGATE),
     PrefixKind.LOOPBACK: (PrefixKind.AGGREGATE,),
 }
-"""Kinds that may be directly above a prefix."""
+"""For each kind of prefix, the kinds that its parent may have."""
 
 ADDRESS_PARENTS: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
     PrefixKind.AGGREGATE: (),
@@ -47,7 +47,7 @@ ADDRESS_PARENTS: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
     PrefixKind.POOL: (PrefixKind.POOL, PrefixKind.AGGREGATE),
     PrefixKind.LOOPBACK: (PrefixKind.LOOPBACK, PrefixKind.AGGREGATE),
 }
-"""Kinds that may be directly above an address, if a request names the address."""
+"""For each kind of address, the kinds that its parent may have when a request specifies the address."""
 
 ADDRESS_SOURCES: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
     PrefixKind.AGGREGATE: (),
@@ -55,7 +55,7 @@ ADDRESS_SOURCES: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
     PrefixKind.POOL: (PrefixKind.POOL,),
     PrefixKind.LOOPBACK: (PrefixKind.LOOPBACK, PrefixKind.AGGREGATE),
 }
-"""Kinds that an address comes from if a request names none, in this order."""
+"""For each kind of address, the kinds of prefixes to choose it from, in order of preference."""
 
 _A: Mapping[PrefixKind, str] = {
     PrefixKind.AGGREGATE: "an aggregate",
@@ -65,20 +65,20 @@ _A: Mapping[PrefixKind, str] = {
 }
 
 _TRIED_MAX = 8
-"""Nearest prefixes that are searched for room, so that a refusal stays fast with thousands."""
+"""How many of the nearest prefixes are searched for free space. This keeps rejections fast with thousands."""
 
 
 @dataclass(frozen=True, slots=True)
 class Prefix:
     """
-    One CIDR of a network, or one address.
+    A CIDR or a single address in a network, together with its kind.
 
     Raises:
-        ValueError: The range is no CIDR. The message names the CIDRs that it consists of.
+        ValueError: The range is not a CIDR. The message lists the CIDRs that it consists of.
     """
 
     name: str
-    """For messages. For an address, the name of its user."""
+    """The name to show in messages. For an address, this is the name of its user."""
     kind: PrefixKind
     family: Family
     range: Range
@@ -95,24 +95,24 @@ class Prefix:
 
     @property
     def cidr(self) -> str:
-        """As text. An address has no length."""
+        """The prefix in CIDR notation. A single address is shown without a prefix length."""
         return format_range(self.family, self.range)
 
     @property
     def is_address(self) -> bool:
-        """Whether it is a /32 or a /128."""
+        """Whether the prefix is a /32 or a /128."""
         return self.range.size == 1
 
     def inside(self, other: Prefix) -> bool:
-        """Whether another prefix contains it, and is larger."""
+        """Returns whether this prefix lies within `other` and is smaller than it."""
         return self.family is other.family and self.range != other.range and other.range.covers(self.range)
 
 
 def clashes(prefixes: Collection[Prefix]) -> list[str]:
     """
-    Why these prefixes, which are no addresses, cannot be in one network; a sentence for each problem.
+    Returns a sentence for each violation of the nesting rules among the prefixes of one network.
 
-    Their order does not matter.
+    The prefixes can be in any order, and must not include addresses.
     """
     found: list[str] = []
     above: list[Prefix] = []
@@ -130,7 +130,7 @@ def clashes(prefixes: Collection[Prefix]) -> list[str]:
 
 
 def _misplaced(prefix: Prefix, parent: Prefix | None) -> str:
-    """Why a prefix cannot be directly in another one, or in none; empty if it can."""
+    """Returns why `parent` is not a valid parent for `prefix`, or an empty string if it is."""
     needed = f"{_A[prefix.kind]} must be directly in {_any_of(PARENTS[prefix.kind])}"
     if parent is None:
         return "" if prefix.kind is PrefixKind.AGGREGATE else f"{needed}, but this one is in no prefix"
@@ -141,7 +141,7 @@ def _misplaced(prefix: Prefix, parent: Prefix | None) -> str:
 
 def address_problem(prefixes: Collection[Prefix], address: Prefix) -> str:
     """
-    Why an address that a request names cannot have its kind, and what to do; empty if it can.
+    Returns why a requested address cannot have its kind and what to do, or an empty string if it can.
 
     Args:
         prefixes: All prefixes of the network, without addresses.
@@ -163,7 +163,7 @@ def address_problem(prefixes: Collection[Prefix], address: Prefix) -> str:
 
 
 def removal_problem(prefixes: Collection[Prefix], gone: Prefix) -> str:
-    """Why a prefix cannot be removed, as it contains some of these; empty if it can."""
+    """Returns a sentence about the children that prevent a prefix's removal, or "" if it has none."""
     outermost: list[Prefix] = []
     for prefix in sorted(prefixes, key=lambda prefix: (prefix.range.start, -prefix.range.size)):
         if prefix.inside(gone) and not (outermost and outermost[-1].range.covers(prefix.range)):
@@ -173,7 +173,7 @@ def removal_problem(prefixes: Collection[Prefix], gone: Prefix) -> str:
 
 
 def _way_out(prefixes: Collection[Prefix], new: Prefix) -> str:
-    """The nearest free place for a prefix of this kind and length, or what to add."""
+    """Returns advice for a misplaced prefix: the nearest valid free CIDR, or which parent to add."""
     hosts = [
         prefix
         for prefix in prefixes
@@ -189,7 +189,7 @@ def _way_out(prefixes: Collection[Prefix], new: Prefix) -> str:
 
 
 def _free(space: Range, holes: Sequence[Range], like: Range) -> Range | None:
-    """The free block in `space` that has the size of `like`, and is nearest to it."""
+    """Returns the free aligned block in `space` that is nearest to `like` and has its size, or None."""
     starts: list[int] = []
     for gap in subtract((space,), holes):
         first, last = -(-gap.start // like.size) * like.size, (gap.stop // like.size - 1) * like.size
@@ -200,7 +200,7 @@ def _free(space: Range, holes: Sequence[Range], like: Range) -> Range | None:
 
 
 def _nearest(some: Sequence[Prefix], new: Prefix) -> list[Prefix]:
-    """Prefixes of the same family, the nearest first, and of those around the new one the smallest first."""
+    """Returns the prefixes in the family of `new`, nearest first. Ties go to the smaller prefix."""
     at = new.range
     return sorted(
         (prefix for prefix in some if prefix.family is new.family),

@@ -1,8 +1,9 @@
 """
-The profile of a node: its interfaces, and which addresses of Services it can announce.
+The node profile, which describes a node's interfaces and the Service addresses that it can announce.
 
-`weaveipam routes` reports it to its daemon. The daemon adds what the labels of the node mean, and publishes
-it as its profile. Both use JSON, and a reader ignores the keys that it does not know.
+`weaveipam routes` reports the profile to its daemon. The daemon adds the facts that follow from the node's
+labels, and publishes the result by gossip. Both steps use JSON, and readers ignore unknown keys. Attributes
+that are described as not published only travel from `weaveipam routes` to its daemon.
 """
 
 from __future__ import annotations
@@ -27,83 +28,88 @@ T = TypeVar("T")
 Address: TypeAlias = IPv4Address | IPv6Address
 Network: TypeAlias = IPv4Network | IPv6Network
 LinkState: TypeAlias = Literal["up", "recovering", "down", "unused"]
-"""`recovering`: it was down a moment ago. `unused`: it never gets addresses of Services."""
+"""An interface's state. `recovering` was down a moment ago, and `unused` never gets Service addresses."""
 
 TROUBLES_MAX = 64
-"""Conflicts in a profile, and as many failures."""
+"""The most conflicts in a published profile. The same limit applies to failures."""
 
 
 class Link(NamedTuple):
-    """An interface of a node."""
+    """A network interface of a node."""
 
     name: str
     addresses: tuple[IPv4Interface | IPv6Interface, ...] = ()
-    """The node's own addresses on it. While the link is down, the last ones that it had."""
+    """The node's own addresses on the interface. While the link is down, these are the last known ones."""
     hardware: str = ""
-    """Its Ethernet address. Empty if it does not use ARP."""
+    """The MAC address, or empty if the interface does not use ARP."""
     state: LinkState = "up"
     is_default: bool = False
-    """Whether it has the default route."""
+    """Whether the default route uses this interface."""
 
     @property
     def networks(self) -> tuple[Network, ...]:
-        """The networks in which the interface has neighbours: all but single addresses."""
+        """The subnets in which the interface has neighbours. This excludes /32 and /128 addresses."""
         return tuple(own.network for own in self.addresses if own.network.prefixlen < own.max_prefixlen)
 
 
 class ProbeResults(NamedTuple):
-    """The findings of a node's probes. In JSON, its keys are beside those of `NodeProfile`."""
+    """The results of a node's liveness probes. In JSON, they are flattened into the `NodeProfile`."""
 
     silent: tuple[Address, ...] = ()
-    """Addresses of other nodes that have stopped answering."""
+    """The addresses of other nodes that have stopped responding."""
     quiet: tuple[Address, ...] = ()
-    """The same, but only long enough for pools with `fast_failover`."""
+    """Like `silent`, but with the shorter timeout that applies to pools with `fast_failover`."""
     silences: int = 0
-    """How often either has happened. So nodes also learn of a silence that ended before gossip told them."""
+    """
+    How often an address has become silent or quiet.
+
+    The counter lets other nodes notice an outage that ended before gossip reported it.
+    """
     deaf: tuple[Address, ...] = ()
-    """Addresses of other nodes that answer on the link, but have stopped answering pings."""
+    """The addresses of other nodes that respond at the link layer, but no longer respond to pings."""
     isolated: tuple[str, ...] = ()
-    """The interfaces on which no neighbour answers any more. Not published."""
+    """The interfaces on which all neighbours have stopped responding. Not published."""
     is_deaf: bool = False
-    """Whether no neighbour on some interface answers pings any more. Not published."""
+    """Whether, on some interface, all neighbours have stopped responding to pings. Not published."""
     has_lost_gateway: bool = False
-    """Whether a gateway has stopped answering. Not published."""
+    """Whether a gateway has stopped responding. Not published."""
 
 
 class NodeProfile(NamedTuple):
-    """The profile of a node."""
+    """The facts about a node that determine which Service addresses it announces."""
 
     links: tuple[Link, ...] = ()
     gateways: tuple[Address, ...] = ()
     conflicts: Mapping[Address, str] = {}
-    """Addresses that another host answers for, with its Ethernet address. That is empty if it gave none."""
+    """The addresses that another host responds for, each with that host's MAC address (empty if unknown)."""
     failures: Mapping[Address, str] = {}
-    """Why this node cannot hold some addresses. Other nodes announce them."""
+    """The addresses that this node cannot hold, each with the reason. Other nodes announce them."""
     ignores_label: bool = False
-    """As `ignore_exclude_label` in `[routes]`."""
+    """The setting `ignore_exclude_label` in `[routes]`."""
     needs_endpoints: bool = False
-    """As `remote_needs_endpoints` there."""
+    """The setting `remote_needs_endpoints` in `[routes]`."""
     is_running: bool = True
-    """False if `weaveipam routes` does not run, or the daemon does not know the Services."""
+    """False if `weaveipam routes` is not running, or if the daemon does not know the Services."""
     is_excluded: bool = False
-    """Whether the node has the label that excludes it, and does not ignore it."""
+    """Whether the node has the label that excludes it from announcing, and does not ignore that label."""
     selectors: tuple[int, ...] = ()
-    """The CRC-32 of each selector for announcers that the node matches."""
+    """The CRC-32 of each announcer selector that matches the node."""
     is_ready: bool = True
     """Whether the daemon's pod is ready, and is not being deleted."""
     is_holding: bool = False
-    """Whether the node has local addresses, and keeps them although its pod may not be ready."""
+    """Whether the node holds `local` (layer 2) addresses, and keeps them even if its pod is not ready."""
     held: frozenset[Address] = frozenset()
-    """These addresses. Not published."""
+    """The addresses that the node holds in `local` mode. Not published."""
     probe_results: ProbeResults = ProbeResults()
     terms: Mapping[str, int] | None = None
     """
-    The published form of `held`. Of two nodes with the same address, the one with the higher term keeps it.
+    The published form of `held`, with a term number for each address.
 
-    None: the node chooses announcers by hash alone, as all daemons up to 0.3.0 do.
+    If two nodes hold the same address, the node with the higher term keeps it. None means that the node
+    chooses announcers by hash alone, as all releases up to 0.3.0 do.
     """
     is_cordoned: bool = False
-    """Whether the node has local addresses and may be shut down soon."""
+    """Whether the node holds addresses in `local` mode and may be shut down soon."""
 
 
 def _flat(profile: NodeProfile) -> dict[str, Any]:
@@ -116,13 +122,13 @@ _DEFAULTS = _flat(NodeProfile())
 
 
 def document_of(profile: NodeProfile) -> dict[str, Any]:
-    """The JSON form, without the keys that have their defaults."""
+    """Converts a profile to a JSON document, omitting the keys that have their default values."""
     values = _flat(profile)
     document = values | {
         **{key: list(map(str, values[key])) for key in ("gateways", "silent", "quiet", "deaf")},
         "held": sorted(map(str, profile.held)),
         "links": [[link.name, list(map(str, link.addresses)), *link[2:]] for link in profile.links],
-        # COMPAT(0.4.0, running): it expects each Ethernet address in a list.
+        # COMPAT(0.4.0, running): that release expects each MAC address to be wrapped in a list.
         "conflicts": {str(address): [hardware] for address, hardware in profile.conflicts.items()},
         "failures": {str(address): why for address, why in profile.failures.items()},
     }
@@ -131,10 +137,10 @@ def document_of(profile: NodeProfile) -> dict[str, Any]:
 
 def profile_from_document(document: Any) -> NodeProfile:
     """
-    The reverse of `document_of`.
+    Converts a JSON document from `document_of` back to a profile.
 
     Raises:
-        ValueError: the document has another form.
+        ValueError: The document is malformed.
     """
     try:
         values = _DEFAULTS | document
@@ -165,7 +171,11 @@ def profile_from_document(document: Any) -> NodeProfile:
 
 @lru_cache(maxsize=16)
 def decode_profile(profile: bytes) -> NodeProfile | None:
-    """The reverse of `content_of`; None for an empty profile. The node of a damaged one is never chosen."""
+    """
+    Decodes a profile that `content_of` has encoded. Returns None if the profile is empty.
+
+    A corrupt profile is decoded as a node that is not running, so that the node is never chosen to announce.
+    """
     try:
         return profile_from_document(json.loads(profile)) if profile else None
     except (ValueError, RecursionError):
@@ -193,7 +203,11 @@ def _typed(kind: type[T], value: Any) -> T:
 
 
 def content_of(profile: NodeProfile, bytes_max: int) -> bytes:
-    """Encode a profile in at most `bytes_max`. To fit, it loses extra addresses, then terms, then links."""
+    """
+    Encodes a profile for gossip, in at most `bytes_max` bytes.
+
+    If the profile is too large, it first loses redundant interface addresses, then its terms, and then links.
+    """
     short = profile._replace(
         held=frozenset(),
         probe_results=profile.probe_results._replace(isolated=(), is_deaf=False, has_lost_gateway=False),
@@ -211,6 +225,7 @@ def content_of(profile: NodeProfile, bytes_max: int) -> bytes:
 
 
 def _shortened(link: Link) -> Link:
+    """Returns the link with only the first address of each subnet, and its first /32 or /128."""
     kept = {own.network if own.network.num_addresses > 1 else None: own for own in reversed(link.addresses)}
     return link._replace(addresses=tuple(kept.values()))
 

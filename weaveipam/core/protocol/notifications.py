@@ -1,4 +1,8 @@
-"""What a node tells the other parts of its daemon. They never read the log, so its words can change."""
+"""
+The notifications that a node sends to the other components of its daemon.
+
+Components react to these notifications and never to the log, so the wording of log events is free to change.
+"""
 
 from __future__ import annotations
 
@@ -11,16 +15,16 @@ from weaveipam.core.protocol.requests.remote import ClaimsWanted
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """The node serves, and is admitted. It has not told of the pools that changed before."""
+    """The node has been admitted and serves clients. Earlier pool changes were not notified."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DecisionsApplied:
-    """The node has applied one or more decisions. The fields are the names of the members and pools."""
+    """The node has applied one or more decisions. The fields list the affected members and pools by name."""
 
     absent_members: tuple[str, ...] = ()
     closed_members: tuple[str, ...] = ()
-    """Members whose removal is decided, but not complete."""
+    """The members whose removal has been decided, but is not complete yet."""
     removed_members: tuple[str, ...] = ()
     created_pools: tuple[str, ...] = ()
     changed_pools: tuple[str, ...] = ()
@@ -29,27 +33,27 @@ class DecisionsApplied:
 
 @dataclass(frozen=True, slots=True)
 class InspectionWanted:
-    """A client waits for the state of this host's network. Answer with `ReportNetwork`."""
+    """A client is waiting for the state of this host's network. The daemon responds with `ReportNetwork`."""
 
     inspection: Inspection
 
 
 @dataclass(frozen=True, slots=True)
 class OtherKeyMet:
-    """A packet shows that its sender has other keys than this node."""
+    """A packet has shown that its sender uses different encryption keys than this node."""
 
 
 LossKind: TypeAlias = Literal["store-cut", "records-may-be-lost", "allocation-lost", "name-lost"]
-"""The kind of the problem that `check` reports."""
+"""The kind of problem that `weaveipam check` reports for a loss."""
 
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """Records are lost, or may be. The daemon reports this in `check` until an operator acknowledges it."""
+    """Records have been lost, or may have been. `check` reports this until an operator acknowledges it."""
 
     kind: LossKind
     subject: str
-    """What is affected, as an item of a list in the finding: `db (had 10.32.0.7)`."""
+    """What is affected, worded as a list item for the finding, such as `db (had 10.32.0.7)`."""
 
 
 Notification: TypeAlias = Ready | DecisionsApplied | InspectionWanted | OtherKeyMet | Loss | ClaimsWanted

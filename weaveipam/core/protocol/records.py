@@ -1,10 +1,13 @@
 """
-All records that a daemon stores on its disk.
+The records that a daemon stores on its disk.
 
-A record replaces the earlier one with the same kind and key.
+The store maps each `record_key` to one record, so a record replaces the earlier one with the same kind and
+key.
 
-Each kind states `raises_mark`: whether clients or members rely on it, and nothing else would tell this daemon
-that a restored disk lacks it. See `weaveipam.core.forming.rollback`.
+Each class sets `raises_mark`, which determines whether writing the record raises the daemon's rollback mark:
+the counter that reveals a disk that was restored from a snapshot. It is true if clients or other members rely
+on the record, and the daemon has no other way to notice that the record is missing. See
+`weaveipam.core.forming.rollback`.
 """
 
 from __future__ import annotations
@@ -30,12 +33,12 @@ from weaveipam.core.protocol.values import (
 
 
 class RecordKey(NamedTuple):
-    """The name of a record. Stores of every release contain these names, so they never change."""
+    """The key of a record in the store. These keys are on users' disks, so their format never changes."""
 
     kind: str
     """The name that the record's class had when it was first released."""
     key: str
-    """Unique within the kind."""
+    """A key that is unique among the records of this kind."""
 
 
 class Single:
@@ -43,11 +46,11 @@ class Single:
 
     __slots__ = ()
     kind: ClassVar[str]
-    """As in `RecordKey`."""
+    """The value of `RecordKey.kind`."""
 
     @property
     def record_key(self) -> RecordKey:
-        """The kind, with an empty key."""
+        """The kind with an empty key."""
         return RecordKey(self.kind, "")
 
 
@@ -59,12 +62,16 @@ class Identity(Single):
     kind = "Identity"
     peer: Peer
     machine: str | None = None
-    """A hash of the host's machine ID, or None if it has none. COMPAT(0.1.0, stored): it may be missing."""
+    """
+    A hash of the host's machine ID, or None if the host has none.
+
+    COMPAT(0.1.0, stored): records from that release may lack it.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Born(Single):
-    """The `ClusterGenesis` of this daemon's cluster."""
+    """The genesis (initial state) of this daemon's cluster."""
 
     raises_mark: ClassVar[bool] = False
     kind = "Born"
@@ -73,29 +80,31 @@ class Born(Single):
 
 @dataclass(frozen=True, slots=True)
 class BirthVote(Single):
-    """The daemon that this one votes for while a cluster is being formed. Meaningless afterwards."""
+    """This daemon's vote for the founder of a new cluster. It has no meaning once the cluster has formed."""
 
     raises_mark: ClassVar[bool] = False
     kind = "BirthVote"
     promised: GenesisBallot
     """
-    With round `ROUND_MAX`: the vote is for the proposer.
+    The vote: a ballot with round `ROUND_MAX`, whose proposer is the chosen founder.
 
-    COMPAT(0.1.0, stored): its early builds wrote other rounds.
+    COMPAT(0.1.0, stored): early builds of that release wrote other rounds.
     """
     accepted: GenesisBallot | None
-    """COMPAT(0.1.0, stored): this daemon has accepted a genesis, which may have been decided."""
+    """
+    COMPAT(0.1.0, stored): the ballot in which this daemon accepted a genesis, which may have been chosen.
+    """
     genesis: ClusterGenesis | None
-    """The birth of the accepted ballot."""
+    """The genesis that was accepted in that ballot."""
 
     def is_consistent(self) -> bool:
-        """Whether it has both a ballot that it accepted and a birth, or neither."""
+        """Returns whether `accepted` and `genesis` are both set or both None."""
         return (self.accepted is None) == (self.genesis is None)
 
 
 @dataclass(frozen=True, slots=True)
 class KnownPeer:
-    """A peer that this daemon has heard from, and its endpoint. Used to rejoin after a restart."""
+    """A peer that this daemon has heard from. The daemon uses its endpoint to rejoin after a restart."""
 
     raises_mark: ClassVar[bool] = False
     peer: Peer
@@ -103,13 +112,13 @@ class KnownPeer:
 
     @property
     def record_key(self) -> RecordKey:
-        """One for each identity."""
+        """A key for each identity."""
         return RecordKey("Acquaintance", str(self.peer))
 
 
 @dataclass(frozen=True, slots=True)
 class Owned:
-    """A run of a ring."""
+    """A run of a ring: a range of addresses with its owner and token."""
 
     raises_mark: ClassVar[bool] = False
     ring: RingId
@@ -117,45 +126,45 @@ class Owned:
 
     @property
     def record_key(self) -> RecordKey:
-        """The start of the run. Runs of a ring never overlap."""
+        """A key for the ring and the run's first address, which is unique because runs never overlap."""
         return RecordKey("Owned", f"{self.ring}/{self.run.start:032x}")
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the run fits the ring's address family."""
         return inside(self.ring.family, (self.run,))
 
 
 class ReplicaMark(NamedTuple):
-    """Says that other members have had the record of a durable allocation."""
+    """Evidence that a durable allocation has been replicated to other members."""
 
     incarnation: int
-    """That of the identity which learned this. Another identity must ask the electors again."""
+    """The incarnation of the identity that set the mark. Any other identity must ask the electors again."""
     number: int = 0
-    """The number of the last decision when a quorum stored the record. 0: it may be on fewer disks."""
+    """The number of the last decision when a quorum stored the replica. 0 if fewer members may have it."""
     partner: Peer | None = None
-    """The other member that stored it, if there was only one besides this daemon."""
+    """The other member that stored the replica, if there was only one besides this daemon."""
 
 
 @dataclass(frozen=True, slots=True)
 class Leased:
-    """An allocation. It is stored before the client gets it."""
+    """An allocation. It is stored before the client receives it."""
 
     raises_mark: ClassVar[bool] = True
     allocation: Allocation
     boot: str = ""
     """
-    The host's boot in which a pod last got it.
+    The ID of the host's boot in which a pod last received the allocation, or empty if no pod has.
 
-    Empty if no pod did. COMPAT(0.1.0, stored): its early builds always left it empty.
+    COMPAT(0.1.0, stored): early builds of that release always left it empty.
     """
     containers: tuple[str, ...] = ()
-    """Keys of the containers that share it. Empty: only its own key uses it."""
+    """The keys of the containers that share the allocation. Empty if only its own key uses it."""
     replicated: ReplicaMark | None = None
-    """A record with a mark repeats an allocation that was written before."""
+    """The replication mark, if any. A record with a mark rewrites an allocation that was already stored."""
 
     @property
     def record_key(self) -> RecordKey:
-        """The network and the key."""
+        """A key for the allocation's network and key."""
         return RecordKey("Leased", f"{self.allocation.network}/{self.allocation.key}")
 
 
@@ -169,17 +178,17 @@ class Cooling:
 
     @property
     def record_key(self) -> RecordKey:
-        """The first address."""
+        """A key for the ring and the first address."""
         return RecordKey("Resting", f"{self.ring}/{self.range.start:032x}")
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the range fits the ring's address family."""
         return inside(self.ring.family, (self.range,))
 
 
 @dataclass(frozen=True, slots=True)
 class Cooled:
-    """An address whose cooldown has ended. If it is free, it is allocated after those with lower numbers."""
+    """An address whose cooldown has ended. Free addresses are reused in the order of their `number`."""
 
     raises_mark: ClassVar[bool] = False
     ring: RingId
@@ -188,16 +197,17 @@ class Cooled:
 
     @property
     def record_key(self) -> RecordKey:
-        """The address."""
+        """A key for the ring and the address."""
         return RecordKey("Cooled", f"{self.ring}/{self.range.start:032x}")
 
 
 @dataclass(frozen=True, slots=True)
 class Frozen:
     """
-    COMPAT(0.1.0, stored): a range that two daemons claimed with the same token. It is no longer written.
+    COMPAT(0.1.0, stored): a range that two daemons claimed with the same token.
 
-    The range cools down instead, and the ring says who owns it.
+    This record is no longer written. When it is loaded, the range cools down, and the ring determines its
+    owner.
     """
 
     raises_mark: ClassVar[bool] = False
@@ -209,12 +219,12 @@ class Frozen:
 
     @property
     def record_key(self) -> RecordKey:
-        """Both ends and the other daemon, as such ranges may overlap."""
+        """A key for both ends of the range and the other daemon, because frozen ranges may overlap."""
         by = "" if self.theirs is None else f"/{self.theirs.owner}"
         return RecordKey("Frozen", f"{self.ring}/{self.range.start:032x}-{self.range.stop:033x}{by}")
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the range and the runs fit the ring's address family."""
         return inside(
             self.ring.family, [part for part in (self.range, self.mine, self.theirs) if part is not None]
         )
@@ -223,7 +233,7 @@ class Frozen:
 @dataclass(frozen=True, slots=True)
 class Lent:
     """
-    Addresses of this daemon that a key uses at another one.
+    Addresses that this daemon owns, but that a key uses at another daemon.
 
     They are not free until that key releases them.
     """
@@ -231,16 +241,20 @@ class Lent:
     raises_mark: ClassVar[bool] = True
     loan: Loan
     holder: Peer
-    """The daemon that last asked to protect them."""
+    """The daemon that last asked this one to protect the addresses."""
     request: int = 0
-    """The number of its `SpaceRequest`. COMPAT(0.1.0, stored): its early builds left it 0."""
+    """
+    The ID of the holder's `SpaceRequest`.
+
+    COMPAT(0.1.0, stored): early builds of that release left it 0.
+    """
 
     @property
     def record_key(self) -> RecordKey:
         """
-        The range, the holder's name and the key.
+        A key for the range, the holder's name and the allocation key.
 
-        Two keys may use one address, and both records must be kept.
+        All three are needed because two keys may use the same address, and both records must be kept.
         """
         ring, addresses = self.loan.ring, self.loan.range
         place = f"{ring}/{addresses.start:032x}-{addresses.stop:033x}"
@@ -249,7 +263,7 @@ class Lent:
 
 @dataclass(frozen=True, slots=True)
 class PendingGrant:
-    """A grant that the receiver has not acknowledged. The daemon repeats it."""
+    """A grant that this daemon retransmits until the receiver acknowledges it."""
 
     raises_mark: ClassVar[bool] = False
     grant: int
@@ -257,38 +271,38 @@ class PendingGrant:
     ring: RingId
     runs: tuple[Run, ...]
     also: tuple[RingRuns, ...] = ()
-    """Runs of other rings in the same grant."""
+    """The runs of other rings that belong to the same grant."""
     allocations: tuple[Allocation, ...] = ()
-    """Allocations in these runs. They belong to the receiver from now on."""
+    """The allocations in the granted runs, which now belong to the receiver."""
     cooling: tuple[CoolingRange, ...] = ()
-    """Parts of the runs that were released recently."""
+    """The parts of the runs that were released recently."""
     lent: tuple[Lent, ...] = ()
-    """Parts of the runs that keys at other members use."""
+    """The parts of the runs that keys use at other members."""
     acknowledged: bool = False
     """
-    Whether the receiver has it.
+    Whether the receiver has acknowledged the grant.
 
-    While this daemon leaves it keeps the record, to know where the allocations went.
+    A leaving daemon keeps acknowledged grants, so that it knows where its allocations went.
     """
 
     @property
     def parts(self) -> tuple[RingRuns, ...]:
-        """All runs of the grant, by ring."""
+        """All runs of the grant, grouped by ring."""
         return (RingRuns(self.ring, self.runs), *self.also)
 
     @property
     def record_key(self) -> RecordKey:
-        """The grant's number."""
+        """A key for the grant's number."""
         return RecordKey("Outgoing", f"{self.grant:016x}")
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the runs fit the ring's address family."""
         return inside(self.ring.family, self.runs)
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigRecord(Single):
-    """The result of all decisions that are known to be complete."""
+    """The cluster configuration after all decisions that this daemon knows to be complete."""
 
     raises_mark: ClassVar[bool] = True
     kind = "Chartered"
@@ -298,39 +312,40 @@ class ConfigRecord(Single):
 @dataclass(frozen=True, slots=True)
 class ConfigHead:
     """
-    Replaces the `ConfigRecord`, except for its pools and networks.
+    An update of everything in the `ConfigRecord` except its pools and networks.
 
-    Only the store sees this record and the next two; see `weaveipam.daemon.config_parts`.
+    This record, `ConfigPool` and `ConfigNetwork` are internal to the store. See
+    `weaveipam.daemon.config_parts`.
     """
 
     raises_mark: ClassVar[bool] = True
     config: ClusterConfig
-    """Without pools and networks."""
+    """The configuration without its pools and networks."""
 
     @property
     def record_key(self) -> RecordKey:
-        """There is only one."""
+        """A constant key, because there is only one such record."""
         return RecordKey("ConfigHead", "")
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigPool:
-    """A pool that has changed since the `ConfigRecord`."""
+    """A pool that has changed since the `ConfigRecord` was written."""
 
     raises_mark: ClassVar[bool] = True
     name: str
     pool: Pool | None
-    """None: it is deleted."""
+    """The new pool, or None if it was deleted."""
 
     @property
     def record_key(self) -> RecordKey:
-        """One for each name."""
+        """A key for the pool's name."""
         return RecordKey("ConfigPool", self.name)
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigNetwork:
-    """A network that was created or deleted since the `ConfigRecord`."""
+    """A network that has been created or deleted since the `ConfigRecord` was written."""
 
     raises_mark: ClassVar[bool] = True
     name: str
@@ -338,57 +353,57 @@ class ConfigNetwork:
 
     @property
     def record_key(self) -> RecordKey:
-        """One for each name."""
+        """A key for the network's name."""
         return RecordKey("ConfigNetwork", self.name)
 
 
 @dataclass(frozen=True, slots=True)
 class Admitted(Single):
-    """This daemon has been admitted: it may own addresses."""
+    """This daemon has been admitted to the cluster, so it may own addresses."""
 
     raises_mark: ClassVar[bool] = True
     kind = "Admitted"
     number: int
-    """The number of decisions at that time."""
+    """The number of the last decision at the time of the admission."""
 
 
 @dataclass(frozen=True, slots=True)
 class RosterEntry:
-    """A member that this daemon, an elector, has admitted."""
+    """A member that this daemon has admitted. Only electors keep such a roster."""
 
     raises_mark: ClassVar[bool] = True
     peer: Peer
 
     @property
     def record_key(self) -> RecordKey:
-        """One for each identity."""
+        """A key for each identity."""
         return RecordKey("OnRoster", str(self.peer))
 
 
 @dataclass(frozen=True, slots=True)
 class Promised(Single):
-    """This daemon's promise for the next decision. It is only ever replaced by a higher one."""
+    """This daemon's Paxos promise for the next decision. Only a higher promise can replace it."""
 
     raises_mark: ClassVar[bool] = True
     kind = "Promised"
     ballot: Ballot | None
-    """None: the record only lists fenced members, and belongs to no ballot any more."""
+    """The promised ballot, or None if the ballot is over and the record only lists fenced members."""
     fenced: tuple[Peer, ...]
-    """Sorted."""
+    """The members that are being removed, and that this daemon has promised to ignore; sorted."""
     roster_grew: bool
-    """Whether this daemon has admitted a member since."""
+    """Whether this daemon has admitted a member since its promise."""
     vacates: tuple[RingRanges, ...] = ()
-    """Addresses that this daemon does not allocate until the decision."""
+    """The addresses that this daemon must not allocate until the decision is made."""
     names: bool = False
-    """Whether it stores and uses no new names until the decision."""
+    """Whether this daemon must neither store nor use new names until the decision is made."""
 
 
 @dataclass(frozen=True, slots=True)
 class Voted(Single):
     """
-    The command that this daemon has accepted as the next decision.
+    The command that this daemon has accepted for the next decision.
 
-    It takes effect once the decision is known to be made.
+    The command takes effect only once the daemon knows that the decision is complete.
     """
 
     raises_mark: ClassVar[bool] = True
@@ -398,110 +413,114 @@ class Voted(Single):
 
 @dataclass(frozen=True, slots=True)
 class StoredName:
-    """A name in use, as this daemon, an elector, was told."""
+    """The record of a name in use, which this daemon stores because it is an elector."""
 
     raises_mark: ClassVar[bool] = True
     name: NameRecord
 
     @property
     def record_key(self) -> RecordKey:
-        """The address of the name."""
+        """A key for the ring and the name address."""
         return RecordKey("StoredName", f"{self.name.ring}/{self.name.address.start:032x}")
 
 
 @dataclass(frozen=True, slots=True)
 class EndedName:
-    """The end of all uses of a name up to a token, as this daemon, an elector, was told."""
+    """A tombstone for all uses of a name up to a token, which this daemon stores because it is an elector."""
 
     raises_mark: ClassVar[bool] = True
     name: NameRecord
 
     @property
     def record_key(self) -> RecordKey:
-        """The address of the name."""
+        """A key for the ring and the name address."""
         return RecordKey("EndedName", f"{self.name.ring}/{self.name.address.start:032x}")
 
 
 @dataclass(frozen=True, slots=True)
 class NamesListed:
-    """This elector has the names that were in use before the decision with this number."""
+    """This elector has a complete list of the names that were in use before decision `number`."""
 
     raises_mark: ClassVar[bool] = True
     number: int
 
     @property
     def record_key(self) -> RecordKey:
-        """There is only one."""
+        """A constant key, because there is only one such record."""
         return RecordKey("NamesListed", "")
 
 
 @dataclass(frozen=True, slots=True)
 class Recalled:
-    """This identity has compared its disk with the electors' records of the earlier ones."""
+    """This identity has compared its disk with the electors' records of the daemon's earlier identities."""
 
     raises_mark: ClassVar[bool] = False
     peer: Peer
 
     @property
     def record_key(self) -> RecordKey:
-        """There is only one."""
+        """A constant key, because there is only one such record."""
         return RecordKey("Recalled", "")
 
 
 class KeptSlice(NamedTuple):
-    """Consecutive allocations of `ClusterConfig.still_kept`."""
+    """A slice of the allocations in `ClusterConfig.still_kept`."""
 
     start: int
     stop: int
     holder: str
-    """The name of the removed member that had them."""
+    """The name of the removed member that had these allocations."""
 
 
 @dataclass(frozen=True, slots=True)
 class Adopting:
-    """The inherited allocations that are not stored yet; see `weaveipam.core.decisions.adoption`."""
+    """
+    The allocations that this daemon has inherited from removed members, but has not stored yet.
+
+    See `weaveipam.core.decisions.adoption`.
+    """
 
     raises_mark: ClassVar[bool] = False
     heir: Peer
-    """The record means nothing to a later identity."""
+    """The identity that inherited the allocations. A later identity ignores the record."""
     number: int
-    """The number of the configuration that has the allocations."""
+    """The number of the configuration that contains the allocations."""
     slices: tuple[KeptSlice, ...]
     closed: tuple[RingRanges, ...]
-    """The inherited addresses, which must not be allocated meanwhile."""
+    """The inherited addresses, which must not be allocated until the adoption is complete."""
 
     @property
     def record_key(self) -> RecordKey:
-        """There is only one."""
+        """A constant key, because there is only one such record."""
         return RecordKey("Adopting", "")
 
 
 @dataclass(frozen=True, slots=True)
 class RollbackMark:
-    """The highest known counter of a member, or of this daemon; see `weaveipam.core.forming.rollback`."""
+    """The highest known rollback mark of a member or of this daemon. See `forming.rollback`."""
 
     raises_mark: ClassVar[bool] = False
     peer: Peer
     mark: int
     proven: int = 0
-    """The last counter that hides no lost change."""
+    """The last mark that is known not to hide a lost change."""
     process: int = 0
-    """The process that sent it. 0 for this daemon."""
+    """The ID of the process that sent the mark, or 0 if it is this daemon's own mark."""
 
     @property
     def record_key(self) -> RecordKey:
-        """One for each name."""
+        """A key for each member name."""
         return RecordKey("Noted", self.peer.name)
 
 
 @dataclass(frozen=True, slots=True)
 class Leaving(Single):
-    """This daemon was told to leave: it transfers all its addresses, and stops."""
+    """This daemon has been told to leave, which means transferring all its addresses and then stopping."""
 
     raises_mark: ClassVar[bool] = False
     kind = "Leaving"
     attempt: int
-    """Increases with each attempt, so that a later notice supersedes an earlier one."""
+    """A counter of the attempts to leave, so that a later notice supersedes an earlier one."""
     stays: bool = False
     """Whether the leave was cancelled."""
 
@@ -509,36 +528,38 @@ class Leaving(Single):
 @dataclass(frozen=True, slots=True)
 class Left(Single):
     """
-    This identity has left its cluster. Written together with the next `Identity`.
+    The identity `peer` has left its cluster. This record is written together with the next `Identity`.
 
-    It is kept until that one leaves too, as this daemon may be the only one that can tell the others.
+    It is kept until the next identity leaves too, because this daemon may be the only one that can inform the
+    other members.
     """
 
     raises_mark: ClassVar[bool] = False
     kind = "Left"
     peer: Peer
     used: bool = False
-    """Whether a client has asked the next identity for anything."""
+    """Whether a client has sent any request to the next identity."""
     stays_out: bool = False
-    """Whether the next identity joins only when it is told to."""
+    """Whether the next identity waits to be told before it joins the cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class Departing:
     """
-    A member that is leaving.
+    Another member that is leaving.
 
-    Nothing is given to it, and its addresses are used only after their grant has arrived.
+    This daemon transfers nothing to the member, and uses the member's addresses only after their grant has
+    arrived.
     """
 
     raises_mark: ClassVar[bool] = True
     peer: Peer
     attempt: int
-    """As in its `LeaveNotice`."""
+    """The `attempt` of the member's `LeaveNotice`."""
 
     @property
     def record_key(self) -> RecordKey:
-        """One for each identity."""
+        """A key for each identity."""
         return RecordKey("Departing", str(self.peer))
 
 
@@ -572,4 +593,4 @@ Record: TypeAlias = (
     | Left
     | Departing
 )
-"""Any record in the store of a daemon."""
+"""Any record in a daemon's store."""

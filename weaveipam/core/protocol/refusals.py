@@ -1,4 +1,8 @@
-"""Why a daemon refuses a request. Clients can import this without loading all requests."""
+"""
+The reasons for which a daemon rejects a request.
+
+They have their own module so that clients can import them without loading all request types.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ from enum import StrEnum
 
 
 class Reason(StrEnum):
-    """Why a request was refused. HTTP's problem documents have it as `type`, so the values never change."""
+    """Why a request was rejected. The values are the `type` of HTTP problem documents, and never change."""
 
     EXHAUSTED = "exhausted"
     IN_USE = "in-use"
@@ -20,23 +24,32 @@ class Reason(StrEnum):
 
 
 class Cause(StrEnum):
-    """A special case of a `Reason`. Problem documents have it as `cause`, so the values never change."""
+    """
+    A special case of a `Reason`. The values are the `cause` of problem documents, and never change.
+
+    The `subject` of a refusal identifies what its cause refers to.
+    """
 
     UNKNOWN_MEMBER = "unknown-member"
     """
-    With `NOT_FOUND`: the daemon does not know a member. The subject is its name, as in the request.
+    With `NOT_FOUND`: the daemon does not know a member. The subject is the name from the request.
 
-    A client that removes several members can repeat the request without this one.
+    A client that removes several members can repeat the request without that member.
     """
     UNUSABLE_ADDRESS = "unusable-address"
     """
-    With `INVALID`: the address is set aside, or is in another pool or another node's block.
+    With `INVALID`: the address is set aside, or belongs to another pool or to another node's block.
 
-    The subject is the address or range. The request is correct otherwise, so a client can try another one.
+    The subject is the address or range. The request is otherwise valid, so the client can try another
+    address.
     """
     NODE_LIMIT = "node-limit"
     """With `EXHAUSTED`: this node has reached the `node_limit` of its pools. There is no subject."""
     HELD = "held"
-    """With `NOT_READY`: the subject is a pool that holds the address until a restore has claimed it."""
+    """With `NOT_READY`: the address is held until a restore has claimed it. The subject is its pool."""
     SERVICE_POOL = "service-pool"
-    """With `NOT_READY`: the subject is a pool for Services, whose first use by another client has to wait."""
+    """
+    With `NOT_READY`: the first use of a Service pool by another kind of client has to wait.
+
+    The subject is the pool.
+    """

@@ -1,8 +1,10 @@
 """
-Encodes runs as integers, in some 10 bytes each, as a ring has many similar ones.
+A compact encoding for the runs of a ring, which takes about 10 bytes per run.
 
-Each peer is named once. Each run is six integers: the distance of its start from the end of the run before,
-its length, generation and epoch, and the positions of its owner and its author among the peers.
+A run is a range of addresses with an owner, an author and a token, and a ring has many similar runs. The
+encoding therefore lists each peer only once, and represents each run by six integers: the gap since the end
+of the previous run, the length, the generation, the epoch, and the indexes of the owner and the author in the
+list of peers.
 """
 
 from __future__ import annotations
@@ -13,16 +15,16 @@ from functools import lru_cache
 from ring.ring import Peer, Run, Token
 
 INTEGERS = 6
-"""Integers of each run: distance, length, generation, epoch, owner, author."""
+"""The number of integers per run: gap, length, generation, epoch, owner and author."""
 
 ADDRESSES = 1 << 128
-"""No run ends above this, in either family."""
+"""The upper limit for the end of a run, in either address family."""
 
 VERSIONS = 1 << 64
-"""Generations and epochs are below this."""
+"""The exclusive upper limit for generations and epochs."""
 
 _SHARED_MAX = 1 << 15
-"""Runs and tokens that are cached, so that equal ones are one object. This saves memory and time."""
+"""The size of the run and token caches. Equal values share one object, which saves memory and time."""
 
 _run = lru_cache(_SHARED_MAX)(Run)
 _token = lru_cache(_SHARED_MAX)(Token)
@@ -30,10 +32,10 @@ _token = lru_cache(_SHARED_MAX)(Token)
 
 def flattened(runs: Sequence[Run]) -> tuple[tuple[Peer, ...], list[int]]:
     """
-    The peers that runs name, and `INTEGERS` for each run.
+    Encodes runs as the peers that they refer to, and a flat list with `INTEGERS` integers per run.
 
     Raises:
-        ValueError: The runs are not sorted, overlap, or are malformed.
+        ValueError: The runs are unsorted, overlapping or malformed.
     """
     peers: dict[Peer, int] = {}
     integers: list[int] = []
@@ -51,10 +53,10 @@ def flattened(runs: Sequence[Run]) -> tuple[tuple[Peer, ...], list[int]]:
 
 def check(peers_count: int, integers: Sequence[int]) -> None:
     """
-    Check that these are the integers of runs with this many peers.
+    Checks that `integers` is a valid encoding of runs that refer to `peers_count` peers.
 
     Raises:
-        ValueError: They are not.
+        ValueError: The encoding is invalid.
     """
     if len(integers) % INTEGERS or min(integers, default=0) < 0:
         raise ValueError("integers that are no runs")
@@ -70,7 +72,7 @@ def check(peers_count: int, integers: Sequence[int]) -> None:
 
 def restored(peers: Sequence[Peer], integers: Sequence[int]) -> tuple[Run, ...]:
     """
-    The reverse of `flattened`: sorted, disjoint, non-empty runs.
+    Decodes the result of `flattened` into sorted, disjoint, non-empty runs.
 
     Raises:
         ValueError: The integers are malformed.

@@ -1,11 +1,11 @@
 """
-Kubernetes' label selectors, as text for `kubectl -l`.
+Parses and evaluates Kubernetes label selectors, in the syntax of `kubectl -l`.
 
-Each selector has one canonical text: `a==b`, `a=b` and `a in (b)` become `a=b`.
+Each selector has one canonical form. For example, `a==b`, `a=b` and `a in (b)` all become `a=b`.
 
-Source: k8s.io/apimachinery, packages pkg/labels and pkg/util/validation, and "Labels and Selectors" in
-Kubernetes' documentation. One difference: nothing between two commas of a set, or after the last one, is
-always the empty value. Kubernetes' parser sometimes refuses that.
+The rules follow pkg/labels and pkg/util/validation in k8s.io/apimachinery, and "Labels and Selectors" in the
+Kubernetes documentation. There is one difference: here a missing entry in a set, between two commas or after
+the last one, is always the empty value, whereas the Kubernetes parser sometimes rejects it.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from enum import IntEnum
 from typing import Any, NamedTuple
 
 NAME_CHARACTERS_MAX = 63
-"""Characters of a value, and of a key after its prefix."""
+"""The maximum length of a label value, and of a label key without its prefix."""
 
 PREFIX_CHARACTERS_MAX = 253
-"""Characters of a key's prefix, which is a DNS subdomain."""
+"""The maximum length of a label key's prefix, which is a DNS subdomain."""
 
 _NAME = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?")
 _SUBDOMAIN = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?(\.[a-z0-9]([a-z0-9-]*[a-z0-9])?)*")
@@ -41,7 +41,7 @@ class Operator(IntEnum):
     IN = 1
     """The label exists and has one of the values."""
     NOT_IN = 2
-    """The label has none of the values, or does not exist."""
+    """The label does not exist, or has none of the values."""
     EXISTS = 3
     ABSENT = 4
     GREATER = 5
@@ -68,9 +68,9 @@ class Requirement(NamedTuple):
     operator: Operator
     values: tuple[str, ...] = ()
     """
-    Sorted, without duplicates.
+    The operands, sorted and without duplicates.
 
-    One or more for `IN` and `NOT_IN`, one integer for `GREATER` and `LESS`.
+    `IN` and `NOT_IN` have one or more, and `GREATER` and `LESS` have a single integer.
     """
 
     def __str__(self) -> str:
@@ -86,7 +86,7 @@ class Requirement(NamedTuple):
         return f"{self.key} {'in' if inside else 'notin'} ({','.join(self.values)})"
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """Whether these labels meet the condition."""
+        """Returns whether the labels satisfy this requirement."""
         value = labels.get(self.key)
         if self.operator is Operator.EXISTS:
             return value is not None
@@ -105,9 +105,9 @@ class Requirement(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Selector:
     """
-    Conditions on labels, which must all be met. Without any it matches everything.
+    A set of requirements that labels must all satisfy. An empty selector matches everything.
 
-    `str()` returns the canonical text, and `parse_selector` reads it.
+    `str()` returns the canonical form, which `parse_selector` can read.
     """
 
     requirements: tuple[Requirement, ...] = ()
@@ -117,12 +117,12 @@ class Selector:
         return ",".join(str(requirement) for requirement in self.requirements)
 
     def matches(self, labels: Mapping[str, str]) -> bool:
-        """Whether these labels meet all conditions."""
+        """Returns whether the labels satisfy all requirements."""
         return all(requirement.matches(labels) for requirement in self.requirements)
 
 
 def key_problem(key: str) -> str | None:
-    """Why a text is not a valid key `[PREFIX/]NAME` of a label; None: it is valid."""
+    """Returns why `key` is not a valid label key (`[PREFIX/]NAME`), or None if it is valid."""
     prefix, slash, name = key.rpartition("/")
     if len(name) > NAME_CHARACTERS_MAX or not _NAME.fullmatch(name):
         where = f" behind the slash of {key!r}" if slash else ""
@@ -136,14 +136,14 @@ def key_problem(key: str) -> str | None:
 
 
 def value_problem(value: str) -> str | None:
-    """Why a text is not a valid value of a label; None: it is valid."""
+    """Returns why `value` is not a valid label value, or None if it is valid."""
     if not value or (len(value) <= NAME_CHARACTERS_MAX and _NAME.fullmatch(value)):
         return None
     return f"{value!r} is no value of a label: {_EXPECTED_NAME}, or nothing"
 
 
 def labels_problems(labels: Mapping[Any, Any]) -> list[str]:
-    """A sentence for each invalid key or value."""
+    """Returns an error message for each invalid key or value in `labels`."""
     problems: list[str] = []
     for key, value in labels.items():
         key_wrong = key_problem(key) if isinstance(key, str) else _no_text(key)
@@ -155,19 +155,20 @@ def labels_problems(labels: Mapping[Any, Any]) -> list[str]:
 
 def parse_selector(text: str) -> Selector:
     """
-    The selector in a text, as `kubectl -l` reads it.
+    Parses a label selector in the same way as `kubectl -l`.
 
     >>> str(parse_selector("tier notin (cache, db), env == prod, !old"))
     'env=prod,!old,tier notin (cache,db)'
 
     Raises:
-        ValueError: Says what is wrong, at which character (from 1), and what was expected there.
+        ValueError: The selector is invalid. The message gives the position (from 1) and what was expected
+            there.
     """
     return Selector(tuple(sorted(set(_Parser(text).requirements()))))
 
 
 class _Parser:
-    """A recursive descent parser. Its tokens are positions, from 0, and texts. The last text is empty."""
+    """A recursive descent parser. Each token is an offset and a text, and an empty text marks the end."""
 
     def __init__(self, text: str) -> None:
         self.text = text
@@ -194,7 +195,7 @@ class _Parser:
         return self.compared(key)
 
     def compared(self, key: str) -> Requirement:
-        """The rest of a requirement after its key."""
+        """Parses the operator and the values that follow a requirement's key."""
         sign = self.peek()
         if sign not in _BINARY:
             raise self.found("'=', '==', '!=', '>', '<', 'in' or 'notin', or ',' before the next requirement")
@@ -210,13 +211,13 @@ class _Parser:
         return Requirement(key, operator, tuple(sorted(set(values))))
 
     def value(self, sign: str) -> str:
-        """The value after a sign. It may be empty, except after `<` and `>`."""
+        """Parses the value after an operator. It may be empty, except after `<` and `>`."""
         if sign in ("<", ">"):
             return self.word(f"an integer behind {sign!r}")
         return "" if self.peek() in ("", ",") else self.word(f"a value behind {sign!r}")
 
     def members(self) -> list[str]:
-        """The values of a set in parentheses. Nothing between two commas is the empty value."""
+        """Parses a set of values in parentheses. A missing entry is the empty value."""
         self.expect("(", "'(' and values")
         found: list[str] = []
         while True:
@@ -246,11 +247,11 @@ class _Parser:
         return self.tokens[self.index - 1][1]
 
     def found(self, expected: str) -> ValueError:
-        """The error for an unexpected next token."""
+        """Returns the error for an unexpected next token."""
         return self.error(f"found {repr(self.peek()) if self.peek() else 'the end'}, expected {expected}")
 
     def error(self, problem: str, index: int | None = None) -> ValueError:
-        """An error at a token, by default at the next one."""
+        """Returns an error that points to the token at `index`, which defaults to the next token."""
         at = self.tokens[self.index if index is None else index][0]
         return ValueError(f"character {at + 1} of selector {self.text!r}: {problem}")
 
@@ -260,7 +261,7 @@ def _no_text(value: object) -> str:
 
 
 def _integer(text: str) -> int | None:
-    """The 64-bit integer in a text, as Go's `strconv.ParseInt` reads it; None: it has none."""
+    """Parses a 64-bit integer like Go's `strconv.ParseInt`. Returns None if the text is not one."""
     if not _INTEGER.fullmatch(text):
         return None
     number = int(text)

@@ -1,8 +1,8 @@
 """
-The general findings, which report that a client is unserved without knowing the cause.
+Symptoms: the findings of `weaveipam check` that report an unserved client without knowing the cause.
 
-A symptom is omitted if another finding already explains it. Findings cross the network as a kind and a text,
-so the comparison uses the text.
+A symptom is omitted if a more specific finding already explains it. Findings cross the network as just a kind
+and a detail text, so this module has to match them by their text.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:  # commands import this module, and start faster without the requests
+if TYPE_CHECKING:  # commands import this module, and start faster without loading the request types
     from weaveipam.core.protocol.requests.conflicts import Problem
 
 REQUESTS_REFUSED = "requests-refused"
@@ -20,31 +20,31 @@ SERVICE_UNANNOUNCED = "service-unannounced"
 SYMPTOMS = (REQUESTS_REFUSED, OBJECT_UNSERVED, SERVICE_UNANNOUNCED)
 DETAIL_CHARACTERS_MAX = 1000
 FINDINGS_MAX = 5
-"""Findings of one kind that are listed separately. They travel in packets, and people read them."""
+"""The most findings of one kind that are listed individually. They must fit into packets, and be readable."""
 OVERSIZED = "Request a smaller block, or add a larger pool."
-"""Ends an `exhausted` refusal of a block that would not even fit into the empty pool."""
+"""The last sentence of an `exhausted` refusal if the requested block would not even fit the empty pool."""
 
 _FULL_POOL = re.compile(r"Pool (\S+) has no free IPv")
 _QUOTED_NAD = re.compile(r"NetworkAttachmentDefinition \S+/[^\s:]+(?=: )")
 
 
 def refusal_heading(place: str, reason: str) -> str:
-    """The start of a `requests-refused` finding, which is the same on every node."""
+    """Returns the beginning of a `requests-refused` finding, which is the same on every node."""
     return f"Requests for {place} are being refused ({reason})"
 
 
 def heading_of(detail: str) -> str:
-    """The `refusal_heading` of a finding."""
+    """Extracts the `refusal_heading` from the detail of a finding."""
     return detail.partition("): ")[0] + ")"
 
 
 def is_explained(kind: str, detail: str, others: Iterable[tuple[str, str]]) -> bool:
-    """Whether a finding is a symptom of one of `others`, which are pairs of a kind and a detail."""
+    """Returns whether a finding is a symptom of one of `others`, which are pairs of kind and detail."""
     return kind in SYMPTOMS and any(_explains(*other, kind, detail) for other in others)
 
 
 def without_explained(problems: Iterable[Problem], others: Iterable[Problem]) -> list[Problem]:
-    """The problems that are not symptoms of one of `others`."""
+    """Returns the `problems` that are not symptoms of any of `others`."""
     causes = [(other.kind, other.detail) for other in others]
     return [problem for problem in problems if not is_explained(problem.kind, problem.detail, causes)]
 
@@ -73,7 +73,7 @@ def _explains_refusals(cause_kind: str, cause: str, detail: str) -> bool:
 
 def one_line(text: str, characters_max: int) -> str:
     r"""
-    A message from a client or an object, made safe to quote in a finding, and without its full stop.
+    Makes untrusted text safe to quote in a finding: printable, truncated, and without a full stop.
 
     >>> one_line("pool\tx is\nfull.", 20)
     'pool x is full'

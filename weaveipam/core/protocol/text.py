@@ -1,8 +1,8 @@
 """
-Decodes text files of users, whatever program saved them.
+Decodes the text files that users supply, whichever editor saved them.
 
-All readers of such files use this module. Windows programs write a byte-order mark or UTF-16, and old ones
-end lines with CR.
+Windows programs may write a byte-order mark or UTF-16, and old programs end lines with CR. Every reader of
+user-supplied files therefore uses this module.
 """
 
 from __future__ import annotations
@@ -14,14 +14,15 @@ _UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 
 def decode_text(content: bytes, *, lenient: bool = False) -> str:
     r"""
-    The text of a file, without its byte-order mark, and with every line ended by `\n`.
+    Decodes a file, removes its byte-order mark, and normalizes its line endings to `\n`.
 
     Args:
-        content: All of the file: UTF-8, or UTF-16 with a byte-order mark.
-        lenient: Keep bytes that are not UTF-8 as lone surrogates, for formats that are read line by line.
+        content: The whole file, in UTF-8, or in UTF-16 with a byte-order mark.
+        lenient: Whether to keep invalid UTF-8 bytes as lone surrogates, for formats that are read line by
+            line.
 
     Raises:
-        ValueError: it is no text; names the line and what to do.
+        ValueError: The file is not valid text. The message says where, and what to do.
     """
     if content.startswith(_UTF16_MARKS):
         try:
@@ -33,16 +34,16 @@ def decode_text(content: bytes, *, lenient: bool = False) -> str:
         return _lines(body.decode("utf-8", "surrogateescape" if lenient else "strict"))
     except UnicodeDecodeError as error:
         line = _lines(body[: error.start].decode("utf-8")).count("\n") + 1
-        # Without the byte: it may be part of a key.
+        # Do not quote the invalid byte, because it may be part of a secret key.
         raise ValueError(f"line {line}: not UTF-8; save the file as UTF-8") from None
 
 
 def decode_utf8(content: bytes) -> str:
     """
-    As `decode_text`, for formats that only allow UTF-8, such as TOML and JSON.
+    Decodes a file like `decode_text`, for formats that allow only UTF-8, such as TOML and JSON.
 
     Raises:
-        ValueError: Names the encoding or the line, and what to do.
+        ValueError: The file is not UTF-8. The message gives the encoding or the line, and says what to do.
     """
     if content.startswith(_UTF16_MARKS):
         raise ValueError("the file is UTF-16: save it as UTF-8")

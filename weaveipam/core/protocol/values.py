@@ -1,4 +1,9 @@
-"""Values that messages, requests and records have in common."""
+"""
+The value types that messages, requests and records share, such as pools and allocations.
+
+These classes are encoded by reflection for the wire and the disk, so the order of their fields matters. Read
+the rules in `codec` before you change them.
+"""
 
 from __future__ import annotations
 
@@ -18,19 +23,18 @@ DEFAULT_NETWORK = "default"
 
 NAMES = Range(0x100 << 112, (0x100 << 112) + (1 << 64))
 """
-100::/64, IPv6's discard prefix (RFC 6666).
+The range of name addresses, which represent sticky names and cluster-wide keys in the ring.
 
-A pool of it has addresses that stand for names, not for interfaces.
-
-No interface ever has such an address, and no IPv4 address is as high.
+It is 100::/64, the IPv6 discard prefix (RFC 6666), so no interface ever has such an address. As integers,
+these addresses are also higher than any IPv4 address.
 """
 
 
 class Endpoint(NamedTuple):
-    """Where a peer listens, for datagrams and streams."""
+    """The host and port on which a peer listens, for both UDP and TCP."""
 
     host: Annotated[str, Between(1, NAME_BYTES_MAX)]
-    """A numeric IPv4 or IPv6 address, or a name that the daemon resolves; at most 253 characters."""
+    """An IPv4 or IPv6 address, or a host name that the daemon resolves. At most 253 characters."""
     port: Annotated[int, Between(1, 65535)]
 
     def __str__(self) -> str:
@@ -38,7 +42,7 @@ class Endpoint(NamedTuple):
 
 
 class RingId(NamedTuple):
-    """The name of a ring. Each network has one for each address family."""
+    """The ID of a ring. Each network has one ring per address family."""
 
     network: str
     family: Family
@@ -48,7 +52,7 @@ class RingId(NamedTuple):
 
 
 def inside(family: Family, ranges: Iterable[Range | Run]) -> bool:
-    """Whether all of the ranges are addresses of the family."""
+    """Returns whether all ranges lie within the address space of `family`."""
     size = family.size
     return all(addresses.stop <= size for addresses in ranges)
 
@@ -57,7 +61,7 @@ _T = TypeVar("_T")
 
 
 def by_ring(pairs: Iterable[tuple[RingId, _T]]) -> dict[RingId, list[_T]]:
-    """Group values by their ring. Rings and values keep their order."""
+    """Groups values by their ring, preserving the order of both rings and values."""
     found: dict[RingId, list[_T]] = {}
     for ring, value in pairs:
         found.setdefault(ring, []).append(value)
@@ -66,73 +70,89 @@ def by_ring(pairs: Iterable[tuple[RingId, _T]]) -> dict[RingId, list[_T]]:
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """A route that a client gets with an address."""
+    """A route that a client receives with its address."""
 
     destination: str
     """A CIDR."""
     gateway: str = ""
-    """An address. Empty: the gateway of the allocated address."""
+    """The next hop. If it is empty, the route uses the gateway of the allocated address."""
 
 
 @dataclass(frozen=True, slots=True)
 class Attributes:
-    """Network settings that a client gets with an address and its gateway. The daemon passes them on."""
+    """The network settings that a client receives with its address. The daemon only passes them through."""
 
     nameservers: tuple[str, ...] = ()
-    """Addresses, in the order in which a resolver uses them."""
+    """The IP addresses of the DNS servers, in the order in which a resolver tries them."""
     domain: str = ""
     search: tuple[str, ...] = ()
     resolver_options: tuple[str, ...] = ()
-    """As in resolv.conf(5)."""
+    """The `options` of resolv.conf(5)."""
     routes: tuple[Route, ...] = ()
     vlan: Annotated[int, Between(1, 4094)] | None = None
-    """1 to 4094 (IEEE 802.1Q)."""
+    """The IEEE 802.1Q VLAN ID."""
 
 
 NO_ATTRIBUTES = Attributes()
 
 
 class Written(NamedTuple):
-    """The settings that keep addresses of a range out, as the operator wrote them. They may overlap."""
+    """
+    The settings that keep addresses of a range from being allocated, as the operator wrote them.
+
+    Unlike the fields of `PoolRange` that are derived from them, these settings may overlap.
+    """
 
     set_aside: bool | None
-    """None: the default, in a range that does not have the first or last address of its link."""
+    """
+    Whether the special addresses at the ends of the subnet are excluded.
+
+    None stands for the default, in a range that contains neither the first nor the last address of its
+    subnet.
+    """
     exclude: tuple[Range, ...]
-    """Sorted, disjoint, and inside the range. So is `reserve`."""
+    """The `exclude` setting: sorted, disjoint, and within the range."""
     reserve: tuple[Range, ...]
+    """The `reserve` setting: sorted, disjoint, and within the range."""
     default_gateway: bool
-    """Whether the gateway is the default one. Of several ranges on a link, that which contains it says so."""
+    """
+    Whether the gateway was chosen by default, and not specified.
+
+    If several ranges share a subnet, the flag is set on the range that contains the gateway.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class PoolRange:
-    """A range of a pool, with the settings of its addresses."""
+    """One address range of a pool, with the network settings for its addresses."""
 
     family: Family
     range: Range
     prefix_length: PrefixLength
-    """Length of the on-link prefix. All bits of the family if it is not known."""
+    """The length of the on-link prefix. If it is unknown, this is 32 for IPv4 or 128 for IPv6."""
     gateway: Address | None = None
-    """Clients get it with each address. It is never allocated."""
+    """The gateway that clients receive with each address. It is never allocated."""
     excluded: tuple[Range, ...] = ()
-    """Never allocated: reserved network, broadcast, anycast and gateway addresses."""
+    """The addresses that are never allocated, such as network, broadcast, anycast and gateway addresses."""
     reserved: tuple[Range, ...] = ()
     """
-    Allocated only to clients that ask for exactly this address; sorted, disjoint, and apart from `excluded`.
+    The addresses that are allocated only to clients that request them specifically.
+
+    They are sorted and disjoint, and do not overlap `excluded`.
     """
     attributes: Attributes = NO_ATTRIBUTES
     beyond_limit: tuple[Range, ...] = ()
-    """The addresses of `excluded` that are excluded only because of the pool's limit."""
+    """The addresses in `excluded` that are there only because of the pool's `limit`."""
     written: Annotated[Written | None, Mark.UNHASHED] = field(default=None, compare=False)
     """
-    The settings from which `excluded` and `reserved` follow. None: these two show all of them.
+    The settings from which `excluded` and `reserved` were derived, or None if those fields imply them.
 
-    It affects no allocation. COMPAT(0.1.0, stored): some copies lack it, so `==` ignores it, unlike
-    `is_identical`.
+    This field never affects an allocation. COMPAT(0.1.0, stored): some stored copies of a pool lack it, so
+    `==` ignores it. `is_identical` does compare it.
     """
 
     def is_consistent(self) -> bool:
-        """Whether its addresses and its prefix length are of its family."""
+        """Returns whether all addresses and the prefix length fit the address family."""
         written = () if self.written is None else (*self.written.exclude, *self.written.reserve)
         return (
             inside(self.family, (self.range, *self.excluded, *self.reserved, *self.beyond_limit, *written))
@@ -142,7 +162,11 @@ class PoolRange:
 
 
 def is_default(part: PoolRange) -> bool:
-    """Whether a range has the default gateway. That one is reserved, while a named one is excluded."""
+    """
+    Returns whether a range's gateway was chosen by default, and not specified by the operator.
+
+    A default gateway is reserved, whereas a specified gateway is excluded.
+    """
     if part.gateway is None:
         return False
     if part.written is not None:
@@ -152,35 +176,43 @@ def is_default(part: PoolRange) -> bool:
 
 SERVICES_LABEL = "weaveipam.io/services"
 """
-The label of a pool for Kubernetes Services. Its value says how nodes announce the addresses.
+The label that marks a pool for Kubernetes Services. Its value specifies how nodes announce addresses.
 
-Such a pool is `manual`, which keeps pods out of it. Its `pod_selector` selects Services.
+A Service pool is `manual`, which keeps pods out of it, and its `pod_selector` selects Services.
 """
 MASQUERADE_LABEL = "weaveipam.io/masquerade"
-"""`true` or `false`: whether packets of a pool's pods to other networks get the address of their node."""
+"""Whether traffic from a pool's pods to other networks is masqueraded: `true` or `false`."""
 ANNOUNCERS_LABEL = "weaveipam.io/announcer-selector"
-"""For `text_labels`: a canonical selector for the nodes that announce the addresses of a pool."""
+"""The canonical selector for the nodes that announce a pool's addresses. It is stored with `text_labels`."""
 INTERFACES_LABEL = "weaveipam.io/announcer-interfaces"
-"""For `text_labels`: regular expressions for the whole names of their interfaces, separated by spaces."""
+"""
+Space-separated regular expressions for the interfaces on which a pool's addresses are announced.
+
+Each expression must match a whole interface name. The value is stored with `text_labels`.
+"""
 FAST_LABEL = "weaveipam.io/fast-failover"
-"""`true`: half a second of silence is enough to take a pool's addresses from their node."""
+"""If `true`, a pool's addresses fail over when their node has not responded for half a second."""
 RESTRICTED_LABEL = "weaveipam.io/restricted"
-"""`true`: the selectors of a pool also apply to pods and Services that request the pool or its addresses."""
+"""If `true`, a pool's selectors also apply to pods and Services that request the pool or its addresses."""
 BY_NAME_LABEL = "weaveipam.io/pool"
-"""A Service that requests a pool counts as having this label, so selecting it ends automatic assignment."""
+"""
+A virtual label that every Service has when it requests a pool explicitly.
+
+A pool whose selector requires this label is therefore never assigned automatically.
+"""
 _DIGITS = 62
-"""In the value of one label."""
+"""The number of hexadecimal digits that `text_labels` stores in each label."""
 
 
 def is_setting(key: str) -> bool:
-    """Whether a label stores a setting of a pool. Daemons that predate the setting preserve it."""
+    """Returns whether a label stores a pool setting. Daemons that predate the setting preserve labels."""
     is_text = key.rpartition(".")[0] in {ANNOUNCERS_LABEL, INTERFACES_LABEL}
     return is_text or key in {SERVICES_LABEL, MASQUERADE_LABEL, FAST_LABEL, RESTRICTED_LABEL}
 
 
 def text_labels(key: str, text: str) -> dict[str, str]:
     """
-    Stores any text in the labels `KEY.0`, `KEY.1` and so on, as hexadecimal digits.
+    Encodes arbitrary text as hexadecimal digits in the labels `KEY.0`, `KEY.1` and so on.
 
     COMPAT(0.1.0, stored): the encoding dates from controllers that accepted only valid label values.
 
@@ -195,9 +227,9 @@ class Order(IntEnum):
     """The order in which the free addresses of a pool are allocated."""
 
     SPREAD = 0
-    """The next free address that the daemon owns. It asks no peer."""
+    """Allocate the next free address that this daemon owns, without asking other members."""
     SEQUENTIAL = 1
-    """The lowest free address of the whole pool. The daemon asks the owners of lower addresses."""
+    """Allocate the lowest free address in the whole pool, which requires asking the owners of lower ones."""
 
 
 class Preallocation(NamedTuple):
@@ -208,32 +240,32 @@ class Preallocation(NamedTuple):
     address: Address
 
     def is_consistent(self) -> bool:
-        """Whether its address is of its family."""
+        """Returns whether the address fits the address family."""
         return self.address < self.family.size
 
 
 class NodeBlock(NamedTuple):
-    """The size of the block that each node has of a pool, in one family."""
+    """The size of each node's block in a pool, for one address family."""
 
     family: Family
     prefix_length: int
     gateway: bool = True
-    """Whether the first usable address of each block is the gateway of its node, and is not allocated."""
+    """Whether the first usable address of each block is its node's gateway, and is never allocated."""
 
     def is_consistent(self) -> bool:
-        """Whether its family has such a prefix length."""
+        """Returns whether the prefix length is valid for the address family."""
         return self.prefix_length <= self.family.bits
 
 
 class BlockSize(NamedTuple):
-    """The size of the blocks in which members exchange the addresses of a pool, in one family."""
+    """The size of the blocks in which members transfer a pool's addresses, for one address family."""
 
     family: Family
     prefix_length: int
 
 
 class MemberBlock(NamedTuple):
-    """The block that a member has of a pool with `per_node`."""
+    """A member's block in a pool with `per_node`."""
 
     peer: Peer
     family: Family
@@ -241,7 +273,7 @@ class MemberBlock(NamedTuple):
 
 
 class HeldBlock(NamedTuple):
-    """The block in which a node had its keys, according to a backup that is being restored."""
+    """The block that contained a node's allocations, according to a backup that is being restored."""
 
     node: str
     family: Family
@@ -249,7 +281,7 @@ class HeldBlock(NamedTuple):
 
 
 NAME_CHARACTERS_MAX = 63
-"""Characters in the name of a pool or network, as in a DNS label."""
+"""The maximum length of a pool or network name, which is that of a DNS label."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -257,123 +289,120 @@ class Pool:
     """
     A named set of address ranges in one network.
 
-    Its name is unique in the cluster. Its ranges do not overlap with those of other pools of the network,
-    with one exception: pools with a `kind` may contain each other. The addresses of the inner pool then do
-    not belong to the outer one.
+    A pool's name is unique in the cluster. Pools in the same network do not overlap, except that pools with a
+    `kind` may be nested. The addresses of the inner pool then do not belong to the outer one.
     """
 
     name: str
     network: str
     ranges: tuple[PoolRange, ...]
-    """At least one; sorted by family and start, disjoint."""
+    """At least one range. They are disjoint, and sorted by family and first address."""
     disabled: bool = False
-    """Whether nothing new is allocated from it. Existing allocations stay."""
+    """Whether new allocations are rejected. Existing allocations remain."""
     labels: tuple[tuple[str, str], ...] = ()
-    """Labels by which requests select pools; sorted by name."""
+    """The labels by which requests select pools, sorted by name."""
     order: Order = Order.SPREAD
     manual: bool = False
-    """Whether it is used only by requests that name or select it."""
+    """Whether the pool is used only for requests that specify it by name or by selector."""
     node_selector: str = ""
     """
-    A canonical label selector: the pool serves only these nodes, unless a request names it. Empty: all.
+    A label selector for the nodes that the pool serves, unless a request specifies the pool.
 
-    See `protocol.selectors` for this and the next two.
+    Selectors are stored in the canonical form of `protocol.selectors`. An empty selector matches everything.
     """
     namespace_selector: str = ""
-    """The same for the namespaces of pods."""
+    """Like `node_selector`, but for the namespace of the requesting pod."""
     pod_selector: str = ""
-    """The same for pods."""
+    """Like `node_selector`, but for the requesting pod."""
     cooldown_s: int | None = None
-    """Whole seconds of cooldown after a release. None: the daemon's setting."""
+    """The cooldown after a release in seconds, or None to use the daemon's setting."""
     limit: Size | None = None
-    """Addresses of each family that are allocated at most. The others are in `excluded`."""
+    """The most addresses of each family that can be allocated. The remaining ones are in `excluded`."""
     node_limit: Size | None = None
-    """Addresses that one daemon allocates at most."""
+    """The most addresses that a single daemon may allocate."""
     preallocations: tuple[Preallocation, ...] = ()
-    """Sorted. At most one for each name and family, and for each address."""
+    """Sorted. There is at most one for each address, and one for each name and family."""
     kind: str = ""
     """
-    Its purpose, a `protocol.nesting.PrefixKind`, if pools may contain each other.
+    The pool's purpose (a `protocol.nesting.PrefixKind`), which allows it to be nested with other pools.
 
-    Empty: it overlaps with no other pool.
-
-    A pool with a kind has one range, which is a CIDR.
+    A pool with a kind consists of a single CIDR. If the kind is empty, the pool overlaps no other pool.
     """
     per_node: Annotated[tuple[NodeBlock, ...], Mark.UNHASHED] = ()
     """
-    The sizes of the blocks that each node has; sorted, at most one a family.
+    The size of each node's block, sorted, with at most one entry per family.
 
-    A node allocates only from its blocks.
-
-    Empty: a node allocates all addresses that it owns.
+    A node allocates only from its own blocks. If this is empty, a node allocates any address that it owns.
     """
     block_size: Annotated[tuple[BlockSize, ...], Mark.UNHASHED] = ()
     """
-    The sizes of the blocks in which members exchange addresses while there are free ones; as `per_node`.
+    The size of the blocks that members transfer while free blocks remain, in the form of `per_node`.
 
-    A member can have several. Empty: members exchange any ranges.
+    A member can own several such blocks. If this is empty, members transfer arbitrary ranges.
     """
     pod_cidr: Annotated[bool, Mark.UNHASHED] = False
-    """Whether the block of each node is its `podCIDR` in Kubernetes. `per_node` is not empty then."""
+    """Whether each node's block is its Kubernetes `podCIDR`. If so, `per_node` is not empty."""
     keeps_families: Annotated[bool, Mark.UNHASHED] = field(default=False, compare=False)
     """
-    Whether it was created as an IPv6 pool that gives no second address to clients of IPv4 pools.
+    Whether this was created as an IPv6 pool that gives no second address to clients of IPv4 pools.
 
-    COMPAT(0.1.0, stored): some copies lack it, so `==` ignores it; see `state.families`.
+    COMPAT(0.1.0, stored): some stored copies of a pool lack this field, so `==` ignores it. See
+    `state.families`.
     """
     held_blocks: Annotated[tuple[HeldBlock, ...], Mark.UNHASHED] = field(default=(), compare=False)
     """
-    With `per_node`: the blocks that nodes prefer, and other nodes avoid. Each has held addresses. Sorted.
+    With `per_node`, the blocks that contain held addresses during a restore, sorted.
 
-    COMPAT(0.4.0, running): it drops this field, so `==` ignores it. It never determines an owner.
+    A node prefers its own earlier block, and avoids those of other nodes, but this field never determines an
+    owner. COMPAT(0.4.0, running): that release drops the field, so `==` ignores it.
     """
 
     @property
     def services(self) -> str:
-        """The value of its `SERVICES_LABEL`. Empty: it is no pool for Services."""
+        """The value of `SERVICES_LABEL`, or empty if this is not a Service pool."""
         return self.label(SERVICES_LABEL)
 
     @property
     def holds_services(self) -> bool:
-        """Whether it exists for Services: it has `services`, or contains the ranges of ServiceGroups."""
+        """Whether the pool is for Services: it has `services`, or contains the ranges of ServiceGroups."""
         return bool(self.services) or OF_SERVICES in self.labels
 
     @property
     def masquerade(self) -> bool | None:
-        """The value of its `MASQUERADE_LABEL`. None: each node's configuration decides."""
+        """The value of `MASQUERADE_LABEL`, or None if each node's configuration decides."""
         return {"true": True, "false": False}.get(self.label(MASQUERADE_LABEL))
 
     @property
     def announcer_selector(self) -> str:
-        """The text of its `ANNOUNCERS_LABEL`. Empty: `node_selector` chooses the announcers."""
+        """The selector in `ANNOUNCERS_LABEL`. If it is empty, `node_selector` chooses the announcers."""
         return self._text(ANNOUNCERS_LABEL)
 
     @property
     def announcer_interfaces(self) -> tuple[str, ...]:
-        """The expressions in its `INTERFACES_LABEL`. Empty: all interfaces."""
+        """The regular expressions in `INTERFACES_LABEL`. If there are none, all interfaces are eligible."""
         return tuple(self._text(INTERFACES_LABEL).split())
 
     @property
     def fast_failover(self) -> bool:
-        """The value of its `FAST_LABEL`."""
+        """Whether `FAST_LABEL` is `true`."""
         return self.label(FAST_LABEL) == "true"
 
     @property
     def restricted(self) -> bool:
-        """The value of its `RESTRICTED_LABEL`."""
+        """Whether `RESTRICTED_LABEL` is `true`."""
         return self.label(RESTRICTED_LABEL) == "true"
 
     @property
     def is_derived(self) -> bool:
-        """Whether the controller derives its ranges from NADs; see `NAD_NAMESPACE_LABEL`."""
+        """Whether the controller derives the pool's ranges from NADs. See `NAD_NAMESPACE_LABEL`."""
         return self.manual and not self.services and bool(self.label(NAD_NAMESPACE_LABEL))
 
     def label(self, key: str) -> str:
-        """The value of a label; empty if the pool does not have it."""
+        """Returns the value of a label, or an empty string if the pool does not have it."""
         return next((text for name, text in self.labels if name == key), "")
 
     def _text(self, key: str) -> str:
-        """The reverse of `text_labels`; empty if the labels are damaged."""
+        """Decodes the text that `text_labels` has stored. Returns an empty string if it is corrupt."""
         labels = dict(self.labels)
         digits = "".join(labels.get(f"{key}.{number}", "") for number in range(len(labels)))
         try:
@@ -383,7 +412,11 @@ class Pool:
 
 
 def is_identical(pools: Sequence[Pool | None], others: Sequence[Pool | None]) -> bool:
-    """Whether pools are equal, also in settings that have no effect now, such as an excluded gateway."""
+    """
+    Returns whether two lists of pools are equal, even in the `written` settings that `==` ignores.
+
+    Those settings can differ without any current effect, for example if `exclude` lists the gateway.
+    """
     return len(pools) == len(others) and all(
         pool is other or (pool == other and _written(pool) == _written(other))
         for pool, other in zip(pools, others, strict=True)
@@ -396,33 +429,32 @@ def _written(pool: Pool | None) -> list[Written | None]:
 
 @dataclass(frozen=True, slots=True)
 class ClusterGenesis:
-    """The first state of a cluster. All members store it, and its hash is the cluster id."""
+    """The initial state of a cluster. All members store it, and its hash is the cluster ID."""
 
     nonce: Annotated[bytes, Between(16, 16)]
-    """16 random bytes, so that no two clusters are equal."""
+    """16 random bytes, which make each cluster unique."""
     seeds: tuple[Peer, ...]
-    """The daemons that share the addresses at first, in this order; sorted, not empty."""
+    """The daemons among which the addresses are initially divided, in this order. Sorted and not empty."""
     pools: tuple[Pool, ...]
-    """Sorted by name; may be empty."""
+    """The initial pools, if any, sorted by name."""
     by_majority: Annotated[bool, Mark.UNHASHED] = field(default=False, compare=False)
     """
-    Whether the cluster begins with decision 1 made, so that no decision needs all members.
+    Whether the cluster starts with decision 1 already made, so that no decision must be unanimous.
 
-    COMPAT(0.2.0, stored): it is False if that release or an earlier one was among the seeds.
+    COMPAT(0.2.0, stored): it is False if one of the seeds ran that release or an earlier one.
     """
 
 
 class GenesisBallot(NamedTuple):
-    """COMPAT(0.1.0, stored): a ballot about a `ClusterGenesis`; see `records.BirthVote`."""
+    """COMPAT(0.1.0, stored): a ballot for choosing a `ClusterGenesis`. See `records.BirthVote`."""
 
     round: Annotated[int, Between(1, ROUND_MAX)]
-    """1 to `ROUND_MAX`."""
     proposer: Peer
 
 
 ROUND_MAX = 1 << 48
 """
-Higher than any real round.
+A round number that is higher than that of any real ballot.
 
 COMPAT(0.1.0, stored): it distinguishes a vote for a founder from the ballots that early builds stored.
 """
@@ -430,43 +462,43 @@ COMPAT(0.1.0, stored): it distinguishes a vote for a founder from the ballots th
 
 @dataclass(frozen=True, slots=True)
 class Loan:
-    """Addresses that a key uses at one daemon, and another daemon owns."""
+    """Addresses that a key uses at one daemon, although another daemon owns them."""
 
     ring: RingId
     range: Range
     key: str
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the range fits the ring's address family."""
         return inside(self.ring.family, (self.range,))
 
 
 @dataclass(frozen=True, slots=True)
 class RingRuns:
-    """Runs of one ring."""
+    """Runs together with the ID of their ring."""
 
     ring: RingId
     runs: tuple[Run, ...]
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the runs fit the ring's address family."""
         return inside(self.ring.family, self.runs)
 
 
 @dataclass(frozen=True, slots=True)
 class CoolingRange:
-    """Addresses that were released recently."""
+    """Addresses that were released recently, and are still in their cooldown."""
 
     ring: RingId
     range: Range
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the range fits the ring's address family."""
         return inside(self.ring.family, (self.range,))
 
 
 class MemberState(IntEnum):
-    """The state of a member. Of two equally new rumours the higher state supersedes."""
+    """The state of a member. If two rumours are equally recent, the one with the higher state wins."""
 
     ALIVE = 0
     SUSPECT = 1
@@ -481,13 +513,13 @@ class Assigned(NamedTuple):
     family: Family
     range: Range
     prefix_length: PrefixLength
-    """Length of the on-link prefix."""
+    """The length of the on-link prefix."""
     gateway: Address | None
     attributes: Attributes = NO_ATTRIBUTES
-    """Those of the pool's range at the time of the allocation."""
+    """The attributes that the pool range had at the time of the allocation."""
 
     def is_consistent(self) -> bool:
-        """Whether its addresses and its prefix length are of its family."""
+        """Returns whether the addresses and the prefix length fit the address family."""
         return (
             self.range.stop <= self.family.size
             and self.prefix_length <= self.family.bits
@@ -496,37 +528,41 @@ class Assigned(NamedTuple):
 
 
 KEY_BYTES_MAX = 512
-"""Bytes of a key or name, in UTF-8."""
+"""The maximum length of a key or name, in UTF-8 bytes."""
 ADDRESSES_MAX = 16
-"""Addresses of one key. More are a mistake, and each costs a search."""
+"""The most addresses per key. A request for more is probably a mistake, and each address costs a search."""
 LABELS_MAX = 64
-"""Labels of one key."""
+"""The most labels per key."""
 LABEL_BYTES_MAX = 512
-"""Bytes of a label's name, and of its value. Kubernetes allows 317 and 63."""
+"""The maximum length of a label's name or value, in bytes. Kubernetes allows 317 and 63 respectively."""
 TTL_MAX_S = 10 * 366 * 24 * 3600
-"""Longest time to live of an allocation: ten years. More is a mistake."""
+"""The longest time to live for an allocation, which is ten years. Anything longer is probably a mistake."""
 STATEFUL_POD_LABEL = "weaveipam.io/stateful-pod"
-"""The only label that survives a release: `NAMESPACE/POD`, if the name ends with the pod's StatefulSet."""
+"""
+The only allocation label that survives a release.
+
+Its value is `NAMESPACE/POD`. It marks a sticky name whose lifetime is tied to that pod's StatefulSet.
+"""
 KEPT_FROM_LABEL = "weaveipam.io/kept-from"
-"""The name of the removed member that had a durable allocation. A repeated request deletes the label."""
+"""The label that names the removed member that had a durable allocation. A repeated request deletes it."""
 MANAGED_BY_LABEL = "weaveipam.io/managed-by"
-"""The label by which a controller recognises its pool and its allocations."""
+"""The label by which a controller recognizes its own pool and allocations."""
 OF_SERVICES = (MANAGED_BY_LABEL, "services")
-"""The label of the allocations of Services, and of the pool for the ranges of ServiceGroups."""
+"""The label and value that mark Service allocations, and the pool for the ranges of ServiceGroups."""
 IDLE_LABEL = "weaveipam.io/idle"
 """
-Marks an idle name whose `since` is not earlier than the end of its last use.
+The label that marks an idle sticky name whose `since` is no earlier than the end of its last use.
 
-Release 0.2.0 left `since` at the start of the last use, and 0.3.0 kept such dates. Every release drops this
-label when the name is used again.
+Release 0.2.0 left `since` at the start of the last use, and 0.3.0 preserved such timestamps. Every release
+drops this label when the name is used again.
 """
 DIGEST_LABEL = "weaveipam.io/imported"
 """The pool label that identifies the entries which an import has reserved."""
 NAD_NAMESPACE_LABEL = "weaveipam.io/nad-namespace"
 """
-Marks a pool that is derived from NetworkAttachmentDefinitions (NADs) of any namespace.
+The label that marks a pool as derived from NetworkAttachmentDefinitions (NADs) in any namespace.
 
-The value only records the namespace of the first NAD.
+Its value only records the namespace of the first NAD.
 """
 
 
@@ -536,67 +572,67 @@ class Allocation(NamedTuple):
     key: str
     network: str
     addresses: tuple[Assigned, ...]
-    """At least one, in the order of the request's `wants`."""
+    """At least one address, in the order of the request's `wants`."""
     durable: bool
-    """Whether it survives a crash of the host, or only one of the daemon."""
+    """Whether the allocation survives a crash of the host, and not just a crash of the daemon."""
     labels: tuple[tuple[str, str], ...] = ()
     """Sorted by name."""
     ttl_s: Annotated[int, Between(1, TTL_MAX_S)] | None = None
-    """Whole seconds, 1 to `TTL_MAX_S`, after which it ends unless the key asks again. None: no limit."""
+    """The seconds after which the allocation expires unless its request is repeated, or None for never."""
     name: str = ""
     """
-    The sticky name for which the addresses stay reserved after a release.
+    The sticky name for which the addresses stay reserved after a release, or empty.
 
-    The last address then stands for the name.
+    If it is set, the last entry of `addresses` is the name address (see `NAMES`).
     """
     since: int = 0
     """
-    When the key got the addresses: seconds since 1970, by the clock of its host.
+    When the key received the addresses, as Unix time on the clock of its host.
 
-    COMPAT(0.1.0, stored): zero means unknown, because its early builds did not record it.
+    COMPAT(0.1.0, stored): 0 means unknown, because early builds of that release did not record the time.
     """
 
     @property
     def ranges(self) -> tuple[tuple[RingId, Range], ...]:
-        """All its addresses, each with its ring."""
+        """All ranges of the allocation, each with its ring."""
         return tuple((RingId(self.network, address.family), address.range) for address in self.addresses)
 
     @property
     def given(self) -> tuple[Assigned, ...]:
-        """The addresses that clients see: without the one that stands for the name."""
+        """The addresses that clients see, which exclude the name address."""
         return self.addresses[:-1] if self.name else self.addresses
 
     @property
     def name_place(self) -> tuple[RingId, Range]:
-        """The ring and the address that stand for its name. Only for an allocation with a name."""
+        """The ring and range of the last address, which is the name address if the allocation has a name."""
         address = self.addresses[-1]
         return RingId(self.network, address.family), address.range
 
     @property
     def cluster_wide(self) -> bool:
-        """Whether its key is unique in the cluster. Then the name ends with the allocation."""
+        """Whether the key is unique across the cluster. Its name is then released with the allocation."""
         return self.name.startswith(CLUSTER)
 
     @property
     def waits(self) -> bool:
-        """Whether no container uses it: it is reserved for a sticky name."""
+        """Whether this is an idle sticky name: the addresses are reserved, but no container uses them."""
         return bool(self.name) and self.key == kept_key(self.name)
 
     def as_kept(self) -> Allocation:
-        """The allocation that reserves its addresses for its sticky name after a release."""
+        """Returns the allocation that reserves these addresses for their sticky name after a release."""
         labels = tuple(label for label in self.labels if label[0] == STATEFUL_POD_LABEL)
         return self._replace(key=kept_key(self.name), durable=True, labels=labels, ttl_s=None)
 
     @property
     def lacks_idle_date(self) -> bool:
-        """Whether it is an idle name whose `since` may be the start of its last use; see `IDLE_LABEL`."""
+        """Whether this is an idle name whose `since` may be the start of its last use. See `IDLE_LABEL`."""
         return self.waits and all(name != IDLE_LABEL for name, _ in self.labels)
 
     def idle_since(self, since: int) -> Allocation:
-        """This idle name, with its idle time counted from `since`, in seconds since 1970."""
+        """Returns a copy of this idle name whose idle time counts from the Unix time `since`."""
         return self._replace(since=since, labels=tuple(sorted({*self.labels, (IDLE_LABEL, "true")})))
 
     @property
     def shared(self) -> bool:
-        """Whether all containers with its sticky name use it together."""
+        """Whether all containers with this sticky name use the allocation at the same time."""
         return bool(self.name) and self.key == shared_key(self.name)

@@ -1,4 +1,4 @@
-"""Helpers for messages: shortened lists of names, suggestions for misspelt names, and rounded counts."""
+"""Helpers for user-facing messages: shortened lists, spelling suggestions and rounded counts."""
 
 from __future__ import annotations
 
@@ -8,21 +8,21 @@ from difflib import get_close_matches
 from itertools import islice
 
 NAMED_MAX = 5
-"""Names in one sentence. The others are counted."""
+"""The most names that a message lists. It only counts the remaining ones."""
 ROUNDED_FROM = 10**11
-"""Larger counts are rounded for people. All counts of IPv4 addresses are exact."""
+"""The smallest count that is shown rounded. It is high enough that IPv4 address counts are always exact."""
 _COMPARED_MAX = 50
-"""Names that are compared letter by letter. With thousands a refusal would take longer than an answer."""
+"""The most names to compare in detail. Comparing thousands would make a rejection slower than a success."""
 _LENGTHS_APART_MAX = 2
-"""A typing error adds or drops few letters."""
+"""The largest difference in length between a name and its misspelling. A typo adds or drops few letters."""
 _ALIKE = 0.8
-"""Similarity, from 0 to 1, from which on a key counts as a misspelling of another."""
+"""The minimum similarity, from 0 to 1, at which a name counts as a misspelling of another."""
 _SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "Removing a node whose pods are still running causes duplicate IPs"
 
 
 def cut_off_by(port: str = "6783") -> str:
-    """The causes for which a daemon that runs does not answer, as the object of a sentence."""
+    """Returns the possible reasons why a running daemon is unreachable, as a phrase for a message."""
     return (
         f"a firewall that blocks port {port} (UDP and TCP), two hosts with the same address, a full "
         "conntrack table, or mismatched encryption keys"
@@ -31,14 +31,16 @@ def cut_off_by(port: str = "6783") -> str:
 
 def did_you_mean(name: str, names: Iterable[str]) -> str:
     """
-    A sentence with the name most like one that does not exist, with a space before it; empty if none is.
+    Returns a sentence that suggests the closest match for an unknown name, or "" if none is close.
+
+    The sentence starts with a space, so that it can be appended to a message.
 
     >>> did_you_mean("pod", ["vms", "pods"])
     ' Did you mean pods?'
     >>> did_you_mean("pod", ["vms"])
     ''
 
-    Names may be in other letter case, or without their domain:
+    A name also matches if it differs in case, or lacks its domain:
 
     >>> did_you_mean("Node-2", ["node-1.example.com", "node-2.example.com"])
     ' Did you mean node-2.example.com?'
@@ -48,7 +50,7 @@ def did_you_mean(name: str, names: Iterable[str]) -> str:
     meant = next((other for other in names if f"{other.casefold()}.".startswith(begun)), None)
     if meant is not None:
         return f" Did you mean {meant}?"
-    # A typing error seldom changes both the first and the last letter.
+    # A typo rarely changes both the first and the last letter.
     alike = (
         other
         for other in names
@@ -60,7 +62,7 @@ def did_you_mean(name: str, names: Iterable[str]) -> str:
 
 
 def nearest(name: str, known: Collection[str]) -> str | None:
-    """The known name that is almost this one, in any letter case."""
+    """Returns the known name that is most similar to `name`, ignoring case, or None if none is close."""
     by_lower = {other.lower(): other for other in known}
     found = get_close_matches(name.lower(), by_lower, n=1, cutoff=_ALIKE)
     return by_lower[found[0]] if found else None
@@ -68,7 +70,10 @@ def nearest(name: str, known: Collection[str]) -> str | None:
 
 def misspelling(keys: Iterable[str], read: Collection[str], harmless: Collection[str] = ()) -> str:
     """
-    A sentence about the first key that is almost one of `read`, and is not harmless; empty if none is.
+    Returns an error message for the first key that looks like a misspelling, or "" if none does.
+
+    `read` has the keys that the caller uses, and `harmless` has valid keys that it ignores. Only misspellings
+    of the keys in `read` are reported.
 
     >>> misspelling(["server", "Tokn"], ["server", "token"])
     "there is no key 'Tokn'. Did you mean token?"
@@ -81,7 +86,7 @@ def misspelling(keys: Iterable[str], read: Collection[str], harmless: Collection
 
 def listed(names: Sequence[str]) -> str:
     """
-    The first names, and the number of the others.
+    Joins the first `NAMED_MAX` names with commas, and counts the remaining ones.
 
     >>> listed("abcdefg")
     'a, b, c, d, e and 2 more'
@@ -91,10 +96,10 @@ def listed(names: Sequence[str]) -> str:
 
 
 def short_count(count: int) -> str:
-    """A count for people: `65533`, but `1.8e19` for IPv6."""
+    """Formats a count for display: exactly (`65533`), or rounded if it is huge, as for IPv6 (`1.8e19`)."""
     return f"{count:.1e}".replace("e+", "e") if count >= ROUNDED_FROM else str(count)
 
 
 def same_reason(reason: str, other: str) -> bool:
-    """Whether two sentences differ at most in the seconds that are left."""
+    """Returns whether two messages are equal apart from the durations in them, such as a countdown."""
     return _SECONDS.sub("", reason) == _SECONDS.sub("", other)

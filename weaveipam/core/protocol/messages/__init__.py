@@ -1,7 +1,8 @@
 """
-Messages between daemons.
+The messages that daemons exchange.
 
-A packet has one header and any number of messages. `weaveipam.core.protocol.codec` encodes them.
+A packet consists of one header and any number of messages. `weaveipam.core.protocol.codec` encodes them, and
+explains how to change them compatibly.
 """
 
 from __future__ import annotations
@@ -23,24 +24,24 @@ from weaveipam.core.protocol.messages.voting import ConfigSum, DecisionMessage
 from weaveipam.core.protocol.values import Endpoint
 
 UNFORMED = bytes(8)
-"""The cluster id in packets of a daemon that belongs to no cluster yet."""
+"""The cluster ID in the packets of a daemon that does not belong to a cluster yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """The sender, and where to answer it. The source address of the packet is used for neither."""
+    """
+    Identifies a packet's sender and where to reply. The packet's source address is used for neither.
+
+    These four fields start the header in every wire version, so daemons of any two releases can at least
+    detect that they are incompatible.
+    """
 
     cluster_id: Annotated[bytes, Between(8, 8)]
-    """8 bytes: the hash of the `ClusterGenesis`, or `UNFORMED`."""
+    """The 8-byte hash of the `ClusterGenesis`, or `UNFORMED`."""
     sender: Peer
     endpoint: Endpoint
     speaks: Annotated[int, Between(1, 255)] = 1
-    """
-    The highest wire version that the sender supports. It supports the one before as well.
-
-    These four fields begin the header in every version. So daemons of any two releases can at least tell
-    that they do not understand each other.
-    """
+    """The highest wire version that the sender supports. It also supports the previous version."""
 
 
 Message: TypeAlias = (

@@ -1,4 +1,9 @@
-"""Anti-entropy: messages that find and remove differences between the tables of two daemons."""
+"""
+Messages that spread ownership changes, and that find and repair differences between two daemons.
+
+Anti-entropy compares *tables*: each ring is one table, and the membership table is another.
+`weaveipam.core.gossip.reconcile` describes the algorithm.
+"""
 
 from __future__ import annotations
 
@@ -11,74 +16,74 @@ from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.values import RingId, inside
 
 PARTS_MAX = 1024
-"""Parts of a `TableDigest`. With more it would be as long as the entries that it saves."""
+"""The most parts in a `TableDigest`. With more, the digest would be as large as the entries themselves."""
 
 PRINT_BYTES = 6
 """
-Length of a fingerprint in a `TableDigest`.
+The length of each fingerprint in a `TableDigest`.
 
-Two parts that differ look equal once in 2^48 comparisons, and the next comparison uses other parts.
+Two different parts appear equal once in 2^48 comparisons, and the next comparison uses different parts.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Ownership:
     """
-    States who owns addresses.
+    Announces the owners of some addresses.
 
-    The sender pushes it to a few members, and each that learns from it pushes it on.
+    The sender pushes the message to a few members, and each member that learns something new forwards it.
     """
 
     ring: RingId
     runs: tuple[Run, ...]
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the runs fit the ring's address family."""
         return inside(self.ring.family, self.runs)
 
 
 @dataclass(frozen=True, slots=True)
 class TableDigest:
     """
-    Fingerprints of consecutive parts of one table. The receiver answers for the parts that differ.
+    The fingerprints of consecutive parts of one table. The receiver replies for the parts that differ.
 
-    A table is a ring, in which a run stands at its first address, or the table of members.
+    In a ring, the position of a run is its first address. In the membership table, the position of a member
+    is a hash of its name.
     """
 
     ring: RingId | None
-    """None: the table of members."""
+    """The ring to compare, or None for the membership table."""
     low: Address
-    """Where the first part begins."""
+    """The position at which the first part begins."""
     lengths: tuple[Size, ...]
-    """The length of each part. The next part begins where it ends."""
+    """The length of each part. Each part begins where the previous one ends."""
     prints: Annotated[bytes, Between(PRINT_BYTES, PRINT_BYTES * PARTS_MAX)]
-    """`PRINT_BYTES` for each part: the last bytes of the sum of its entries' digests, in network order."""
+    """`PRINT_BYTES` for each part: the low bytes of the sum of its entries' digests, in big-endian order."""
 
     def is_consistent(self) -> bool:
-        """Whether each part has one print."""
+        """Returns whether there is exactly one fingerprint per part."""
         return len(self.prints) == PRINT_BYTES * len(self.lengths)
 
 
 @dataclass(frozen=True, slots=True)
 class RingShare:
-    """All that the sender knows of `[low, high)` in a ring, or only what the receiver lacks."""
+    """The sender's runs in `[low, high)` of a ring: either all of them, or those that the receiver lacks."""
 
     low: Address
     high: Address
-    """Above `low`."""
     asks: bool
-    """Whether the receiver shall answer with what the sender lacks."""
+    """Whether the receiver should reply with the runs that the sender lacks."""
     ring: RingId
     runs: tuple[Run, ...]
 
     def is_consistent(self) -> bool:
-        """Whether it covers something, and its addresses are of its family."""
+        """Returns whether the interval is not empty, and the runs fit the ring's address family."""
         return self.low < self.high and inside(self.ring.family, self.runs)
 
 
 @dataclass(frozen=True, slots=True)
 class MemberShare:
-    """The same as `RingShare`, for the table of members."""
+    """The sender's entries in `[low, high)` of the membership table. It works like `RingShare`."""
 
     low: int
     high: int
@@ -86,33 +91,34 @@ class MemberShare:
     rumours: tuple[Rumour, ...]
 
     def is_consistent(self) -> bool:
-        """Whether it covers something."""
+        """Returns whether the interval is not empty."""
         return self.low < self.high
 
 
 @dataclass(frozen=True, slots=True)
 class Sync:
     """
-    Asks for everything that the sender lacks before it serves clients. `Synced` ends the answer.
+    Requests everything that the sender has missed, before it serves clients. `Synced` ends the reply.
 
-    A daemon that waits for a `Synced` itself shares what it has, but does not send `Synced`.
+    A receiver that is itself waiting for a `Synced` shares what it has, but does not send `Synced`.
     """
 
     asked: int
-    """The number of the sender's process. An answer to an earlier process proves nothing."""
+    """The random ID of the sender's process, because a reply to an earlier process proves nothing."""
     outlines: tuple[TableDigest, ...]
+    """A detailed digest of each of the sender's tables."""
     number: int = 0
-    """Decisions that the sender knows to be complete."""
+    """The number of the last decision that the sender knows to be complete."""
     serves: bool = False
-    """Whether the sender serves clients already, and only lost contact with all members."""
+    """Whether the sender already serves clients, and has merely lost contact with all members."""
 
 
 @dataclass(frozen=True, slots=True)
 class Synced:
-    """Ends the answer to `Sync`: all that the asker lacked was sent before this."""
+    """Ends the reply to a `Sync`. Everything that the requester lacked has been sent before this message."""
 
     asked: int
-    """As in `Sync`."""
+    """The `asked` of the `Sync`."""
 
 
 ReconcileMessage: TypeAlias = TableDigest | RingShare | MemberShare | Sync | Synced

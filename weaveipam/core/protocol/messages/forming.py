@@ -1,4 +1,4 @@
-"""Messages of a daemon that belongs to no cluster yet."""
+"""Messages with which a new daemon finds a cluster to join, or forms one with other daemons."""
 
 from __future__ import annotations
 
@@ -12,39 +12,39 @@ from weaveipam.core.protocol.values import ClusterGenesis
 @dataclass(frozen=True, slots=True)
 class Inquiry:
     """
-    Asks whether the receiver belongs to a cluster. `InquiryReply` answers it.
+    Asks whether the receiver belongs to a cluster. The response is an `InquiryReply`.
 
-    A daemon without a cluster sends it to all endpoints that it was given.
+    A daemon without a cluster sends this message to all its configured endpoints.
     """
 
     seeds: tuple[str, ...]
-    """The seed names of the sender's configuration, sorted; empty if it has none."""
+    """The names of the seeds in the sender's configuration, if any, sorted."""
     consensus: int = 0
-    """How many daemons form the cluster together, by the sender's configuration. 0: not configured."""
+    """The number of daemons that the sender expects to form the cluster together, or 0 if not configured."""
     back: bool = False
-    """Whether this answers an `Inquiry`. The sender may not have the receiver in its configuration."""
+    """Whether the receiver's own `Inquiry` prompted this one. The sender's configuration may not list it."""
 
 
 @dataclass(frozen=True, slots=True)
 class InquiryReply:
-    """Answers `Inquiry`, and brings the `ClusterGenesis` of the cluster to the seeds that wait for it."""
+    """The response to an `Inquiry`. It also delivers the `ClusterGenesis` to the waiting seeds."""
 
     asker: Peer
-    """The identity that asked. Any other identity ignores the reply."""
+    """The identity that sent the inquiry. Any other identity ignores the reply."""
     genesis: ClusterGenesis | None
-    """None: the sender belongs to no cluster."""
+    """The genesis of the sender's cluster, or None if the sender does not belong to one."""
     seeds: tuple[str, ...]
-    """As in `Inquiry`, for the sender."""
+    """The sender's own `Inquiry.seeds`."""
     earlier: Peer | None
-    """Another identity of the asker that the sender knows."""
+    """Another identity with the asker's name, if the sender knows one."""
     consensus: int = 0
-    """As in `Inquiry`, for the sender."""
+    """The sender's own `Inquiry.consensus`."""
     back: bool = False
-    """As in the `Inquiry` that it answers."""
+    """The `back` flag of the inquiry."""
     in_use: bool = False
-    """Whether that identity is alive at another endpoint: two daemons have one name."""
+    """Whether `earlier` is alive at another endpoint, which means that two daemons have the same name."""
     vote: Peer | None = None
-    """The daemon that shall form the cluster, if the sender decides that together with others."""
+    """The sender's vote for the daemon that should form the cluster, if it takes part in such an election."""
 
 
 FormingMessage: TypeAlias = Inquiry | InquiryReply

@@ -1,7 +1,9 @@
 """
-Messages that detect duplicate identities (two running copies of one disk), and disks that went back in time.
+Messages that detect duplicate identities and disk rollbacks.
 
-See `weaveipam.core.gossip.duplicates` and `weaveipam.core.forming.rollback`.
+Two daemons have the same identity if they run from copies of one disk (`weaveipam.core.gossip.duplicates`). A
+disk is rolled back if it is restored from a snapshot (`weaveipam.core.forming.rollback`). Both protocols
+identify a process by a random ID that it generates when it starts.
 """
 
 from __future__ import annotations
@@ -15,67 +17,68 @@ from weaveipam.core.protocol.values import Endpoint
 
 @dataclass(frozen=True, slots=True)
 class DuplicateNotice:
-    """Tells a daemon that another process has its name."""
+    """Tells a daemon that another process is using its name."""
 
     process: int
-    """The number of the process that this is for. Another process of the same identity ignores it."""
+    """The ID of the process that the notice is for. Other processes with the same identity ignore it."""
     identity: Peer
     """The identity of the other process."""
     endpoint: Endpoint
     proved: bool = False
-    """Whether the other process has answered since the receiver last sent something."""
+    """Whether the other process has responded since the receiver last sent a message, so both are running."""
     serves: bool = False
     """Whether the other process serves clients."""
 
 
 @dataclass(frozen=True, slots=True)
 class PresenceQuery:
-    """Asks whether a daemon runs at this endpoint. It answers with `PresenceReply`."""
+    """Asks whether a daemon is running at an endpoint. The response is a `PresenceReply`."""
 
     query: int
-    """A random number. 0 if any answer will do."""
+    """A random ID that the reply repeats, or 0 if any reply will do."""
 
 
 @dataclass(frozen=True, slots=True)
 class PresenceReply:
-    """Answers `PresenceQuery`."""
+    """The response to a `PresenceQuery`."""
 
     query: int
     process: int
-    """The number of the sender's process."""
+    """The ID of the sender's process."""
     serves: bool
+    """Whether the sender serves clients."""
 
 
 @dataclass(frozen=True, slots=True)
 class WitnessRequest:
     """
-    Asks a witness to store the sender's counter of changes. It answers with `WitnessReply`.
+    Asks a witness to store the sender's *mark*, a change counter. The response is a `WitnessReply`.
 
-    If the sender's disk goes back in time, the witnesses know a higher counter than the disk.
+    If the sender's disk is rolled back later, its witnesses know a higher mark than the disk does.
     """
 
     mark: int
-    """The counter on the sender's stable storage."""
+    """The mark on the sender's stable storage."""
     proven: int
-    """The last counter that hides no lost change; see `weaveipam.core.forming.rollback`."""
+    """The last mark that is known not to hide a lost change. See `weaveipam.core.forming.rollback`."""
     process: int
-    """The number of the sender's process."""
+    """The ID of the sender's process."""
     witness: str
-    """The name of the witness. Other receivers ignore the message."""
+    """The name of the witness. Any other receiver ignores the message."""
 
 
 @dataclass(frozen=True, slots=True)
 class WitnessReply:
-    """Answers `WitnessRequest` with the highest counter that the witness has stored for an identity."""
+    """The response to a `WitnessRequest`, with the highest mark that the witness has for the identity."""
 
     identity: Peer
     mark: int
     process: int
-    """As in `WitnessRequest`. A reply to an earlier process proves nothing."""
+    """The `process` of the request, because a reply to an earlier process proves nothing."""
     proven: int = 0
-    """The highest proven counter that the witness has stored."""
+    """The highest proven mark that the witness has stored."""
     before: int | None = None
-    """The counter that the witness knew before this process sent one. None: it knew none, or cannot tell."""
+    """The mark that the witness knew before this process sent one, or None if it knew none or cannot tell."""
 
 
 PresenceMessage: TypeAlias = DuplicateNotice | PresenceQuery | PresenceReply

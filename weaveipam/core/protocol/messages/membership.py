@@ -1,4 +1,4 @@
-"""Failure detection (SWIM, Lifeguard), and rumours about members."""
+"""Messages for failure detection and membership, which follow SWIM with the Lifeguard extensions."""
 
 from __future__ import annotations
 
@@ -13,56 +13,56 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 
 @dataclass(frozen=True, slots=True)
 class FreeHint:
-    """Roughly how much of a pool its sender could give away. It may be out of date."""
+    """An estimate of how many addresses of a pool the sender could donate. It may be out of date."""
 
     pool: str
     family: Family
     bucket: Annotated[int, Between(0, 129)]
-    """0: nothing is free.  n: at least 2^(n-1) addresses are."""
+    """0 if nothing is free. A value n > 0 means that at least 2^(n-1) addresses are free."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ping:
     """
-    Checks that a member is alive.
+    Checks that a member is alive. The response is an `Ack`.
 
-    Each probe round pings one member, which answers with `Ack` (SWIM, section 3.1).
+    Each probe round pings one member (SWIM, section 3.1).
     """
 
     probe: int
-    """The number of the probe, chosen by the sender."""
+    """The probe's sequence number, which the sender chooses."""
     target: Peer
     """
-    The identity that is pinged.
+    The identity to ping.
 
-    A daemon with another identity at this endpoint answers with its own rumour.
+    If the daemon at the endpoint has another identity, it responds with a rumour about itself.
     """
     fingerprint: int
     """
-    64 bits over all shared state that the sender knows.
+    A 64-bit digest of the sender's shared state.
 
-    If they differ from the receiver's, anti-entropy starts.
+    If the receiver's fingerprint differs, the receiver starts anti-entropy.
     """
     hints: tuple[FreeHint, ...] = ()
     stream: bool = False
-    """Whether the ping came by stream. The ack then does too, as datagrams may be what fails."""
+    """Whether the ping was sent over TCP. If so, the ack uses TCP too, because UDP may be blocked."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ack:
-    """Answers `Ping`, or relays the answer to a `PingRequest`."""
+    """The response to a `Ping`. A helper also relays it in response to a `PingRequest`."""
 
     probe: int
     subject: Peer | None
-    """The member that is alive. None: the sender."""
+    """The member that is alive, or None if that is the sender."""
     fingerprint: int
-    """As in `Ping`, for the subject."""
+    """The subject's fingerprint. See `Ping.fingerprint`."""
     hints: tuple[FreeHint, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class PingRequest:
-    """Asks a helper to ping the target and to relay its ack (SWIM, section 3.1: indirect probes)."""
+    """Asks a helper to ping the target and relay its ack. This is an indirect probe (SWIM, section 3.1)."""
 
     probe: int
     target: Peer
@@ -71,18 +71,18 @@ class PingRequest:
 
 @dataclass(frozen=True, slots=True)
 class Nack:
-    """Answers a `PingRequest` without an ack so far: the helper is alive (Lifeguard, section IV-A)."""
+    """Reports that a helper is alive, but has no ack for a `PingRequest` yet (Lifeguard, section IV-A)."""
 
     probe: int
-    """The number of the `PingRequest`."""
+    """The `probe` of the `PingRequest`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rumour:
     """
-    The state of a member.
+    An update about the state of a member.
 
-    It travels on other packets until enough members know it (SWIM, section 4.1).
+    Rumours are piggybacked on other packets until enough members know them (SWIM, section 4.1).
     """
 
     peer: Peer
@@ -91,7 +91,7 @@ class Rumour:
     refutation: int
     """How often the member has refuted a suspicion. SWIM calls this the incarnation number."""
     accuser: Annotated[str, Between(0, NAME_BYTES_MAX)] = ""
-    """The name of the member that suspects this one, so that accusers can be counted. Empty: not told."""
+    """The name of the member that raised the suspicion, so that accusers can be counted. Empty if unknown."""
 
 
 ProbeMessage: TypeAlias = Ping | Ack | PingRequest | Nack

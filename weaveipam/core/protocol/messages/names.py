@@ -1,4 +1,9 @@
-"""Messages by which the owner of a name tells the electors that the name is in use, or has ended."""
+"""
+Messages that replicate names and durable allocations to the electors.
+
+The owner of a name sends the electors a record when the name comes into use, and an *end* (a tombstone) when
+the name is released. docs/design/safety.md explains why.
+"""
 
 from __future__ import annotations
 
@@ -12,41 +17,41 @@ from weaveipam.core.protocol.values import Allocation
 
 
 class NameAction(IntEnum):
-    """The action that an elector takes on the record of a name."""
+    """What the receiver should do with a name's record."""
 
     STORE = 1
     END = 2
     """
-    Replace the stored record by its end, unless it has a higher token.
+    Replace the stored record with its end, unless the stored record has a higher token.
 
-    The end has addresses if the name has lost them, and was not released.
+    The end contains addresses if the name was not released, but has lost those addresses.
     """
     LOOK = 3
-    """Only say whether a record is stored."""
+    """Only report whether a record is stored."""
     CHECK = 4
-    """From an elector to the owner, which sends `END` if the name is not in use. No reply follows."""
+    """Sent by an elector to the owner, whose only response is an `END` if the name is not in use."""
 
 
 @dataclass(frozen=True, slots=True)
 class NameEntry:
-    """One name in a `NameRequest`."""
+    """The action for one name in a `NameRequest`."""
 
     request: int
-    """A random number. A repeated entry has the same."""
+    """A random ID, which stays the same when the entry is retransmitted."""
     action: NameAction
     record: NameRecord
 
 
 @dataclass(frozen=True, slots=True)
 class RecordQuery:
-    """Asks for the first page of the records and ends that are filed under some addresses."""
+    """Requests the first page of the records and ends that are filed under the given addresses."""
 
     spans: tuple[RingRanges, ...]
-    """Sorted by ring."""
+    """The addresses to search, sorted by ring."""
     is_brief: bool
-    """Whether to leave out the ends, and the allocations in the records."""
+    """Whether to omit the ends, and the allocations inside the records."""
     origin: str = ""
-    """Only the records with this `origin`. Empty: all."""
+    """If it is not empty, only records with this `origin` are returned."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,33 +59,33 @@ class NameRequest:
     """
     Asks an elector to store, end or look up names.
 
-    `NameReply` answers it, or `Decided` if the elector knows other decisions. While a decision about names is
-    being made, it does not answer.
+    The response is a `NameReply`, or `Decided` if the elector knows different decisions than the sender. The
+    elector does not respond while a decision about names is in progress.
     """
 
     number: int
-    """Decisions that the sender knows."""
+    """The number of the last decision that the sender knows."""
     entries: tuple[NameEntry, ...]
     query: Annotated[RecordQuery | None, Since(4)] = None
-    """COMPAT(0.4.0, running): it ignores this field, so its reply has no page."""
+    """A request for records. COMPAT(0.4.0, running): that release ignores it, and replies without a page."""
 
 
 @dataclass(frozen=True, slots=True)
 class NameReply:
-    """Answers `NameRequest`: the changes are on the sender's stable storage."""
+    """The response to a `NameRequest`. It confirms that the changes are on the sender's stable storage."""
 
     done: tuple[int, ...]
-    """The numbers of the entries."""
+    """The IDs of the entries that were processed."""
     in_use: tuple[int, ...] = ()
-    """Those of entries with `LOOK` whose name has a record."""
+    """The IDs of the `LOOK` entries whose name has a record."""
     lost: Annotated[tuple[Allocation, ...], Since(4)] = ()
-    """Of names to store anew: the addresses that they had before, and could not keep."""
+    """For names that are being stored again, the addresses that they had before and could not keep."""
     is_full: Annotated[bool, Since(4)] = False
-    """Whether the sender now has more records than a cluster may have names."""
+    """Whether the sender now stores more names than a cluster is allowed to have."""
     keeps_durable: Annotated[bool, Since(4)] = False
     """Whether the sender keeps the records of allocations without a name. Release 0.3.0 soon deletes them."""
     page: Annotated[RecordPage | None, Since(4)] = None
-    """The answer to `query`."""
+    """The result of the request's `query`."""
 
 
 NameMessage: TypeAlias = NameRequest | NameReply

@@ -1,4 +1,8 @@
-"""Messages that spread and compare profiles, in which each member describes its host."""
+"""
+Messages that spread and compare profiles, in which each member describes its host.
+
+`weaveipam.core.gossip.profiles` describes the protocol.
+"""
 
 from __future__ import annotations
 
@@ -9,39 +13,40 @@ from ring.limits import Between
 from ring.ring import Peer
 
 CONTENT_BYTES_MAX = 1 << 15
-"""The size limit of one profile. A usual one has some 300 bytes."""
+"""The maximum size of a profile. A typical profile has about 300 bytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """A member's description of its host. The higher version wins, and then the greater content."""
+    """A member's description of its host. The higher version wins, and the content breaks ties."""
 
     peer: Peer
     version: int
     content: Annotated[bytes, Between(0, CONTENT_BYTES_MAX)]
-    """Gossip does not read it. Empty: the member publishes nothing."""
+    """The description, which is opaque to gossip. It is empty if the member publishes nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProfileNews:
-    """A profile that has just changed. The receiver passes it on."""
+    """A profile that has just changed. The receiver forwards it to other members."""
 
     profile: Profile
 
 
 @dataclass(frozen=True, slots=True)
 class ProfileSum:
-    """Travels with each `Ack` of a daemon that knows any profiles."""
+    """A summary of the sender's profiles. It accompanies each `Ack` if the sender knows any profiles."""
 
     fingerprint: int
-    """Over the profiles of all members that are alive or suspect."""
+    """A digest of the profiles of all members that are alive or suspect."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProfileQuery:
-    """Asks for each `Profile` in the parts of the table whose fingerprints differ."""
+    """Requests the profiles in those parts of the profile table whose fingerprints differ."""
 
     fingerprints: tuple[int, ...]
+    """The sender's fingerprint for each part."""
 
 
 ProfileMessage: TypeAlias = Profile | ProfileNews | ProfileSum | ProfileQuery

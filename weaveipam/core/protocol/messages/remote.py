@@ -1,4 +1,4 @@
-"""Requests that a member answers for the clients of another one."""
+"""Messages with which a daemon forwards a client's request to another member."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from weaveipam.core.protocol.requests.remote import (
 @dataclass(frozen=True, slots=True)
 class RemoteRequest:
     """
-    Asks a member for something that its own clients can ask as well.
+    Forwards a client's request to a member, which handles it like a request from its own clients.
 
-    Exactly one field besides `request` is set. A new kind of request is a new last field. A release that
-    lacks it finds none set, and refuses.
+    Exactly one field besides `request` is set. To add a kind of request, append a field. A release that does
+    not know the field sees none set, and rejects the request.
     """
 
     request: int
-    """A random number. A repeated request has the same, and is done only once."""
+    """A random ID. A retransmitted request has the same ID, and is executed only once."""
     allocations: GetAllocations | None = None
     release: Release | None = None
     report: GetReport | None = None
@@ -39,7 +39,7 @@ class RemoteRequest:
 
 @dataclass(frozen=True, slots=True)
 class RemoteResponse:
-    """Answers a `RemoteRequest`. Exactly one field besides `request` is set."""
+    """The response to a `RemoteRequest`. Exactly one field besides `request` is set."""
 
     request: int
     refused: Refused | None = None

@@ -1,4 +1,10 @@
-"""Messages that transfer addresses from one daemon to another."""
+"""
+Messages that transfer addresses from one daemon, the *donor*, to another.
+
+A daemon that needs addresses sends a `SpaceRequest`, and the donor responds with a `Grant` or a
+`SpaceRefusal`. The `Piece` messages collect specific ranges, for example to assemble a block that has several
+owners. The notices announce that a daemon is leaving, or that its host may shut down soon.
+"""
 
 from __future__ import annotations
 
@@ -13,53 +19,53 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.values import Allocation, CoolingRange, RingId, RingRuns, inside
 
 PIECES_MAX = 24
-"""Ranges in a `PieceSurvey`. More IPv6 ranges might not fit into a datagram."""
+"""The most ranges in a `PieceSurvey`. More IPv6 ranges might not fit into a datagram."""
 
 
 class Need(IntEnum):
-    """How much a donor should give. Apart from `LOOK`, a higher need makes it give more."""
+    """How urgently a daemon needs addresses. Except for `LOOK`, a higher need makes a donor grant more."""
 
     REFILL = 0
-    """The asker runs low. A donor gives only if it has plenty."""
+    """The requester is running low. The donor grants addresses only if it has plenty."""
     FREE = 1
-    """A client waits. A donor gives any free address."""
+    """A client is waiting. The donor grants any free address."""
     COOLING = 2
-    """A client waits, and no member has a free address. A donor gives cooling ones too."""
+    """A client is waiting, and no member has a free address. The donor also grants cooling addresses."""
     LOOK = 3
-    """A donor gives nothing. It answers with `PieceFindings`: what it would give for `FREE`."""
+    """A dry run. The donor grants nothing, and reports in `PieceFindings` what it would grant for `FREE`."""
 
 
 @dataclass(frozen=True, slots=True)
 class SpaceRequest:
-    """Asks for addresses. A `Grant` or a `SpaceRefusal` with the same request number answers it."""
+    """Requests addresses. The response is a `Grant` or a `SpaceRefusal` with the same `request` ID."""
 
     request: int
     pool: str
     ring: RingId
     within: tuple[Range, ...]
-    """Only addresses in these ranges. Empty: anywhere in the pool."""
+    """The ranges from which the addresses must come. If there are none, the whole pool is eligible."""
     size: Size
     """
-    Addresses that are needed now: a power of two. The range that is granted is aligned to it.
+    The number of addresses that are needed now. It is a power of two, and the grant is aligned to it.
 
-    The donor may give more, but nothing outside `within`.
+    The donor may grant more, but nothing outside `within`.
     """
     need: Need
     key: str = ""
     """
-    The key that uses the one range in `within` at the sender already. Empty: no key uses it yet.
+    The key that already uses the single range in `within` at the sender, or empty if there is none.
 
-    The owner then grants the whole range. Until it can, and for `LOOK`, it protects the range for a while:
-    it gives it to no other key. That ends when the sender repeats the request without a range in `within`:
-    the key has released the range.
+    If it is set, the owner grants the whole range. Until it can do so, and also for `LOOK`, it temporarily
+    protects the range from being allocated to other keys. When the key releases the range, the sender ends
+    the protection by repeating the request with an empty `within`.
     """
     durable: bool = False
-    """For a name address: whether to make the allocation of its cluster-wide key durable, if it has one."""
+    """For a name address, whether to make the allocation of its cluster-wide key durable, if there is one."""
     name: str = ""
-    """The sticky name of `key`. If the owner only keeps the range for this name, it lets the key have it."""
+    """The sticky name of `key`. If the owner merely reserves the range for this name, the key gets it."""
 
     def is_consistent(self) -> bool:
-        """Whether it asks for a block that its family has, and for a key in at most one range."""
+        """Returns whether the block is valid for the family, and a `key` comes with at most one range."""
         return (
             inside(self.ring.family, self.within)
             and self.size <= self.ring.family.size
@@ -70,37 +76,37 @@ class SpaceRequest:
 
 @dataclass(frozen=True, slots=True)
 class Grant:
-    """Makes the receiver the owner of these runs. The donor repeats it until it is acknowledged."""
+    """Makes the receiver the owner of some runs. The donor retransmits it until it is acknowledged."""
 
     grant: int
-    """The number of the grant, unique for the sender's identity."""
+    """The grant's ID, which is unique for the sender's identity."""
     request: int
-    """The number of the `SpaceRequest` that it answers. 0: none."""
+    """The ID of the request that the grant responds to, or 0 if it is unsolicited."""
     ring: RingId
     runs: tuple[Run, ...]
     also: tuple[RingRuns, ...] = ()
-    """Runs of other rings. All addresses of one key travel in one grant."""
+    """Runs of other rings, because all addresses of a key are transferred in one grant."""
     allocations: tuple[Allocation, ...] = ()
-    """Allocations in these runs. The receiver holds them from now on."""
+    """The allocations in the granted runs, which now belong to the receiver."""
     cooling: tuple[CoolingRange, ...] = ()
-    """Parts of these runs that were released recently, and must cool down."""
+    """The parts of the runs that were released recently, and must cool down."""
     lent: tuple[Lent, ...] = ()
-    """Parts of these runs that keys at other members use. The receiver protects them."""
+    """The parts of the runs that keys use at other members. The receiver protects them."""
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the runs fit the ring's address family."""
         return inside(self.ring.family, self.runs)
 
 
 @dataclass(frozen=True, slots=True)
 class GrantAck:
-    """The grant is on the receiver's stable storage."""
+    """Confirms that a grant is on its receiver's stable storage."""
 
     grant: int
 
 
 class RefusalReason(IntEnum):
-    """Why a donor gives nothing."""
+    """Why a donor grants nothing."""
 
     NONE_FREE = 1
     TAKEN = 2
@@ -110,54 +116,55 @@ class RefusalReason(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class SpaceRefusal:
-    """Answers `SpaceRequest`: the donor gives nothing."""
+    """The response to a request for addresses if the donor grants nothing."""
 
     request: int
     reason: RefusalReason
     held: Allocation | None = None
     """
-    The allocation at the sender that overlaps the range, if the request named a key.
+    If the request specified a key, the donor's allocation that overlaps the requested range.
 
-    Or the allocation of a sticky name that several containers may share, so that another one can join them.
+    It can also be the allocation of a sticky name that containers may share, so that another container can
+    join them.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class PieceSurvey:
     """
-    Asks which of these ranges the receiver could give whole.
+    Asks which of some ranges the receiver could grant completely.
 
-    `PieceFindings` answers it, or `SpaceRefusal` if the receiver is not ready.
+    The response is `PieceFindings`, or a `SpaceRefusal` if the receiver is not ready.
     """
 
     request: int
     pool: str
     ring: RingId
     pieces: tuple[Range, ...]
-    """At most `PIECES_MAX` ranges that the receiver owns, as far as the sender knows."""
+    """Up to `PIECES_MAX` ranges that the receiver owns, as far as the sender knows."""
 
     def is_consistent(self) -> bool:
-        """Whether it has at most `PIECES_MAX` pieces, all of its family."""
+        """Returns whether there are at most `PIECES_MAX` pieces, and all fit the ring's address family."""
         return inside(self.ring.family, self.pieces) and len(self.pieces) <= PIECES_MAX
 
 
 @dataclass(frozen=True, slots=True)
 class PieceFindings:
-    """Ranges that the sender could give now. It reserves nothing."""
+    """Lists the ranges that the sender could grant now. The sender does not reserve them."""
 
     request: int
-    """The number of the `PieceSurvey`, or of a `SpaceRequest` with `Need.LOOK`."""
+    """The ID of the `PieceSurvey`, or of a `SpaceRequest` with `Need.LOOK`."""
     free: tuple[Range, ...]
-    """The ranges of the survey that are free, or the one block that would be given."""
+    """The surveyed ranges that are free, or the single block that the sender would grant."""
 
     def is_consistent(self) -> bool:
-        """Whether it has at most `PIECES_MAX` pieces."""
+        """Returns whether there are at most `PIECES_MAX` ranges."""
         return len(self.free) <= PIECES_MAX
 
 
 @dataclass(frozen=True, slots=True)
 class PieceRequest:
-    """Asks for exactly this range. A `Grant` or a `SpaceRefusal` with the same number answers it."""
+    """Requests exactly one range. The response is a `Grant` or a `SpaceRefusal` with the same ID."""
 
     request: int
     pool: str
@@ -165,30 +172,30 @@ class PieceRequest:
     piece: Range
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the piece fits the ring's address family."""
         return inside(self.ring.family, (self.piece,))
 
 
 @dataclass(frozen=True, slots=True)
 class LeaveNotice:
     """
-    The sender leaves. The receiver must give it nothing any more.
+    Announces that the sender is leaving the cluster, so the receiver must not grant it any more addresses.
 
-    The receiver also uses addresses of the sender only after it has their grant, as the grant brings the
-    allocations in them. The sender repeats the notice until `LeaveNoticeAck` answers, and gives addresses
-    only to members that have answered.
+    From then on, the receiver uses the sender's addresses only after their grant has arrived, because the
+    grant carries their allocations. The sender retransmits the notice until it gets a `LeaveNoticeAck`, and
+    transfers addresses only to members that have acknowledged it.
     """
 
     attempt: int
-    """A random number, one for each time that the sender is told to leave."""
+    """A counter that increases with each attempt to leave, so that a later notice supersedes earlier ones."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaveNoticeAck:
     """
-    Answers `LeaveNotice`: it is on stable storage, and no grant to the leaving daemon is under way.
+    Confirms that a `LeaveNotice` is on stable storage, and that no grant to its sender is in progress.
 
-    Also sent to a leaving daemon that asks for addresses.
+    It is also sent to a leaving daemon that requests addresses.
     """
 
     attempt: int
@@ -198,22 +205,26 @@ class LeaveNoticeAck:
 
 @dataclass(frozen=True, slots=True)
 class LeaveCancelled:
-    """Answers `LeaveNoticeAck`: the sender stays, and no grant of that attempt is under way."""
+    """Responds to a `LeaveNoticeAck`: the sender is staying, and no grant of that attempt is in progress."""
 
     attempt: int
 
 
 @dataclass(frozen=True, slots=True)
 class CordonNotice:
-    """The sender's host may go soon. It wants no addresses that it has not asked for, and gives its own."""
+    """
+    Announces that the sender's host may shut down soon.
+
+    The sender wants no unsolicited addresses, and is transferring its own to other members.
+    """
 
     cordoned: bool = True
-    """False: this is over. Such a notice is not answered."""
+    """False if the cordon has been lifted. Such a notice is not acknowledged."""
 
 
 @dataclass(frozen=True, slots=True)
 class CordonNoticeAck:
-    """Answers `CordonNotice`. It promises nothing."""
+    """Acknowledges a `CordonNotice`, without committing the sender to anything."""
 
     takes: bool
     """Whether the sender accepts addresses: it serves clients, and is neither cordoned nor leaving."""

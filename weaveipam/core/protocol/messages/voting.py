@@ -1,7 +1,11 @@
 """
-Messages that admit new members, and decide something together (Paxos).
+Messages that admit new members and make decisions with Paxos.
 
-`weaveipam.core.decisions` sends and answers them.
+A proposer sends `Prepare` to collect a `Promise` from each member that it needs, then `Accept` to collect
+`Accepted`, and finally announces `Decided`. A member that is being removed is *fenced*, which means that the
+others ignore it once they have promised. The *roster* lists the members that an elector has admitted.
+
+`weaveipam.core.decisions` implements the protocol, and docs/design/safety.md explains it.
 """
 
 from __future__ import annotations
@@ -20,229 +24,237 @@ from weaveipam.core.protocol.values import RingId, RingRuns, inside
 @dataclass(frozen=True, slots=True)
 class AdmissionRequest:
     """
-    A new daemon asks each elector to put it on the roster.
+    Asks an elector to add the sender, a new daemon, to its roster.
 
-    The elector answers with an `AdmissionVote`, or with a `ConfigShare` if the daemon lacks decisions. While
-    a decision is being made it may not answer, and the daemon asks again. The daemon may own addresses once
-    a majority of the electors has it on the roster.
+    The elector responds with an `AdmissionVote`, or with a `ConfigShare` if the daemon has missed decisions.
+    It may not respond while a decision is in progress, in which case the daemon asks again. The daemon may
+    own addresses once it is on the rosters of a quorum.
     """
 
     number: int
-    """Decisions that the new daemon knows."""
+    """The number of the last decision that the new daemon knows."""
     earlier: Peer | None = None
     """
-    The identity that last left from the same disk.
+    The previous identity on the same disk, if it has left the cluster.
 
-    It may have been an elector, and not all members know yet that it left.
+    It may have been an elector, and some members may not know yet that it has left.
     """
     knows_absences: bool = False
     """
-    Whether the new daemon's configuration has `absent`. Otherwise a decision must end all marks first.
+    Whether the new daemon's configuration has `absent`. If not, a decision must first clear all absences.
 
-    It has no `Since`, because the first packet to an elector is written in the previous wire version.
+    This field has no `Since`, because the first packet to an elector is written in the previous wire version.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class AdmissionVote:
-    """Answers `AdmissionRequest`: the daemon is on the sender's roster, on stable storage."""
+    """The response to an `AdmissionRequest`: the sender has added the daemon to its roster on disk."""
 
     number: int
-    """As in `AdmissionRequest`."""
+    """The `number` of the request."""
     newcomer: Peer
     """The identity that was admitted. Any other identity ignores the vote."""
 
 
 @dataclass(frozen=True, slots=True)
 class Candidacy:
-    """Tells how well the sender suits as an elector."""
+    """Describes how suitable the sender is as an elector."""
 
     SINCE: ClassVar[int] = 4
 
     zone: str = ""
-    """The members of a zone may fail together. Empty: it is not known."""
+    """The sender's zone, or empty if it is unknown. The members in a zone may fail together."""
     control_plane: bool = False
-    """Whether its node belongs to the control plane of Kubernetes, and so is likely to stay."""
+    """Whether the sender runs on a Kubernetes control plane node, and is therefore likely to stay."""
     leaving: bool = False
-    """Whether its host will be gone soon."""
+    """Whether the sender's host will shut down soon."""
     may_stay: bool = False
-    """With `leaving`: whether its host is only cordoned, so that it serves if too few others can."""
+    """With `leaving`, whether the host is merely cordoned, so it can be an elector if too few others can."""
     obeys_absences: bool = field(default=False, compare=False)
-    """Whether it runs a release that transfers nothing to members that are marked as absent."""
+    """Whether the sender runs a release that transfers nothing to members that are marked as absent."""
 
 
 @dataclass(frozen=True, slots=True)
 class CandidacyQuery:
-    """Asks for the receiver's `Candidacy`."""
+    """Requests the receiver's `Candidacy`."""
 
     SINCE: ClassVar[int] = 4
 
     leaves: bool = False
-    """Whether a client has said that the receiver's host will be gone soon. It then tells the electors."""
+    """
+    Whether a client has announced the shutdown of the receiver's host.
+
+    If so, the receiver informs the electors.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Prepare:
     """
-    Asks for a promise to take part in this ballot, and in none before it.
+    Asks a member to promise that it will take part in this ballot, and in no lower one.
 
-    `Promise` or `Declined` answers it.
-
-    Source: Lamport, "Paxos Made Simple" (2001), section 2.2, phase 1. The rules for fenced members are our
-    own.
+    The response is a `Promise` or `Declined`. This is phase 1 in Lamport, "Paxos Made Simple" (2001), section
+    2.2. The rules for fenced members are specific to weaveipam.
     """
 
     number: int
     """The number of the decision to be made."""
     ballot: Ballot
     fenced: tuple[Peer, ...]
-    """Members that are being removed; sorted. Those in `ClusterConfig.closed` count too."""
+    """The members that are being removed, sorted. Those in `ClusterConfig.closed` count too."""
     asked: int
     """
-    How often the proposer has sent this ballot.
+    How many times the proposer has sent this ballot.
 
-    It sends it again when it learns of more addresses to ask about.
+    It sends the ballot again when it learns of more addresses to ask about.
     """
     spans: tuple[RingRanges, ...]
-    """Addresses of fenced members, as far as the proposer knows; by ring."""
+    """The addresses of the fenced members, as far as the proposer knows, grouped by ring."""
     digest: int
-    """64 bits over what the proposer knows of these addresses, and of all statements by fenced members."""
+    """A 64-bit digest of the proposer's statements about `spans`, and of all statements by fenced members."""
     forced: tuple[Peer, ...] = ()
-    """Fenced members that an operator removes although they were heard from recently; sorted."""
+    """The fenced members that an operator is removing although they were heard from recently, sorted."""
     vacates: tuple[RingRanges, ...] = ()
-    """Addresses that will belong to no pool. No member allocates any of them until the decision."""
+    """The addresses that are being removed from the pools. No member allocates them until the decision."""
     names: bool = False
-    """Whether to list the names in use, and to store and use no new ones until the decision."""
+    """Whether to list the names in use, and to neither store nor use new names until the decision is made."""
     follows: Annotated[int, Since(4)] = 0
-    """The digest of the proposer's configuration. A member with another one does not promise. 0: not told."""
+    """
+    The digest of the proposer's configuration, or 0 if it is not given.
+
+    A member whose configuration has a different digest does not promise.
+    """
     fetches: Annotated[bool, Since(4)] = False
-    """Whether the proposer can fetch the names in pages. COMPAT(0.4.0, running): only it reads this."""
+    """Whether the proposer can fetch names in pages. COMPAT(0.4.0, running): only that release reads this."""
 
 
 @dataclass(frozen=True, slots=True)
 class AddressUse:
-    """An address that a key uses."""
+    """A range of addresses that a key is using."""
 
     key: str
     ring: RingId
     range: Range
 
     def is_consistent(self) -> bool:
-        """Whether its addresses are of its family."""
+        """Returns whether the range fits the ring's address family."""
         return inside(self.ring.family, (self.range,))
 
 
 @dataclass(frozen=True, slots=True)
 class Promise:
-    """Answers `Prepare`: the sender takes part. The promise holds even if this message is lost."""
+    """The positive response to `Prepare`. The promise is binding even if this message is lost."""
 
     number: int
     ballot: Ballot
     asked: int
-    """As in `Prepare`."""
+    """The `asked` of the `Prepare`."""
     same: bool
-    """Whether the sender has the digest of `Prepare` too. Then `statements` is empty."""
+    """Whether the sender's statements match `Prepare.digest`. If so, `statements` is empty."""
     statements: tuple[RingRuns, ...]
     """
-    All that the sender knows of the addresses in `Prepare`, and of those that fenced members own or made
-    statements about.
+    The statements that the sender knows about `Prepare.spans`.
+
+    They also include all that it knows about the addresses that fenced members own, or have made statements
+    about.
     """
     vote: Vote | None
-    """The proposal that the sender has accepted for this decision before."""
+    """The proposal that the sender has already accepted for this decision, if any."""
     roster: tuple[Peer, ...]
-    """Members that the sender has admitted, if it is an elector; sorted."""
+    """If the sender is an elector, the members that it has admitted, sorted."""
     uses: tuple[AddressUse, ...] = ()
-    """Addresses to be vacated that are in use at the sender. Only the first ones."""
+    """The first few addresses in `Prepare.vacates` that are in use at the sender."""
     foreign_uses: tuple[RingRanges, ...] = ()
-    """Addresses in `Prepare` that keys at the sender use, though others own them."""
+    """The addresses in the `Prepare` that keys use at the sender, although other members own them."""
     owned: tuple[RingRanges, ...] = ()
-    """Addresses to be vacated that the sender owns. It keeps them until it knows the decision."""
+    """The addresses in `Prepare.vacates` that the sender owns. It keeps them until it learns the decision."""
     heard: tuple[Peer, ...] = ()
-    """Fenced members that the sender has just heard from, so that their addresses must not be taken yet."""
+    """The fenced members that the sender has just heard from, whose addresses must not be reclaimed yet."""
     names: tuple[NameRecord, ...] = ()
-    """If asked for: the names that the sender stores as an elector, and those that it uses."""
+    """If `Prepare.names` is set, the names that the sender uses, and those that it stores as an elector."""
     ended: Annotated[tuple[NameRecord, ...], Since(4)] = ()
-    """With `names`: the ends of names that the sender has stored since its last list."""
+    """With `names`, the ends (tombstones) that the sender has stored since its last complete list."""
     listed: Annotated[int, Since(4)] = 0
-    """With `names`: the number of the decision for which a ballot gave it that list. 0: it has none."""
+    """With `names`, the number of the decision whose ballot delivered that list, or 0 if there is no list."""
     candidacy: Annotated[Candidacy | None, Since(4)] = None
-    """That of the sender."""
+    """The sender's suitability as an elector."""
     fetches: Annotated[bool, Since(4)] = False
-    """Whether the sender can fetch names in pages. COMPAT(0.4.0, running): only it reads this."""
+    """Whether the sender can fetch names in pages. COMPAT(0.4.0, running): only that release reads this."""
     offer: Annotated[int, Since(4), Mark.NEEDED] = 0
-    """If not 0, `names` and `ended` must be fetched with this number."""
+    """If it is not 0, `names` and `ended` must be fetched in pages, using this ID in `NamePageQuery`."""
 
 
 class Objection(IntEnum):
-    """Why a member takes no part in a ballot."""
+    """Why a member declines to take part in a ballot."""
 
     DECIDED = 1
-    """The decision has been made. `ClusterConfig` follows."""
+    """The decision has already been made. The member sends its `ClusterConfig` next."""
     UNKNOWN = 2
-    """The member lacks the decision before."""
+    """The member does not know the previous decision."""
     BALLOT = 3
     """The member has promised a higher ballot."""
     CLOSED = 4
-    """The member knows of others that are fenced."""
+    """The member knows of additional fenced members."""
     HEARD = 5
     """The member has heard from a fenced member recently."""
     ROSTER_GREW = 6
     """
-    The member has admitted another one since its promise.
+    The member has admitted a new member since its promise.
 
-    The proposer must ask again, the new member too.
+    The proposer must ask again, and include the new member.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class Declined:
-    """Answers `Prepare` or `Accept`: the sender takes no part."""
+    """The negative response to `Prepare` or `Accept`."""
 
     number: int
     ballot: Ballot
-    """As in the message that it answers."""
+    """The ballot that is being declined."""
     why: Objection
     promised: Ballot | None
-    """The ballot that the sender has promised for this decision."""
+    """The ballot that the sender has promised for this decision, if any."""
     fenced: tuple[Peer, ...]
     """
-    Members that the sender has promised to treat as fenced, sorted.
+    The members that the sender has promised to treat as fenced, sorted.
 
-    For `HEARD`: members that it has heard from.
+    For `HEARD`, these are instead the members that it has heard from.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class Accept:
-    """Asks to accept this command (phase 2). `Accepted` or `Declined` answers it."""
+    """Asks a member to accept a command (Paxos phase 2). The response is `Accepted` or `Declined`."""
 
     number: int
     ballot: Ballot
     command: Command
     roster: tuple[Peer, ...]
-    """All members that any elector has admitted, sorted. Only sent to electors."""
+    """All members that any elector has admitted, sorted. It is sent only to electors."""
     names: tuple[NameRecord, ...] = ()
-    """All names in use, if the members were asked for them. Only sent to the next electors."""
+    """All names in use, if the ballot has collected them. They are sent only to the next electors."""
     lists_names: Annotated[bool, Since(4)] = False
-    """Whether `names` replaces the records of the receiver. Otherwise it adds to them."""
+    """Whether `names` replaces the receiver's records, instead of adding to them."""
     offer: Annotated[int, Since(4), Mark.NEEDED] = 0
-    """If not 0, `names` must be fetched with this number."""
+    """If it is not 0, `names` must be fetched in pages, using this ID in `NamePageQuery`."""
 
 
 @dataclass(frozen=True, slots=True)
 class NamePageQuery:
-    """Asks for a page of the names of a `Promise` or an `Accept`."""
+    """Requests one page of the names that a `Promise` or an `Accept` has offered."""
 
     SINCE: ClassVar[int] = 4
 
     offer: int
     index: int
-    """From 0."""
+    """The page number, counted from 0."""
 
 
 @dataclass(frozen=True, slots=True)
 class NamePage:
-    """Answers `NamePageQuery`."""
+    """The response to a `NamePageQuery`."""
 
     SINCE: ClassVar[int] = 4
 
@@ -255,7 +267,7 @@ class NamePage:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """Tells that the pages of a ballot are on their way, so that the receiver begins no other ballot."""
+    """Reports that a ballot is still transferring pages of names, so the receiver starts no other ballot."""
 
     SINCE: ClassVar[int] = 4
 
@@ -265,7 +277,7 @@ class Listing:
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """Answers `Accept`: the command is on the sender's stable storage."""
+    """The positive response to `Accept`: the command is on the sender's stable storage."""
 
     number: int
     ballot: Ballot
@@ -273,15 +285,15 @@ class Accepted:
 
 @dataclass(frozen=True, slots=True)
 class Decided:
-    """The decision with this number has been made."""
+    """Announces that the decision with this number has been made."""
 
     number: int
     ballot: Ballot | None = None
-    """The ballot that made it. Only its proposer tells it."""
+    """The ballot that made the decision. Only the proposer of that ballot sets this field."""
 
 
 class DecisionDigest(NamedTuple):
-    """The digest of the configuration after a decision."""
+    """The digest of the cluster configuration after a decision."""
 
     number: int
     digest: int
@@ -289,16 +301,16 @@ class DecisionDigest(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ConfigShare:
-    """The result of all decisions so far, for a daemon that lacks some of them."""
+    """Delivers the cluster configuration to a daemon that has missed decisions."""
 
     config: ClusterConfig
     history: Annotated[tuple[DecisionDigest, ...], Since(4)] = ()
-    """Of this configuration and the last ones before it, as far as the sender knows them."""
+    """The digests of this configuration and its most recent predecessors, as far as the sender knows them."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConfigSum:
-    """Tells which configuration the sender has. It comes with `PresenceReply`, and with some acks."""
+    """Identifies the sender's configuration. It accompanies each `PresenceReply`, and some acks."""
 
     SINCE: ClassVar[int] = 4
 
@@ -310,10 +322,10 @@ class ConfigSum:
 
 @dataclass(frozen=True, slots=True)
 class RemovalNotice:
-    """Tells a removed daemon that the members have removed it, or are about to."""
+    """Tells a daemon that the other members have removed it, or are about to."""
 
     removed: tuple[Peer, ...]
-    """All removed and fenced members, the receiver among them; sorted."""
+    """All removed and fenced members including the receiver, sorted."""
 
 
 PageMessage: TypeAlias = NamePageQuery | NamePage | Listing

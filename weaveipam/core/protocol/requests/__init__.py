@@ -1,7 +1,7 @@
 """
-Requests of clients, and their answers.
+The requests that clients send to a node, and the node's responses.
 
-The HTTP API, the CNI program and the commands all use these. The names of their fields are those of the HTTP
+The HTTP API, the CNI plugin and the commands all use these types. Their field names match those of the HTTP
 API.
 """
 
@@ -46,7 +46,7 @@ Query: TypeAlias = (
     | remote.GetReport
     | remote.GetReplicas
 )
-"""Requests that change nothing."""
+"""The read-only requests."""
 
 
 Request: TypeAlias = (
@@ -71,14 +71,14 @@ Request: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """The request was refused, and changed nothing."""
+    """The error response. The request was rejected, and has changed nothing."""
 
     reason: Reason
     detail: str
-    """One sentence: what is wrong, and what helps."""
+    """One sentence that explains what is wrong and how to fix it."""
     cause: Cause | None = None
     subject: str = ""
-    """The member or address that the cause is about."""
+    """The member, address or pool that `cause` refers to."""
 
 
 Response: TypeAlias = (
@@ -113,7 +113,7 @@ Response: TypeAlias = (
 
 Ask: TypeAlias = Callable[[Request], Awaitable[Response]]
 """
-Sends one request to a daemon.
+A function that sends a request to a daemon, and returns the response.
 
-If the caller is cancelled the request is too, if that is still possible.
+Cancelling the caller also cancels the request, if that is still possible.
 """

@@ -12,31 +12,32 @@ from ring.ring import Peer
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, Assigned, RingId
 
 _HOST_BITS_MIN = 2
-"""A smaller link has no room for a gateway besides its first and last address."""
+"""The fewest host bits that leave room for a gateway between a subnet's first and last address."""
 
 
 @dataclass(frozen=True, slots=True)
 class Gateways:
     """
-    Gateways of a client's network that no pool names. No client gets them.
+    The gateways of a client's network that the pools do not know, and that must not be allocated.
 
-    A network configuration names a gateway, or a CNI plugin such as bridge takes the first address of the
-    link. Pools know neither, so each request says what its network uses.
+    A CNI network configuration can specify a gateway, and a plugin such as `bridge` uses the first address of
+    the subnet. Pools know about neither, so each request states which gateways its network uses.
     """
 
     network: str = ""
-    """The network's name, which is part of the keys that reserve its gateways."""
+    """The name of the client's network, which is part of the keys that reserve its gateways."""
     named: tuple[tuple[Family, int], ...] = ()
+    """The gateway addresses that the network configuration specifies."""
     first: bool = False
-    """Whether the first address of a link is a gateway, if the pool names none."""
+    """Whether the first address of a subnet is a gateway, unless the pool specifies another."""
 
 
 NO_GATEWAYS = Gateways()
-"""For clients without gateways, or whose pools name them."""
+"""The value for clients that have no gateways, or whose pools specify them."""
 
 
 def first_of_link(family: Family, address: int, prefix_length: int) -> int | None:
-    """The first host address of an address's link. None: the link is too small for a gateway."""
+    """Returns the first host address in the subnet of `address`, or None if a gateway would not fit."""
     host_bits = family.bits - prefix_length
     if host_bits < _HOST_BITS_MIN:
         return None
@@ -45,70 +46,73 @@ def first_of_link(family: Family, address: int, prefix_length: int) -> int | Non
 
 @dataclass(frozen=True, slots=True)
 class Want:
-    """A request for one address, or for one aligned block."""
+    """One item of an `Allocate` request: a single address or an aligned block."""
 
     family: Family | None = None
-    """None: IPv4 if the pools have it, else IPv6."""
+    """The address family. None means IPv4 if the pools have it, and otherwise IPv6."""
     pools: tuple[str, ...] = ()
-    """Tried in this order, even if they do not select the client. Empty: the pools that select it."""
+    """The pools to try in order, even if they do not select the client. By default, the pools that do."""
     within: tuple[Range, ...] = ()
-    """Only these addresses; needs `family`. Empty: anywhere in the pools."""
+    """The ranges to allocate from, which requires `family`. By default, any address in the pools."""
     prefix_length: int | None = None
-    """The size of the block. None: a single address."""
+    """The size of the block, or None for a single address."""
     selector: str = ""
-    """A label selector for pools, if `pools` is empty. They are tried in the order of their names."""
+    """A label selector for the pools, if `pools` is empty. Matching pools are tried in order of name."""
     index: int | None = None
     """
-    The position of the wanted address in the first pool: from 0 over all its ranges, excluded addresses too.
+    The position of the wanted address in the first pool.
+
+    It is counted from 0 across all ranges of the pool, including excluded addresses.
     """
     fallback: bool = False
-    """Whether to use the pools that select the client once the named pools are full."""
+    """Whether to fall back to the pools that select the client when the specified pools are full."""
     kind: str = ""
     """
-    The purpose, a `protocol.nesting.PrefixKind`. It determines from which kinds of pools the address comes.
+    The purpose (a `protocol.nesting.PrefixKind`), which determines the kinds of pools that are eligible.
 
-    Empty: any purpose. An address then comes from no aggregate, and a block from no network or loopback
-    pool.
+    If it is empty, an address can come from any pool but an aggregate, and a block from any pool but a
+    network or loopback pool.
     """
     ranged: bool = False
     """
-    Whether `within` is a range to choose from, even if it has a single address.
+    Whether `within` is a range to choose from, even if it contains only one address.
 
-    If not, a single address means exactly this address, and a refusal names the key that uses it.
+    Otherwise a single address is a request for exactly that address, and a refusal names the key that uses
+    it.
     """
     shared: bool = False
-    """Whether all nodes allocate from `within`. If not, this node collects it as its own subnet."""
+    """Whether all nodes allocate from `within`. Otherwise this node acquires the range as its own subnet."""
     local_first: bool = False
-    """Whether to try those of `pools` first that select this node, because all nodes send the same list."""
+    """Whether to prefer the `pools` that select this node, because all nodes send the same list."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """The pod that asks. Pools select pods by these values."""
+    """The pod that requests an address. The selectors of pools are matched against these values."""
 
     namespace: str = ""
     name: str = ""
     """The name of the pod."""
     labels: tuple[tuple[str, str], ...] | None = None
-    """All labels of the pod, sorted by name. None: not known."""
+    """All labels of the pod, sorted by name, or None if they are unknown."""
     namespace_labels: tuple[tuple[str, str], ...] | None = None
-    """All labels of the namespace, sorted by name. None: not known."""
+    """All labels of the namespace, sorted by name, or None if they are unknown."""
 
 
 NOBODY = Subject()
-"""An unknown client. Pools with a selector for namespaces or pods do not serve it."""
+"""The subject for an unknown client. Pools with a namespace or pod selector do not serve it."""
 
 
 class Routable(NamedTuple):
     """The pools that `weaveipam routes` will route as soon as it has seen them."""
 
     names: tuple[str, ...] = ()
-    """Its setting `pools`. `*` stands for all pools with a gateway."""
+    """The `pools` setting of `weaveipam routes`, in which `*` stands for all pools with a gateway."""
     rejected: tuple[str, ...] = ()
-    """The pools that it has seen, and cannot route."""
+    """The pools that `weaveipam routes` has seen, but cannot route."""
 
     def includes(self, pool: str, *, has_gateway: bool) -> bool:
-        """Whether a pool of the default network is, or will be, routed."""
+        """Returns whether a pool in the default network is routed, or will be soon."""
         return pool not in self.rejected and (pool in self.names or (has_gateway and "*" in self.names))
 
 
@@ -116,7 +120,7 @@ NOTHING_ROUTABLE = Routable()
 
 
 class PoolChoice(NamedTuple):
-    """The fields of `Allocate` that choose pools and addresses. Equal choices have the same candidates."""
+    """The fields of `Allocate` that select pools and addresses. Equal choices have the same candidates."""
 
     network: str
     wants: tuple[Want, ...]
@@ -133,87 +137,96 @@ _choice_of = attrgetter(*PoolChoice._fields)
 
 @dataclass(frozen=True, slots=True)
 class Allocate:
-    """Allocates all `wants` to a key, or none. A key that has an allocation gets the same answer again."""
+    """
+    Allocates all `wants` to a key, atomically.
+
+    The request is idempotent: a key that already has an allocation gets the same response again.
+    """
 
     key: str
-    """1 to 512 characters."""
+    """The ID of the allocation, which has 1 to 512 characters."""
     network: str = DEFAULT_NETWORK
     wants: tuple[Want, ...] = ()
-    """At most 16. Empty: one address of each default family of the network."""
+    """Up to 16 addresses or blocks. By default, one address of each of the network's default families."""
     durable: bool = False
     labels: tuple[tuple[str, str], ...] = ()
     wait_s: float = 8.0
-    """Seconds that the request may wait for addresses from peers, or for the cluster to form."""
+    """How many seconds the request may wait for addresses from other members, or for the cluster to form."""
     name: str = ""
-    """The name for which pools keep pre-allocated addresses. It need not be unique. Empty: none."""
+    """The name under which pools may have pre-allocated addresses, or empty. It need not be unique."""
     sticky: bool = False
     """
-    Whether the addresses stay reserved for the name, or for the key if there is no name, after a release.
+    Whether the addresses stay reserved after a release, for the name or, without a name, for the key.
 
-    The next request with this name gets the same addresses, at any daemon.
+    The next request with that name gets the same addresses, at any daemon.
     """
     subject: Subject = NOBODY
     ttl_s: int | None = None
     """
-    Whole seconds, 1 to `values.TTL_MAX_S`, after which the allocation ends unless the key asks again.
+    The seconds (1 to `values.TTL_MAX_S`) after which the allocation expires unless it is requested again.
 
-    Each request starts the time anew. None: as before, and without limit for a new allocation. The daemon
-    counts by its monotonic clock while it serves, and starts anew after a restart and after a transfer from a
-    daemon that leaves. So an allocation may end late, but never early.
+    Each request restarts the timer. None keeps the TTL of an existing allocation, and means that a new
+    allocation never expires.
+
+    The daemon measures the time on its monotonic clock while it is serving. The timer also restarts when the
+    daemon restarts, and when a leaving daemon transfers the allocation. An allocation can therefore expire
+    late, but never early.
     """
     sticky_name: str = ""
-    """The name for which sticky addresses stay reserved, if not `name`. One name may have several keys."""
+    """The name for which sticky addresses stay reserved, if it differs from `name`. Keys can share a name."""
     exchange: bool = False
     """
-    Whether other addresses replace those that are reserved for the name.
+    Whether to replace the addresses that are reserved for the name if the request wants different ones.
 
-    If not, a difference is a conflict.
+    Otherwise such a request is rejected as a conflict.
     """
     gateways: Gateways = NO_GATEWAYS
-    """Gateways of the client's network. From now on no client gets them, unless it has one already."""
+    """The gateways of the client's network. They are no longer allocated, but existing allocations remain."""
     other_families: bool = False
-    """Whether to allocate an address of each other family too, from `other_pools`."""
+    """Whether to also allocate an address of each remaining family, from `other_pools`."""
     other_pools: tuple[str, ...] | None = None
-    """None: the pools that `wants` name. Empty: as for a request that names none."""
+    """The pools for `other_families`. None means the pools in `wants`, and empty means the default pools."""
     dry_run: bool = False
-    """Whether only to say what a new key would get now. Nothing is reserved."""
+    """Whether to only report what a new key would get now, without reserving anything."""
     boot: str = ""
-    """For a pod, the boot of the host: the pod does not outlive it. Empty: the client is no pod."""
+    """For a pod, the ID of the host's current boot, which the pod cannot outlive. Empty for other clients."""
     shared: bool = False
     """Whether all containers with this sticky name use its addresses at the same time."""
     cluster_wide: bool = False
     """
-    Whether the key is the same one at every daemon of the cluster.
+    Whether the key refers to the same allocation at every daemon in the cluster.
 
-    If another daemon has an allocation for it, `Allocated` answers with that one.
+    If another daemon already has an allocation for the key, the response contains that allocation.
     """
     at: int = 0
-    """The time of the request, as in `Allocation.since`. It is only stored and shown."""
+    """The Unix time of the request, for `Allocation.since`. It is only stored and displayed."""
     routed: tuple[tuple[Family, Range], ...] = ()
     """
-    The addresses that have routes. Empty: all.
+    The ranges that have routes. If it is empty, all addresses count as routed.
 
-    Of the pools that select the client, those without such addresses are passed over, unless none remains.
+    A pool that selects the client is skipped if it has no routed addresses, unless that would skip all pools.
     """
     routable: Routable = NOTHING_ROUTABLE
-    """Such pools are not passed over if they have selectors. The caller then waits for their routes."""
+    """
+    Exceptions to `routed`: these pools are not skipped if they have selectors. The caller awaits the routes.
+    """
     shared_pools: frozenset[str] | None = None
-    """The pools for Services in which other clients than Services may get new addresses. None: all."""
+    """The Service pools in which clients other than Services may get new addresses, or None for all."""
     restoring: bool = False
-    """Whether it restores an earlier allocation, so that holds, `disabled` and `node_limit` do not apply."""
+    """Whether this restores an earlier allocation, which bypasses holds, `disabled` and `node_limit`."""
 
     @property
     def choice(self) -> PoolChoice:
-        """Its fields that choose pools and addresses."""
+        """The fields of this request that select pools and addresses."""
         return PoolChoice._make(_choice_of(self))
 
 
 @dataclass(frozen=True, slots=True)
 class Release:
     """
-    Releases the addresses of a key, or an address. Releasing twice is no error.
+    Releases the allocation of a key or an address. Releasing it twice is not an error.
 
-    With both, it is refused as not found unless the key has the address here.
+    If both are given, the request is rejected as not found unless the key has that address at this daemon.
     """
 
     key: str | None = None
@@ -223,19 +236,19 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Collect:
-    """Garbage collection: releases all keys that start with `prefix` and are not in `keep`."""
+    """Collects garbage by releasing all keys that start with `prefix` and are not in `keep`."""
 
     prefix: str
     keep: tuple[str, ...]
     network: str | None = DEFAULT_NETWORK
-    """None: all networks."""
+    """The network to clean up, or None for all networks."""
     boot: str = ""
-    """The present boot of the host. If given, only addresses that pods got in earlier boots are released."""
+    """The ID of the host's current boot. If set, only pod allocations from earlier boots are released."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lookup:
-    """Finds the allocation of a key, or of an address; exactly one is given."""
+    """Looks up the allocation of a key or an address. Exactly one of the two must be given."""
 
     key: str | None = None
     address: tuple[Family, int] | None = None
@@ -245,33 +258,33 @@ class Lookup:
 @dataclass(frozen=True, slots=True)
 class GetAllocations:
     """
-    Lists allocations of this daemon, sorted by network and key. Fields that are set limit the list.
+    Lists this daemon's allocations, sorted by network and key. Each field that is set is a filter.
 
-    Lists of many allocations have pages: ask again with `after`, as long as `Allocations.more` is set.
+    Long lists are paginated. While `Allocations.more` is set, repeat the request with `after`.
     """
 
     pool: str | None = None
     network: str | None = None
     key: str | None = None
     """
-    The allocation of this key, or the one that a container with this key shares.
+    Selects the allocation of this key, or the allocation that the container with this key shares.
 
-    If there is none, and the key is `NAMESPACE/POD`: the allocations of this pod.
+    If there is none and the key has the form `NAMESPACE/POD`, it selects that pod's allocations.
     """
     address: tuple[Family, Address] | None = None
-    """The allocation that contains it. The network is then `default`, if it is not set."""
+    """Selects the allocation that contains this address. `network` then defaults to `default`."""
     labels: tuple[tuple[str, str], ...] = ()
-    """All of them, such as `namespace` and `pod`."""
+    """Selects the allocations that have all of these labels, such as `namespace` and `pod`."""
     after: tuple[str, str] | None = None
-    """Network and key of the last allocation of the page before."""
+    """The network and key of the last allocation on the previous page."""
     limit: int | None = None
-    """Allocations of one page. None: all."""
+    """The most allocations per page, or None for no limit."""
     within: tuple[Family, Range] | None = None
-    """Those with an address in this range. The network is then `default`, if it is not set."""
+    """Selects the allocations with an address in this range. `network` then defaults to `default`."""
 
     @property
     def place(self) -> tuple[RingId, Range] | None:
-        """The ring and the range of `address` or `within`. None: neither is set."""
+        """The ring and range that `address` or `within` specifies, or None if neither is set."""
         if self.address is not None:
             family, address = self.address
             addresses = Range(address, address + 1)
@@ -284,46 +297,50 @@ class GetAllocations:
 
 @dataclass(frozen=True, slots=True)
 class Allocated:
-    """Answers `Allocate`."""
+    """The response to `Allocate`."""
 
     allocation: Allocation
     expires_in_s: float | None = None
-    """Seconds until the allocation ends unless the key asks again. None: it has no limit."""
+    """The seconds until the allocation expires unless it is requested again, or None if it has no TTL."""
     node: Peer | None = None
-    """The daemon that has the allocation of a key that is `cluster_wide`. None: this one."""
+    """The daemon that has the allocation of a cluster-wide key, or None for this daemon."""
     lost: tuple[Assigned, ...] = ()
-    """The addresses that the sticky name had before, and does not have any more."""
+    """The addresses that the sticky name used to have, and has lost."""
 
 
 @dataclass(frozen=True, slots=True)
 class Released:
-    """Answers `Release` and `Collect`."""
+    """The response to `Release` and `Collect`."""
 
     allocations: tuple[Allocation, ...]
-    """The allocations that were released; may be empty."""
+    """The allocations that were released, if any."""
 
 
 @dataclass(frozen=True, slots=True)
 class LookupResult:
-    """Answers `Lookup`. A key without an allocation here, and an address of no pool, are refused instead."""
+    """
+    The response to `Lookup`.
+
+    The request is rejected instead if the key has no allocation at this daemon, or the address is in no pool.
+    """
 
     allocation: Allocation | None
-    """None: the address is not allocated here."""
+    """The allocation, or None if the address is not allocated at this daemon."""
     owner: Peer | None
-    """The owner of the address. For a key, this daemon. None: the address has no owner yet."""
+    """The owner of the address, or None if it has no owner yet. For a key, the owner is this daemon."""
     pool: str | None
     expires_in_s: float | None = None
-    """As in `Allocated`."""
+    """The seconds until the allocation expires, or None if it has no TTL."""
 
 
 @dataclass(frozen=True, slots=True)
 class Allocations:
-    """Answers `GetAllocations`; sorted by network and key."""
+    """The response to `GetAllocations`, sorted by network and key."""
 
     allocations: tuple[Allocation, ...]
     expires_in_s: tuple[float | None, ...] = ()
-    """One entry for each allocation, as in `Allocated`. Empty: none of them ends."""
+    """For each allocation, the seconds until it expires, or None. Empty if no allocation has a TTL."""
     more: bool = False
     """Whether there is another page."""
     elsewhere: tuple[Peer, ...] = ()
-    """For an address: other members that may know more, as they own it or have it in use."""
+    """In a search by address, the other members that may know more, because they own or use the address."""

@@ -1,4 +1,4 @@
-"""Requests for problems, and to resolve conflicts over addresses."""
+"""Requests that report problems and address conflicts."""
 
 from __future__ import annotations
 
@@ -13,45 +13,49 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
 
 @dataclass(frozen=True, slots=True)
 class GetConflicts:
-    """Lists this daemon's conflicts: contested addresses, used away from their owner, or used twice."""
+    """Lists the addresses that are in use at a daemon other than their owner, or are used by two keys."""
 
 
 @dataclass(frozen=True, slots=True)
 class ResolveConflict:
-    """Decides which of two daemons keeps a range that both claim. Send it to one of the two."""
+    """
+    Asks that `owner` keep a range that two daemons claim.
+
+    Every range now has a single owner, so the daemon only confirms that owner or rejects the request.
+    """
 
     family: Family
     range: Range
     owner: str
-    """The name of the daemon that keeps the contested addresses of the range."""
+    """The name of the daemon that should keep the range."""
     network: str = DEFAULT_NETWORK
 
 
 @dataclass(frozen=True, slots=True)
 class GetCheck:
-    """Lists all problems that this daemon can see."""
+    """Lists all problems that this daemon can detect."""
 
 
 class UnallocatedPod(NamedTuple):
-    """A running pod with an address of a pool that is not allocated to it."""
+    """A running pod whose address belongs to a pool, but is not allocated to the pod."""
 
     pod: str
-    """`NAMESPACE/NAME`."""
+    """The pod, as `NAMESPACE/NAME`."""
     address: str
     holder: str = ""
-    """The key that has the address here. Empty: none has."""
+    """The key that has the address at this daemon, or empty if there is none."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReportVanished:
     """
-    Reports allocations without a pod, and pods without an allocation, so that checks show them.
+    Reports allocations without a pod and pods without an allocation, so that `check` shows them.
 
-    Replaces the last such report. The answer is a `Check` with these problems alone.
+    Each report replaces the previous one. The response is a `Check` that contains only these problems.
     """
 
     keys: tuple[str, ...]
-    """Keys of pods that seem to be gone and still have addresses here, in the network `default`."""
+    """The keys of pods that appear to be gone, but still have addresses here in the network `default`."""
     unallocated: tuple[UnallocatedPod, ...] = ()
 
 
@@ -64,19 +68,19 @@ class KeyHolder(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Foreign:
-    """Addresses that a key uses here, and another daemon owns."""
+    """Addresses that a key uses at this daemon, although another daemon owns them."""
 
     ring: RingId
     range: Range
     key: str
     owner: Peer
     adopted: bool
-    """Whether the owner protects them: it allocates them to no other key."""
+    """Whether the owner protects the addresses from being allocated to other keys."""
 
 
 @dataclass(frozen=True, slots=True)
 class LentOut:
-    """Addresses of this daemon that a key uses at another one."""
+    """Addresses that this daemon owns, but that a key uses at another daemon."""
 
     ring: RingId
     range: Range
@@ -85,7 +89,7 @@ class LentOut:
 
 @dataclass(frozen=True, slots=True)
 class UsedTwice:
-    """Addresses that two keys use."""
+    """Duplicate IPs: addresses that two keys are using."""
 
     ring: RingId
     range: Range
@@ -95,7 +99,7 @@ class UsedTwice:
 
 @dataclass(frozen=True, slots=True)
 class Conflicts:
-    """Answers `GetConflicts`. Each tuple is sorted by ring and address."""
+    """The response to `GetConflicts`. Each tuple is sorted by ring and address."""
 
     foreign: tuple[Foreign, ...]
     lent: tuple[LentOut, ...]
@@ -104,24 +108,24 @@ class Conflicts:
 
 @dataclass(frozen=True, slots=True)
 class Resolution:
-    """Answers `ResolveConflict`."""
+    """The response to `ResolveConflict`."""
 
     detail: str
-    """One sentence: the present state, and what it waits for."""
+    """One sentence that describes the current state of the range."""
 
 
 @dataclass(frozen=True, slots=True)
 class Problem:
-    """A problem that needs attention."""
+    """A finding of `weaveipam check` that needs attention."""
 
     kind: str
     """A stable kebab-case name."""
     detail: Sentence
-    """One sentence: what is wrong, and what to do."""
+    """One sentence that explains what is wrong and what to do."""
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """Answers `GetCheck` and `ReportVanished`. The problems are sorted by kind."""
+    """The response to `GetCheck` and `ReportVanished`. The problems are sorted by kind."""
 
     problems: tuple[Problem, ...]

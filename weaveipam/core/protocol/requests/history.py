@@ -1,4 +1,8 @@
-"""Who had an address, and when. Times are seconds since 1970, by the clock of the host that notes them."""
+"""
+The allocation history, which records who had an address and when.
+
+All times are Unix times, on the clock of the host that recorded them.
+"""
 
 from __future__ import annotations
 
@@ -11,20 +15,21 @@ from ring.limits import Address, Between
 from weaveipam.core.protocol.values import Allocation, Endpoint
 
 ENDED_MAX = 100
-"""Ended allocations in the answer of one member."""
+"""The most ended allocations in one member's response."""
 FOR_EVER = 1 << 62
+"""A time that is later than any real one."""
 CONTAINER_LABEL = "container"
-"""The label with the name of a container of Docker."""
+"""The allocation label that contains a Docker container's name."""
 MAC_LABEL = "mac"
-"""The label with its MAC address."""
+"""The allocation label that contains a Docker container's MAC address."""
 DOCKER_PREFIX = "docker/"
-"""The prefix of the keys of Docker containers."""
+"""The key prefix for Docker containers."""
 DOCKER_DYNAMIC = f"{DOCKER_PREFIX}auto"
-"""The prefix for containers without a static IP. The driver searches the history for it."""
+"""The key prefix for containers without a static IP. The Docker driver searches the history for it."""
 
 
 class Ending(StrEnum):
-    """Why an allocation has ended at a daemon."""
+    """Why an allocation ended at a daemon."""
 
     RELEASED = "released"
     EXPIRED = "expired"
@@ -35,84 +40,89 @@ class Ending(StrEnum):
 
 
 class Transition(NamedTuple):
-    """An allocation begins or ends at this daemon."""
+    """The start or the end of an allocation at this daemon."""
 
     allocation: Allocation
     ending: Ending | None
-    """None: it begins."""
+    """Why the allocation ended, or None if it has just started."""
 
 
 class HistoryEntry(NamedTuple):
-    """An allocation that a daemon has or had."""
+    """A current or past allocation of a daemon."""
 
     allocation: Allocation
     until: int | None = None
-    """None: it has not ended."""
+    """When the allocation ended, or None if it still exists."""
     ending: str = ""
-    """The value of an `Ending`. A later release may have others."""
+    """The value of an `Ending`. It is a string because a later release may add values."""
 
 
 @dataclass(frozen=True, slots=True)
 class GetHistory:
-    """Asks for the allocations of a user or an address in all networks; exactly one is given."""
+    """Requests the history of a user or an address, in all networks. Exactly one of the two must be given."""
 
     user: str | None = None
-    """One of `search_terms`."""
+    """A key or another name of the allocation's user. See `search_terms`."""
     address: tuple[Family, Address] | None = None
     start: Annotated[int, Between(0, FOR_EVER)] = 0
     end: Annotated[int, Between(0, FOR_EVER)] = FOR_EVER
-    """Only those that existed at some time from `start` to `end`, both included."""
+    """Only allocations that existed at some time from `start` to `end`, inclusive, are returned."""
 
     def is_consistent(self) -> bool:
-        """Whether its address is of its family."""
+        """Returns whether the address fits its address family."""
         return self.address is None or self.address[1] < self.address[0].size
 
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """Answers `GetHistory`."""
+    """The response to `GetHistory`."""
 
     entries: tuple[HistoryEntry, ...]
-    """The present allocations, and then the ended ones, newest first."""
+    """The current allocations, followed by the ended ones, newest first."""
     since: int
-    """The daemon knows all its allocations that have ended after this time."""
+    """The history is complete for all of the daemon's allocations that ended after this time."""
     more: bool = False
-    """Whether older entries are left out."""
+    """Whether older entries were omitted."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadHistory:
-    """An effect: read the stored history, and pass it to the node as `HistoryRead`."""
+    """An effect that makes the daemon read the stored history, and pass it to the node as `HistoryRead`."""
 
     query: GetHistory
     present: tuple[HistoryEntry, ...]
+    """The matching allocations that still exist."""
     number: int
-    """As in `RemoteRequest`."""
+    """The ID of the `RemoteRequest`."""
     asker: Endpoint | None
-    """None: this daemon."""
+    """The endpoint of the member that asked, or None if this daemon asked."""
 
 
 @dataclass(frozen=True, slots=True)
 class HistoryRead:
-    """The result of a `ReadHistory`, which the node passes on. Its answer is the same history."""
+    """The result of a `ReadHistory`, which the node forwards to the asker and echoes as its response."""
 
     effect: ReadHistory
     history: History
 
 
 def user_names(allocation: Allocation) -> set[str]:
-    """The key, `NAMESPACE/NAME` of a pod or Service, and the name and MAC address of a container."""
+    """
+    Returns the names by which an allocation's user is known.
+
+    These are the key, the `NAMESPACE/NAME` of a pod or Service, and the name and MAC address of a container.
+    """
     labels = dict(allocation.labels)
     names = {allocation.key, *filter(None, map(labels.get, (CONTAINER_LABEL, MAC_LABEL)))}
     if "namespace" in labels:
         names.update(f"{labels['namespace']}/{labels[kind]}" for kind in ("pod", "service") if kind in labels)
-    elif "pod" in labels:  # Podman passes a container's name as that of a pod
+    elif "pod" in labels:  # Podman passes the container's name as the pod name
         names.add(labels["pod"])
     return names
 
 
 def search_terms(allocation: Allocation) -> set[str]:
-    """The texts for which the history returns an allocation."""
+    """Returns the values of `GetHistory.user` that match an allocation."""
     if allocation.key.startswith(f"{DOCKER_DYNAMIC}/"):
         return {*user_names(allocation), DOCKER_DYNAMIC}
     return user_names(allocation)
@@ -122,9 +132,10 @@ def labels_after_repeat(
     allocation: Allocation, requested: tuple[tuple[str, str], ...]
 ) -> tuple[tuple[str, str], ...]:
     """
-    The labels of an allocation after its key has repeated the request.
+    Returns the labels that an allocation has after its request has been repeated.
 
-    They stay, except for a Docker container: its name and MAC address are known only after it has started.
+    The labels normally stay unchanged. Docker containers are the exception, because their name and MAC
+    address are known only after they have started.
     """
     is_container = allocation.key.startswith(DOCKER_PREFIX) and MAC_LABEL in dict(allocation.labels)
     if is_container and {CONTAINER_LABEL, MAC_LABEL} <= dict(requested).keys():

@@ -12,25 +12,26 @@ from weaveipam.core.protocol.values import Allocation, RingId
 @dataclass(frozen=True, slots=True)
 class RemovePeers:
     """
-    Removes daemons that are gone for good, and transfers their addresses to other members.
+    Removes daemons that are permanently gone, and transfers their addresses to other members.
 
-    Their clients must be gone too. Repeat the request to see the progress. `DecisionProgress` answers it.
+    The clients of those daemons must be gone too. The response is a `DecisionProgress`, and repeating the
+    request returns the current progress.
     """
 
     names: tuple[str, ...]
     forced: bool = False
-    """Whether to go on although some of them were heard from recently."""
+    """Whether to proceed even if some of the daemons were heard from recently."""
     survivors: tuple[str, ...] | None = None
-    """All other daemons. Needed if half of the electors or more are removed."""
+    """The names of all remaining daemons. They are required if half or more of the electors are removed."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReplaceElectors:
     """
-    Replaces electors that you are about to remove by other members. `DecisionProgress` answers it.
+    Replaces electors that are about to be removed. The response is a `DecisionProgress`.
 
-    So the remaining members can remove them later, even if they are most of the present electors. Repeating
-    it changes nothing more.
+    The remaining members can then remove those daemons later, even if the daemons are a majority of the
+    current electors. The request is idempotent.
     """
 
     names: tuple[str, ...]
@@ -38,15 +39,15 @@ class ReplaceElectors:
 
 @dataclass(frozen=True, slots=True)
 class GetDecisionProgress:
-    """Returns what the members are deciding. `DecisionProgress` answers it."""
+    """Requests the state of the current decision. The response is a `DecisionProgress`."""
 
     names: tuple[str, ...] = ()
-    """Daemons whose removal is of interest."""
+    """The daemons whose removal the client is interested in."""
 
 
 @dataclass(frozen=True, slots=True)
 class Quorum:
-    """The electors, as one daemon sees them."""
+    """The reachability of the electors, as seen by one daemon."""
 
     reachable: tuple[Peer, ...] = ()
     unreachable: tuple[Peer, ...] = ()
@@ -56,85 +57,85 @@ class Quorum:
 
 @dataclass(frozen=True, slots=True)
 class DecisionProgress:
-    """Answers `RemovePeers`, `ReplaceElectors` and `GetDecisionProgress`."""
+    """The response to `RemovePeers`, `ReplaceElectors` and `GetDecisionProgress`."""
 
     number: int
-    """Decisions that were made so far."""
+    """The number of the last decision."""
     busy: bool
-    """Whether this daemon has proposed something that is not decided yet."""
+    """Whether this daemon has made a proposal that is not decided yet."""
     fenced: tuple[Peer, ...]
-    """Members that are being removed, as far as this daemon knows; sorted."""
+    """The members that are being removed, as far as this daemon knows, sorted."""
     awaited: tuple[str, ...]
-    """Names of members that have not answered yet, sorted."""
+    """The names of the members that have not responded yet, sorted."""
     agreed: bool
-    """Whether all members have promised, and only have to accept."""
+    """Whether all members have promised, so that they only have to accept."""
     detail: str
-    """One sentence: what prevents the decision. Empty if nothing does."""
+    """One sentence that explains what blocks the decision, or empty if nothing does."""
     electors: tuple[Peer, ...]
-    """The members that admit new ones; sorted."""
+    """The voting members, sorted."""
     removed: tuple[Peer, ...] = ()
-    """Removed identities of the daemons that the request named; sorted."""
+    """The removed identities of the daemons that the request specified, sorted."""
     absent: tuple[Peer, ...] = ()
-    """Members that do not answer, and have not left, and whose removal is not decided; sorted."""
+    """The unreachable members that have not left, and whose removal has not been decided, sorted."""
     closed: tuple[Peer, ...] = ()
-    """Those of `fenced` whose removal is decided, and whose addresses are not freed yet; sorted."""
+    """The members in `fenced` whose removal is decided, but whose addresses are not reclaimed yet; sorted."""
     advice: str = ""
-    """Advice about the members that a removal waits for. Empty if they all seem to run."""
+    """Advice about the members that a removal is waiting for. Empty if they all appear to be running."""
     stalled: str = ""
-    """For which dead members a change or a ballot waits, and what to do. Empty if for none."""
+    """Which dead members a change or a ballot is waiting for, and what to do. Empty if there are none."""
     needs_survivors: bool = False
-    """Whether a removal waits until the request names all remaining daemons correctly."""
+    """Whether a removal is waiting for a request that correctly lists all remaining daemons."""
     quorum: Quorum | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """Transfers all addresses of this daemon to other members, and stops it. Repeating it does no harm."""
+    """Transfers all of this daemon's addresses to other members, and stops it. The request is idempotent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stay:
-    """Cancels a leave. Addresses that were transferred already are not returned."""
+    """Cancels a leave. Addresses that have already been transferred are not returned."""
 
 
 @dataclass(frozen=True, slots=True)
 class GetLeaveProgress:
     """
-    Returns the progress of a leave.
+    Requests the progress of a leave.
 
-    Before a leave: what would prevent it, and who would get the addresses.
+    Before a leave has started, the response shows what would prevent it, and who would receive the addresses.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class PlannedTransfer:
-    """Addresses that a member gets, or would get, from a daemon that leaves."""
+    """A range that a member receives, or would receive, from a leaving daemon."""
 
     heir: Peer
     ring: RingId
     range: Range
     allocations: int
-    """Durable allocations in the range. They are transferred with it."""
+    """The number of durable allocations in the range, which are transferred with it."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaveProgress:
-    """Answers `Leave`, `Stay` and `GetLeaveProgress`."""
+    """The response to `Leave`, `Stay` and `GetLeaveProgress`."""
 
     peer: Peer
     state: str
     """`staying`, `leaving` or `left`."""
     why: str
-    """One sentence: what prevents the leave, or what it waits for. Empty if nothing does."""
+    """One sentence that explains what prevents or delays the leave, or empty if nothing does."""
     obstacles: tuple[Allocation, ...]
-    """Allocations that cannot be transferred, sorted by network and key."""
+    """The allocations that cannot be transferred, sorted by network and key."""
     addresses: int
-    """Addresses that the daemon still owns."""
+    """The number of addresses that the daemon still owns."""
     ranges: int
-    """The number of ranges that these are in."""
+    """The number of ranges that those addresses form."""
     gifts: tuple[PlannedTransfer, ...]
-    """The next transfers, as planned now. May be incomplete."""
+    """The next transfers, as currently planned. The list may be incomplete."""
     unacknowledged: tuple[tuple[str, int], ...]
-    """Grants under way to each member, sorted by name."""
+    """For each member, its name and the number of grants to it that are in progress, sorted by name."""
     unheard: tuple[str, ...]
-    """Members that have not acknowledged the leave, sorted."""
+    """The members that have not acknowledged the leave, sorted."""

@@ -1,4 +1,8 @@
-"""The state of a node's network, which the routes process finds out and its daemon passes on."""
+"""
+The types for network inspections, with which `weaveipam check` diagnoses a node's network.
+
+The routes process performs the inspection, and its daemon passes the results on to the client.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +14,16 @@ from weaveipam.core.protocol.requests.conflicts import Problem
 
 
 class Depth(IntEnum):
-    """How much a node does for an inspection."""
+    """How thorough an inspection is."""
 
     LAST = 0
-    """Nothing: it answers with its last findings."""
+    """Do nothing, and return the previous findings."""
     HOST = 1
-    """It looks at its host again."""
+    """Scan the host again."""
     ADDRESSES = 2
-    """It makes sure that it has addresses of the pools, to which others can send probes."""
+    """Make sure that the node has pool addresses to which other nodes can send probes."""
     PACKETS = 3
-    """It sends probes to some other members, which it chooses itself."""
+    """Send probes to some other members, which the node chooses itself."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,24 +32,24 @@ class Inspection:
 
     depth: Depth = Depth.LAST
     number: int = 0
-    """A random number. A repeated request has the same, and is done only once."""
+    """A random ID. A repeated request has the same ID, and is executed only once."""
 
 
 @dataclass(frozen=True, slots=True)
 class Probe:
-    """The result of packets from a node to another one, in one family."""
+    """The result of sending a small and a large test packet to another node, in one address family."""
 
     node: str
-    """The name of the receiver."""
+    """The name of the node that was probed."""
     family: Family
     size_bytes: int = 0
-    """Of the large packet, with its IP header."""
+    """The size of the large packet, including its IP header."""
     small_us: int | None = None
-    """Until the answer to the small packet. None: there was none."""
+    """The round-trip time of the small packet in microseconds, or None if there was no reply."""
     full_us: int | None = None
-    """The same for the large packet."""
+    """The round-trip time of the large packet in microseconds, or None if there was no reply."""
     skipped: str = ""
-    """Why no packets were sent. Empty: they were."""
+    """Why no packets were sent, or empty if they were."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,23 +57,23 @@ class NodeNetwork:
     """The state of one node's network."""
 
     routes: bool = False
-    """Whether the routes process answers."""
+    """Whether the routes process is responding."""
     findings: tuple[Problem, ...] = ()
     settings: tuple[tuple[str, str], ...] = ()
-    """Values that all nodes must have in common, by name."""
+    """The names and values of the settings that must be the same on all nodes."""
     addresses: tuple[str, ...] = ()
-    """The node's own addresses of the pools, one for each family at most."""
+    """The node's own addresses in the pools, at most one per family."""
     probes: tuple[Probe, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class ReportNetwork:
     """
-    Tells the node the state of its network, so that checks show it.
+    Reports the state of the host's network to the node, so that `check` shows it.
 
-    Replaces the last such report. The answer is a `Check` with these findings alone.
+    Each report replaces the previous one. The response is a `Check` that contains only these findings.
     """
 
     network: NodeNetwork
     done: tuple[Inspection, ...] = ()
-    """The inspections that were wanted before the state was read."""
+    """The inspections that this report completes, because they were requested before the state was read."""

@@ -10,117 +10,114 @@ from weaveipam.core.protocol.values import MemberBlock, Pool, RingId
 
 @dataclass(frozen=True, slots=True)
 class PoolPage:
-    """Some pools, in the order of their names."""
+    """Selects one page of the pools, which are sorted by name."""
 
     after: str
-    """The last pool of the page before; empty for the first page."""
+    """The name of the last pool on the previous page, or empty for the first page."""
     limit: int
 
 
 @dataclass(frozen=True, slots=True)
 class GetPools:
-    """Lists the pools, and how full they are."""
+    """Lists the pools and their usage."""
 
     only: tuple[str, ...] | None = None
-    """The names of the pools to list, if they exist. None: all."""
+    """The names of the pools to list, or None for all pools. Unknown names are ignored."""
     wait_s: float = 0.0
-    """Seconds that the daemon may take to find out whether it has missed a change. 0: it answers at once."""
+    """How many seconds the daemon may spend checking for missed changes. With 0, it responds immediately."""
     page: PoolPage | None = None
-    """Limits the list of all pools."""
+    """The page to return when all pools are listed."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChangePool:
     """
-    Creates, changes or deletes a pool. `PoolChanged` answers it once all members have agreed.
+    Creates, changes or deletes a pool. The response is `PoolChanged`, once the change has been decided.
 
-    If the change is made already, the request succeeds.
+    The request also succeeds if the change has already been made.
     """
 
     name: str
     base: Pool | None
     """
-    The present pool, as far as the client knows.
+    The pool as the client last saw it, or None if it did not exist.
 
-    None: there is none. If it differs the answer is a conflict.
+    If the current pool differs, the request is rejected as a conflict.
     """
     wanted: Pool | None
-    """The new pool. None: delete it."""
+    """The new pool, or None to delete the pool."""
     drain: bool = False
     """
-    Whether to wait until addresses that leave the pool are released.
+    Whether to wait until the addresses that are removed from the pool have been released.
 
-    If not, the change is refused while any is in use.
+    Otherwise the change is rejected while any of them is in use.
     """
     wait_s: float = 8.0
-    """Seconds that the change may take. After that it is withdrawn, if that is still possible."""
+    """How many seconds the change may take. After that it is withdrawn, if that is still possible."""
     beside: tuple[Pool, ...] = ()
-    """Further pools to create in the same decision: all of them, or nothing changes."""
+    """Additional pools to create atomically in the same decision."""
 
 
 @dataclass(frozen=True, slots=True)
 class PoolUse:
-    """A pool, and how full it is."""
+    """A pool and its usage, counted in addresses."""
 
     pool: Pool
     size: int
-    """Addresses of the whole cluster that can be allocated, without excluded ones."""
+    """The allocatable addresses in the whole cluster. Excluded addresses do not count."""
     owned: int
-    """Addresses of `size` that this daemon owns."""
+    """The part of `size` that this daemon owns."""
     used: int
-    """Addresses of `owned` that are allocated."""
+    """The part of `owned` that is allocated."""
     cooling: int
-    """Addresses of `owned` that were released and are cooling down."""
+    """The part of `owned` that was released and is cooling down."""
     unreachable: int
-    """Addresses of `size` whose owner is not alive."""
+    """The part of `size` whose owner is not alive."""
     withheld: int = 0
-    """Addresses of `owned` that no client can get: contested, or in use at another daemon."""
+    """The part of `owned` that no client can get, for example because it is in use at another daemon."""
     reserved: int = 0
-    """Addresses of `owned` that are free only for clients that ask for exactly one of them."""
+    """The part of `owned` that is free, but only for clients that request those addresses specifically."""
     parent: str = ""
-    """The name of the pool that contains this one. Empty: none."""
+    """The name of the pool that contains this one, or empty if there is none."""
     blocks: tuple[MemberBlock, ...] = ()
-    """The blocks of nodes, sorted by family and address. Empty if the pool is not divided among nodes."""
+    """The nodes' blocks, sorted by family and address. Empty if the pool is not divided among the nodes."""
     spare: int = 0
-    """
-    Addresses of `owned` that are free, but not for clients of this daemon: they are in no block, or are a
-    gateway.
-    """
+    """The part of `owned` that is free but unavailable here: gateways, and addresses outside any block."""
 
     @property
     def free(self) -> int:
-        """Addresses of `owned` that clients of this daemon can get."""
+        """The part of `owned` that this daemon's clients can get."""
         return self.owned - self.used - self.cooling - self.withheld - self.reserved - self.spare
 
 
 @dataclass(frozen=True, slots=True)
 class PoolList:
-    """Answers `GetPools`; sorted by name."""
+    """The response to `GetPools`, sorted by name."""
 
     pools: tuple[PoolUse, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class PoolChanged:
-    """Answers `ChangePool`."""
+    """The response to `ChangePool`."""
 
     pool: Pool | None
-    """The present pool. None: there is none of that name."""
+    """The pool after the change, or None if it does not exist."""
 
 
 @dataclass(frozen=True, slots=True)
 class ChangeNetwork:
     """
-    Creates or deletes a network. `NetworkChanged` answers it once all members have agreed.
+    Creates or deletes a network. The response is `NetworkChanged`, once the change has been decided.
 
-    If the change is made already, the request succeeds.
+    The request also succeeds if the change has already been made.
     """
 
     name: str
     exists: bool
-    """True creates the network. False deletes it, which needs that it has no pools."""
+    """True to create the network, or False to delete it. Only a network without pools can be deleted."""
     wait_s: float = 8.0
-    """As in `ChangePool`."""
+    """How many seconds the change may take. See `ChangePool.wait_s`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,12 +125,12 @@ class GetNetworks:
     """Lists the networks."""
 
     only: str | None = None
-    """The name of the one network to list, if it exists. None: all."""
+    """The name of the only network to list, if it exists, or None for all networks."""
 
 
 @dataclass(frozen=True, slots=True)
 class NetworkChanged:
-    """Answers `ChangeNetwork`."""
+    """The response to `ChangeNetwork`."""
 
     name: str
     exists: bool
@@ -142,27 +139,27 @@ class NetworkChanged:
 
 @dataclass(frozen=True, slots=True)
 class NetworkView:
-    """A network, with numbers of addresses."""
+    """A network and its usage, counted in addresses."""
 
     name: str
     pools: tuple[str, ...]
-    """Sorted."""
+    """The names of the network's pools, sorted."""
     rings: tuple[RingId, ...]
-    """Sorted. One for each address family of its pools."""
+    """One ring for each address family that the pools use, sorted."""
     size: int
-    """Addresses of the whole cluster that can be allocated."""
+    """The allocatable addresses in the whole cluster."""
     owned: int
-    """Addresses of `size` that this daemon owns."""
+    """The part of `size` that this daemon owns."""
     used: int
-    """Addresses of `owned` that are in use."""
+    """The part of `owned` that is in use."""
 
 
 @dataclass(frozen=True, slots=True)
 class Networks:
-    """Answers `GetNetworks`; sorted by name."""
+    """The response to `GetNetworks`, sorted by name."""
 
     networks: tuple[NetworkView, ...]
 
 
 Change: TypeAlias = ChangePool | ChangeNetwork
-"""Requests on which all members decide."""
+"""The requests that need a decision of the cluster."""

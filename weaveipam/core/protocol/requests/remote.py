@@ -1,4 +1,8 @@
-"""Requests to other members, for a client that asks any daemon about the whole cluster."""
+"""
+Requests that a daemon forwards to other members, so that any daemon can serve cluster-wide queries.
+
+`AskMembers` sends one `MemberRequest` to several members, and collects their responses.
+"""
 
 from __future__ import annotations
 
@@ -20,79 +24,79 @@ from weaveipam.core.protocol.values import Endpoint, MemberState, RingId
 
 @dataclass(frozen=True, slots=True)
 class GetReport:
-    """Asks how a member is, and how full its part of the pools is."""
+    """Requests a member's state, and the usage of its share of the pools."""
 
     check: bool = False
-    """Whether to look for problems as well, as `GetCheck` does."""
+    """Whether to also check for problems, as `GetCheck` does."""
     all_pools: bool = False
-    """Whether to count pools as well of which it owns nothing."""
+    """Whether to also count the pools in which the member owns nothing."""
     inspection: Inspection | None = None
-    """Asks for the state of the network as well. Repeat the request while the answer says `inspecting`."""
+    """Also requests a network inspection. Repeat the request while the response has `inspecting` set."""
     page: Annotated[PoolPage | None, Since(4)] = None
-    """The pools to count and to check. Problems of no single pool are in the first page."""
+    """The page of pools to count and check. Problems that concern no pool are on the first page."""
 
 
 @dataclass(frozen=True, slots=True)
 class PoolCount:
-    """The addresses of a pool that one member owns, in one family."""
+    """The usage of one member's share of a pool in one address family, counted in addresses."""
 
     pool: str
     family: Family
     size: Count
-    """Addresses of the whole cluster that can be allocated."""
+    """The allocatable addresses in the whole cluster."""
     owned: Count
-    """Addresses of `size` that the member owns."""
+    """The part of `size` that the member owns."""
     used: Count
-    """Addresses of `owned` that are allocated."""
+    """The part of `owned` that is allocated."""
     cooling: Count
-    """Addresses of `owned` that were released and are cooling down."""
+    """The part of `owned` that was released and is cooling down."""
     free: Count
-    """Addresses of `owned` that any request can get."""
+    """The part of `owned` that any request can get."""
     reserved: Count = 0
-    """Addresses of `size` that only requests for exactly this address, or in its name, can get."""
+    """The part of `size` that is reserved for requests with that specific address, or with its name."""
     refill_below: int = 0
-    """With fewer free addresses, the member asks others for more. 0: it never does."""
+    """The number of free addresses below which the member requests more, or 0 if it never does."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberReport:
-    """Answers `GetReport`."""
+    """The response to `GetReport`."""
 
     version: str
     """The release that the member runs."""
     state: str
-    """As in `Status`."""
+    """The member's `Status.state`."""
     why_not_ready: Sentence
     counts: tuple[PoolCount, ...]
     """Sorted by pool and family."""
     keys: tuple[str, ...] = ()
-    """Ids of the keys that it accepts, the one in use first. Empty: packets are not encrypted."""
+    """The IDs of the member's encryption keys, with the sending key first. Empty if it does not encrypt."""
     options: tuple[tuple[str, str], ...] = ()
-    """Options that all members should have in common."""
+    """The names and values of the options that should be the same on all members."""
     problems: tuple[Problem, ...] = ()
     network: NodeNetwork | None = None
-    """None if it was not requested."""
+    """The state of the member's network, or None if no inspection was requested."""
     inspecting: bool = False
-    """Whether the inspection is under way. Findings are then those from before it."""
+    """Whether the inspection is still in progress. If so, the findings are those from before it started."""
     last_pool: Annotated[str, Since(4)] = ""
-    """The end of this page, if more may follow."""
+    """The name of the last pool on this page, if more pages may follow."""
 
 
 @dataclass(frozen=True, slots=True)
 class GetReplicas:
-    """Asks an elector or a standby for the records that it stores of another member, as a `RecordPage`."""
+    """Requests a `RecordPage` of the records that an elector or standby stores for the member `node`."""
 
     node: str
     after: tuple[RingId, Range] | None = None
-    """`RecordPage.continues_after` of the previous page."""
+    """The `continues_after` of the previous page."""
 
 
 @dataclass(frozen=True, slots=True)
 class Claims:
-    """Asks a member to restore allocations. Without any, it only shows that the member is able to."""
+    """Asks a member to restore allocations. An empty request only tests whether the member supports this."""
 
     bodies: tuple[Annotated[bytes, Between(1, 1 << 24)], ...]
-    """The JSON of each request, as for `POST /v1/allocations`."""
+    """The JSON body of each request, in the format of `POST /v1/allocations`."""
     dry_run: bool = False
     release: bool = False
     """Whether to release each key afterwards, which leaves its sticky name idle."""
@@ -100,73 +104,73 @@ class Claims:
 
 @dataclass(frozen=True, slots=True)
 class ClaimResults:
-    """Answers `Claims`."""
+    """The response to `Claims`."""
 
     refusals: tuple[Refused | None, ...]
-    """One entry for each claim; None if it has succeeded."""
+    """For each claim, why it was rejected, or None if it succeeded."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimsWanted:
-    """Notifies the daemon that a member has sent `Claims`. Respond with `ClaimsDone`."""
+    """Notifies the daemon that a member has sent `Claims`. The daemon responds with `ClaimsDone`."""
 
     claims: Claims
     sender: Peer
     number: int
     asker: Endpoint | None
-    """None: this daemon is the sender."""
+    """The endpoint of the member that asked, or None if this daemon asked."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClaimsDone:
-    """The results for a `ClaimsWanted`, which the node passes on. Its answer is the same results."""
+    """The results of a `ClaimsWanted`, which the node forwards to the asker and echoes as its response."""
 
     wanted: ClaimsWanted
     results: ClaimResults
 
 
 QuickRequest: TypeAlias = GetAllocations | Release | GetReport | GetReplicas
-"""Requests of members that a node answers from its memory."""
+"""The member requests that a node can serve from memory."""
 MemberRequest: TypeAlias = QuickRequest | GetHistory | Claims
-"""The requests that one member can send to another one."""
+"""The requests that one member can send to another."""
 MemberReply: TypeAlias = (
     "Allocations | Released | MemberReport | History | RecordPage | ClaimResults | Refused"
 )
-"""The answers to a `MemberRequest`."""
+"""The responses to a `MemberRequest`."""
 
 
 @dataclass(frozen=True, slots=True)
 class AskMembers:
     """
-    Sends one request to several members, and answers it here if this daemon is among them.
+    Sends a request to several members. If this daemon is among them, it handles the request locally.
 
-    `MemberResponses` answers it, once all of them have answered or `wait_s` is over.
+    The response is `MemberResponses`, once all members have responded or `wait_s` has elapsed.
     """
 
     request: MemberRequest | None
-    """None: ask nothing, and list the members as silent."""
+    """The request to send. If it is None, nothing is sent, and all the members are listed as silent."""
     names: tuple[str, ...] = ()
     """
     The members to ask.
 
-    Empty: those that can know the answer. For an address these are its owner, and the daemon where it is in
-    use if that is another one. For everything else these are all members.
+    By default, these are the members that can have a result. For a request about an address, they are its
+    owner and the daemon at which it is in use. For any other request, they are all members.
     """
     wait_s: float = 2.0
 
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """A member refuses the request, or cannot answer it."""
+    """A member's error response: it has rejected the request, or cannot serve it."""
 
     reason: str
-    """The value of a `Reason`. A later release may have others."""
+    """The value of a `Reason`. It is a string because a later release may add values."""
     detail: Sentence
 
 
 @dataclass(frozen=True, slots=True)
 class MemberResponse:
-    """The answer of one member."""
+    """The response of one member."""
 
     peer: Peer
     response: MemberReply
@@ -174,25 +178,29 @@ class MemberResponse:
 
 @dataclass(frozen=True, slots=True)
 class SilentMember:
-    """A member that may know more, and has not answered."""
+    """A member that has not responded, so the results may be incomplete."""
 
     peer: Peer
     state: MemberState
     since_s: float
-    """Seconds since this daemon sees it in this state. 0: not known, as for an earlier identity."""
+    """
+    How many seconds this daemon has seen the member in this state.
+
+    It is 0 if that is unknown, as for an earlier identity.
+    """
     earlier: bool = False
-    """Whether its daemon has a later identity, and so may run."""
+    """Whether the member's daemon has a newer identity, and so may be running."""
     closed: bool = False
-    """Whether its removal is decided, and its addresses are not freed yet."""
+    """Whether the member's removal is decided, but its addresses are not reclaimed yet."""
     advice: str = ""
-    """Advice about all the silent members of the answer. Empty if this one seems to run."""
+    """Advice about all silent members in the response. Empty if this member appears to be running."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberResponses:
-    """Answers `AskMembers`."""
+    """The response to `AskMembers`."""
 
     responses: tuple[MemberResponse, ...]
     """Sorted by peer."""
     silent: tuple[SilentMember, ...]
-    """Sorted by peer. Empty: the answer is complete."""
+    """The members that have not responded, sorted by peer. If there are none, the results are complete."""

@@ -1,4 +1,4 @@
-"""The request for all that a node needs to route the addresses of pools."""
+"""The request with which `weaveipam routes` learns where to route each address of the pools."""
 
 from __future__ import annotations
 
@@ -8,56 +8,57 @@ from ring.address import Family, Range
 from weaveipam.core.protocol.values import Pool
 
 ALL = "*"
-"""Instead of a pool's name: all pools with a gateway, which routed pods need."""
+"""A wildcard for all pools that have a gateway, which routed pods need."""
 
 
 @dataclass(frozen=True, slots=True)
 class GetRouting:
-    """Returns which member has which addresses of some pools. `RoutingView` answers it."""
+    """Requests the addresses that each member has in the given pools. The response is a `RoutingView`."""
 
     pools: tuple[str, ...] = ()
-    """Names of pools, or `ALL`. Empty: every pool that can be routed."""
+    """Pool names, or `ALL`. If it is empty, every pool that can be routed is selected."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberAddresses:
-    """A member, and its addresses of the pools."""
+    """A member and its addresses in the routed pools."""
 
     name: str
     host: str | None
-    """An address, or a name to resolve, as in the member's endpoint. None: not known."""
+    """The IP address or host name in the member's endpoint, or None if it is unknown."""
     owned: tuple[tuple[Family, Range], ...]
-    """Sorted and disjoint. Adjacent ranges are joined."""
+    """The ranges that the member owns, sorted and disjoint. Adjacent ranges are merged."""
     lent: tuple[tuple[Family, Range], ...]
     """
-    Addresses that this daemon owns, and keys at that member use; sorted.
+    The addresses that this daemon owns, but that keys use at that member, sorted.
 
-    For this daemon itself: addresses of other owners that keys use here, or used until a moment ago. The
-    owners send packets for them here, so do not send them back.
+    In this daemon's own entry, they are instead the addresses of other owners that keys use here, or used
+    until a moment ago. The owners forward packets for those addresses to this node, which must not send them
+    back.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class RoutingView:
     """
-    Answers `GetRouting`, as of one moment.
+    The response to `GetRouting`: a consistent snapshot of who has which addresses.
 
-    While nothing changes, the node returns the same object.
+    The node returns the same object for as long as nothing changes.
     """
 
     name: str
     """The name of this daemon."""
     state: str
-    """As in `Status`."""
+    """This daemon's `Status.state`."""
     known: bool
-    """Whether this daemon knows who owns which addresses. If not, `pools` and `members` are empty."""
+    """Whether this daemon knows the owners of the addresses. If not, `pools` and `members` are empty."""
     pools: tuple[Pool, ...]
     """The routed pools, sorted by name."""
     unrouted: tuple[tuple[str, str], ...]
-    """Names of requested pools that are not routed, each with a sentence that says why; sorted."""
+    """The names of the requested pools that are not routed, each with the reason, sorted."""
     members: tuple[MemberAddresses, ...]
-    """This daemon, and all that own or use addresses of the pools; sorted by name."""
+    """This daemon, and all members that own or use addresses of the pools, sorted by name."""
     older: tuple[str, ...] = ()
-    """Always empty. It is a released field of the HTTP API."""
+    """Always empty. It remains because it is a released field of the HTTP API."""
     missing: tuple[str, ...] = ()
-    """The names in `unrouted` that no pool has; sorted."""
+    """The names in `unrouted` for which no pool exists, sorted."""

@@ -1,7 +1,8 @@
 """
 Requests that change the settings of a running daemon.
 
-They are not stored, so the client also changes the configuration.
+The daemon does not store these changes, so a client must also update the configuration to make them
+permanent. The response is a `Status`, except that the key ring requests return a `Keyring`.
 """
 
 from __future__ import annotations
@@ -16,21 +17,21 @@ from weaveipam.core.protocol.values import Endpoint
 
 @dataclass(frozen=True, slots=True)
 class SetKeyring:
-    """Replaces the key ring."""
+    """Replaces the daemon's encryption keys."""
 
     ring: KeyRing
 
 
 @dataclass(frozen=True, slots=True)
 class SetJoin:
-    """Replaces the endpoints that the daemon contacts to join a cluster. `Status` answers it."""
+    """Replaces the endpoints that the daemon contacts to join a cluster."""
 
     join: tuple[Endpoint, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class SetEndpoint:
-    """Changes the endpoint at which peers reach this daemon. `Status` answers it."""
+    """Changes the endpoint at which peers reach this daemon."""
 
     endpoint: Endpoint
 
@@ -38,72 +39,71 @@ class SetEndpoint:
 @dataclass(frozen=True, slots=True)
 class SetInit:
     """
-    Changes how the daemon forms a cluster, like a restart with another `--init`. `Status` answers it.
+    Changes how the daemon forms a cluster, like a restart with a different `--init`.
 
     It has no effect once the daemon belongs to a cluster.
     """
 
     seeds: tuple[str, ...]
     """
-    Names of the daemons that form the cluster together, sorted.
+    The names of the daemons that form the cluster together, sorted.
 
-    Empty with `consensus` 0: only join a cluster.
+    If it is empty and `consensus` is 0, the daemon only joins an existing cluster.
     """
     consensus: int = 0
-    """How many daemons form the cluster together."""
+    """The number of daemons that form the cluster together."""
     is_first: bool = False
     """
-    Whether you are certain that there is no cluster yet.
+    Whether the caller is certain that no cluster exists yet.
 
-    The daemon then forms one alone, whatever `seeds` says.
-
-    It does so at once. If it has heard of a cluster nothing changes.
+    If so, the daemon ignores `seeds` and immediately forms a cluster on its own, unless it has already heard
+    of one.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class SetWaitReason:
-    """Sets the reason that `Status` shows while the daemon belongs to no cluster. `Status` answers it."""
+    """Sets the reason that `Status` shows while the daemon does not belong to a cluster."""
 
     reason: str
-    """One sentence. Empty: the daemon's own reason."""
+    """One sentence, or empty to show the daemon's own reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetPodCidrs:
-    """Sets the `podCIDRs` of this node in Kubernetes. `Status` answers it."""
+    """Sets the `podCIDRs` of this daemon's Kubernetes node."""
 
     ranges: tuple[tuple[Family, Range], ...]
 
 
 @dataclass(frozen=True, slots=True)
 class SetNodeLabels:
-    """Replaces the labels that this node has in Kubernetes. `Status` answers it."""
+    """Replaces the labels of this daemon's Kubernetes node."""
 
     labels: tuple[tuple[str, str], ...]
-    """Sorted. They override those of the configuration."""
+    """The labels, sorted. They override the labels in the configuration."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetCordoned:
-    """Says whether this host may go soon. The daemon then gives free addresses away. `Status` answers it."""
+    """Sets whether this host may shut down soon. If so, the daemon transfers its free addresses to others."""
 
     cordoned: bool
     may_stay: bool = False
-    """Whether its end is not announced yet. The daemon then keeps a reserve, and can be an elector."""
+    """Whether the shutdown is still uncertain. The daemon then keeps a reserve, and can be an elector."""
 
 
 @dataclass(frozen=True, slots=True)
 class SetProfile:
-    """Replaces what this daemon publishes about its host. `Status` answers it."""
+    """Replaces the profile that this daemon publishes about its host."""
 
     content: bytes
-    """As in `Profile`."""
+    """The new `Profile.content`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Join:
-    """Rejoins the cluster after a leave. `Status` answers it. It has no effect on a member."""
+    """Rejoins the cluster after a leave. It has no effect if the daemon is a member."""
 
 
 Setting: TypeAlias = (
@@ -118,32 +118,33 @@ Setting: TypeAlias = (
     | SetProfile
     | Join
 )
-"""Requests that change a setting."""
+"""The requests that change a setting."""
 
 
 @dataclass(frozen=True, slots=True)
 class GetKeyring:
-    """Lists the keys that encrypt packets, and the members that still send with an older one."""
+    """Lists the encryption keys, and the members that still send with an older key."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyView:
-    """A key of the key ring, without its secret."""
+    """An encryption key without its secret."""
 
     id: str
     """Six hexadecimal digits, or `plain`."""
     used: bool
-    """Whether this daemon sends with it. All keys are accepted."""
+    """Whether this daemon sends with the key. All keys are accepted for incoming packets."""
     members: tuple[str, ...]
     """
-    Names of members that sent their last packet with it, sorted. Always empty for the key in use.
+    The names of the members whose last packet used this key, sorted. Always empty for the sending key.
 
-    A member that was not heard from since the key in use was chosen is listed with the key before.
+    A member that has not been heard from since the sending key changed is listed under the previous sending
+    key.
     """
 
 
 @dataclass(frozen=True, slots=True)
 class Keyring:
-    """Answers `GetKeyring` and `SetKeyring`. The key in use comes first."""
+    """The response to `GetKeyring` and `SetKeyring`. The sending key comes first."""
 
     keys: tuple[KeyView, ...]

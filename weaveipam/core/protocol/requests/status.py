@@ -1,4 +1,4 @@
-"""Requests for the state of this daemon, of the members and of the ring."""
+"""Requests for the state of this daemon, the members and the rings."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from weaveipam.core.protocol.values import Endpoint, MemberState, Pool, RingId
 
 @dataclass(frozen=True, slots=True)
 class GetStatus:
-    """Returns the state of this daemon."""
+    """Requests the state of this daemon."""
 
     only_pools: tuple[str, ...] | None = None
     """
-    If it is set, the answer has only those of these pools that exist, and neither conflicts nor `closed`.
+    If it is set, the response contains only these pools (if they exist), and omits conflicts and `closed`.
 
-    Then its cost does not depend on the number of pools.
+    The cost of the request then does not depend on the number of pools.
     """
     page: PoolPage | None = None
-    """Limits the list of all pools."""
+    """The page to return when all pools are listed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,65 +38,65 @@ class GetRing:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """Answers `GetStatus`."""
+    """The response to `GetStatus`."""
 
     peer: Peer
     ready: bool
     state: str
     """`forming`, `joining`, `syncing`, `ready`, `leaving` or `left`."""
     why_not_ready: str
-    """One sentence. Empty if the daemon is ready."""
+    """One sentence, or empty if the daemon is ready."""
     cluster_id: str
-    """16 hexadecimal digits. Empty while the daemon belongs to no cluster."""
+    """16 hexadecimal digits, or empty while the daemon does not belong to a cluster."""
     members_alive: int
     members_total: int
-    """Both numbers include this daemon."""
+    """The number of members. Like `members_alive`, it includes this daemon."""
     pools: tuple[PoolUse, ...]
     pending: int
-    """Requests that are waiting."""
+    """The number of requests that are waiting."""
     outgoing: int
-    """Grants that are not acknowledged yet."""
+    """The number of grants that have not been acknowledged yet."""
     conflicts: tuple[str, ...]
-    """One sentence for each range that is contested, owned elsewhere or in use twice; at most 100."""
+    """Descriptions of up to 100 foreign or duplicate ranges, and of any conflicts with other clusters."""
     version: str
     sealed: bool = False
     """Whether the daemon sends and accepts only encrypted packets."""
     contested: int = 0
-    """Addresses that this daemon and another one both claim. No client can get them."""
+    """Always 0, because two daemons no longer claim the same address. It is a released field of the API."""
     foreign: int = 0
-    """Addresses that are in use here, and that other daemons own."""
+    """The number of addresses that are in use at this daemon, but owned by other daemons."""
     unadopted: int = 0
-    """Addresses of `foreign` that their owners do not protect yet."""
+    """The part of `foreign` that the owners do not protect yet."""
     lent: int = 0
-    """Addresses of this daemon that are in use at other daemons."""
+    """The number of this daemon's addresses that are in use at other daemons."""
     twice: int = 0
-    """Addresses that two keys use at once."""
+    """The number of addresses that two keys use at the same time."""
     closed: tuple[Peer, ...] = ()
-    """Identities whose removal is decided, and that still own addresses; sorted."""
+    """The identities whose removal is decided, but that still own addresses, sorted."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberView:
-    """A member, as this daemon sees it."""
+    """A member, as seen by this daemon."""
 
     peer: Peer
     endpoint: Endpoint
     state: MemberState
     seconds_in_state: float
     owned: int
-    """Addresses in all rings."""
+    """The number of addresses that the member owns, in all rings."""
     is_self: bool
     removed: bool = False
-    """Whether the members have removed it."""
+    """Whether the member has been removed from the cluster."""
     closed: bool = False
-    """Whether its removal is decided, and its addresses are not freed yet."""
+    """Whether the member's removal is decided, but its addresses are not reclaimed yet."""
     profile: bytes = b""
-    """Its description of its host; empty if that is not known."""
+    """The member's description of its host, or empty if it is unknown."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberList:
-    """Answers `GetMembers`; sorted by name and incarnation."""
+    """The response to `GetMembers`, sorted by name and incarnation."""
 
     members: tuple[MemberView, ...]
     removed: tuple[Removal, ...] = ()
@@ -105,7 +105,7 @@ class MemberList:
 
 @dataclass(frozen=True, slots=True)
 class GetServicePools:
-    """Lists the pools for Services, without counting their addresses."""
+    """Lists the Service pools, without counting their addresses."""
 
     with_groups: bool = False
     """Whether to include the pool for the ranges of ServiceGroups."""
@@ -113,16 +113,16 @@ class GetServicePools:
 
 @dataclass(frozen=True, slots=True)
 class ServicePools:
-    """Answers `GetServicePools`."""
+    """The response to `GetServicePools`."""
 
     pools: tuple[Pool, ...]
     labels: tuple[tuple[str, str], ...]
-    """Those of this node, by which the pools select it; sorted."""
+    """This node's labels, sorted. The node selectors of the pools are matched against them."""
 
 
 @dataclass(frozen=True, slots=True)
 class RingView:
-    """Answers `GetRing`; the runs are sorted and may be none."""
+    """The response to `GetRing`, with the ring's runs (if any) in ascending order."""
 
     ring: RingId
     runs: tuple[Run, ...]
@@ -130,32 +130,32 @@ class RingView:
 
 @dataclass(frozen=True, slots=True)
 class GetForming:
-    """Returns how far this daemon is on its way into a cluster. It is cheap, so clients may poll it."""
+    """Requests this daemon's progress in forming or joining a cluster. It is cheap enough for polling."""
 
 
 @dataclass(frozen=True, slots=True)
 class UnformedPeer:
-    """Another daemon without a cluster, and without instructions to form one together with others."""
+    """Another daemon that has no cluster, and is not configured to form one together with others."""
 
     peer: Peer
     endpoint: Endpoint
     at: float
-    """When it last answered, on the clock of `Forming.now`."""
+    """When the daemon last responded, on the clock of `Forming.now`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forming:
-    """Answers `GetForming`."""
+    """The response to `GetForming`."""
 
     now: float
-    """Seconds on the node's monotonic clock."""
+    """The current time, in seconds on the node's monotonic clock."""
     peer: Peer
     endpoint: Endpoint
     cluster_id: str
-    """16 hexadecimal digits. Empty while the daemon belongs to no cluster."""
+    """16 hexadecimal digits, or empty while the daemon does not belong to a cluster."""
     others_alive: int
-    """Members that this daemon sees, without itself."""
+    """The number of other members that this daemon considers alive."""
     answered: tuple[UnformedPeer, ...]
-    """Sorted by name. Empty once the daemon belongs to a cluster."""
+    """The unformed daemons that have responded, sorted by name. Empty once this daemon is in a cluster."""
     checked_at: float = 0.0
-    """When a check of the cluster last asked this daemon for its problems and keys."""
+    """When a cluster-wide `check` last queried this daemon's problems and keys, or 0 if none has."""

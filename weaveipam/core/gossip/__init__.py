@@ -1,5 +1,5 @@
 """
 Gossip: SWIM-style membership and failure detection, dissemination, anti-entropy and encryption.
 
-Its results only choose whom to contact, never who owns an address.
+Membership only determines which daemon to contact. It never determines who owns an address.
 """

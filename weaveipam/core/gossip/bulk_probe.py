@@ -1,11 +1,12 @@
 """
-Probes all members that a removal names at once, to find out quickly which of them are dead.
+Probes all the members that a removal lists in parallel, to determine quickly which of them are dead.
 
-The usual rounds probe one member each, and become longer if the helpers are dead too. After most of a cluster
-is lost, the survivors would need minutes.
+Normal probing checks one member per round, and rounds get longer if the helpers (the members that relay
+indirect probes) are dead too. After the loss of most of a cluster, the survivors would need minutes.
 
-This counts pings, not seconds. So a stall of this daemon takes no time from a member. And a ping counts only
-if other members answer meanwhile, as this daemon may be the one that is cut off.
+A bulk probe counts unanswered pings instead of seconds, so a stall of this daemon does not shorten the time
+that a member has to respond. A ping counts only if other members respond in the same round, because otherwise
+this daemon may be the one that is isolated.
 """
 
 from __future__ import annotations
@@ -17,30 +18,30 @@ from dataclasses import dataclass
 from ring.ring import Peer
 
 PINGS = 15
-"""A member is dead after so many pings without an answer. Usual detection needs fewer rounds."""
+"""The number of unanswered pings after which a member is dead. Normal detection takes fewer rounds."""
 
 PINGS_MAX = 2 * PINGS
-"""A probe ends without a result after so many pings, if too few of them have counted."""
+"""The number of pings after which a probe gives up without a result, because too few of them counted."""
 
 DETOUR_EVERY = 5
-"""One of so many pings is also sent by stream and through helpers, as datagrams may be blocked."""
+"""One in this many pings is also sent over TCP and through helpers, because UDP may be blocked."""
 
 
 @dataclass(slots=True)
 class _Pings:
-    """The pings to one member."""
+    """How many pings a member has been sent, and how many of them count as unanswered."""
 
     sent: int = 0
     counted: int = 0
 
 
 class BulkProbe:
-    """The members that get a ping in each round, until they answer or count as dead."""
+    """Tracks the members that are pinged in every round until they respond or are declared dead."""
 
     def __init__(self) -> None:
         self._pings: dict[Peer, _Pings] = {}
         self._answered: dict[Peer, bool] = {}
-        """For each helper of this round, whether a packet of it has come."""
+        """For each helper of the current round, whether a packet from it has arrived."""
         self._round_at = -math.inf
 
     def __contains__(self, peer: Peer) -> bool:
@@ -48,29 +49,33 @@ class BulkProbe:
 
     @property
     def wake_at(self) -> float:
-        """When the next round is due, in seconds on the monotonic clock. Infinity without members."""
+        """When the next round is due, in seconds on the monotonic clock, or infinity if nobody is probed."""
         return self._round_at if self._pings else math.inf
 
     def begin(self, peers: Iterable[Peer], now: float) -> None:
-        """Add members. Those that are being probed keep their count."""
+        """Starts probing members. Those that are already being probed keep their ping counts."""
         if not self._pings:
             self._round_at = max(self._round_at, now)
         for peer in peers:
             self._pings.setdefault(peer, _Pings())
 
     def end(self, peer: Peer) -> None:
-        """Stop probing a member, if it is being probed."""
+        """Stops probing a member, if it is being probed."""
         self._pings.pop(peer, None)
 
     def heard(self, sender: Peer) -> None:
-        """Note a packet of any member."""
+        """Records that a packet has arrived from a member, which may be a target or a helper."""
         if self._pings:
             self.end(sender)
             if sender in self._answered:
                 self._answered[sender] = True
 
     def finish_round(self, now: float) -> list[Peer]:
-        """If the round is over, remove and return the dead members. Call it once before `next_round`."""
+        """
+        Ends the round if it is over, and removes and returns the members that are now dead.
+
+        Call it once before each `next_round`.
+        """
         if now < self.wake_at:
             return []
         is_connected = 2 * sum(self._answered.values()) >= len(self._answered)
@@ -86,17 +91,18 @@ class BulkProbe:
 
     def next_round(self, helpers: Iterable[Peer], until: float) -> list[tuple[Peer, bool]]:
         """
-        Begin a round. Returns each member, and whether to try other paths too.
+        Starts a round. Returns each member to ping, and whether to also use TCP and the helpers for it.
 
         Args:
-            helpers: Other members that the caller pings. The round counts if at least half of them answer.
+            helpers: Other members that the caller pings. The round counts if at least half of them respond.
             until: The end of the round, in seconds on the monotonic clock.
         """
         self._round_at = until
         self._answered = dict.fromkeys(helpers, False)
         for pings in self._pings.values():
             pings.sent += 1
-        # Most live members answer the first ping. The others take turns, which spreads the connections.
+        # Most live members respond to the first ping, so it needs no detour. Later detours are staggered by
+        # name, which spreads the TCP connections over the rounds.
         return [
             (peer, pings.sent > 1 and (pings.sent + sum(peer.name.encode())) % DETOUR_EVERY == 0)
             for peer, pings in self._pings.items()

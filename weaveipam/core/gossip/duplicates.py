@@ -1,27 +1,31 @@
 """
-Duplicate identities: two processes with one name, or with copies of one disk.
+Detects duplicates: two processes that use the same name, or that run from copies of the same disk.
 
-Every process draws a random number when it starts. Packets may be late, and a daemon may move to another
-endpoint. So only an answer to a new query proves that two processes run at the same time.
+Each process generates a random ID when it starts. Seeing a name at two endpoints proves nothing, because
+packets can be delayed and a daemon can move. Only a reply to a fresh query proves that two processes are
+running at the same time.
 
-A daemon that starts asks members for what it lacks (`Sync`). If a member sees the same name at another
-endpoint it does not answer. It sends a `DuplicateNotice`, and a `PresenceQuery` to the other endpoint. If
-that endpoint answers, the member tells the daemon so, with proof. It tells the other process too, if that
-one serves clients. If nothing answers, the member soon considers the old endpoint dead, and admits the
-daemon. Until then the daemon does not serve, not even alone: another process may allocate the same
-addresses.
+A starting daemon sends `Sync` to other members to catch up. A member that knows the same name at another
+endpoint does not reply. Instead, it sends a `DuplicateNotice` to the new daemon, and a `PresenceQuery` to the
+other endpoint. If that endpoint replies, the member sends the proof to the new daemon, and also to the other
+process if that process serves clients. If there is no reply, the member soon considers the old endpoint dead,
+and lets the new daemon in. Until then the new daemon does not serve clients, not even in isolation, because
+another process might allocate the same addresses.
 
-Two processes with the same identity act on a proof as follows:
+Two processes with the same identity react to a proof as follows:
 
-- A process that does not serve yet takes a new identity. The other one owns what its disk says.
-- A process that serves goes on if the other one does not serve.
-- If both serve, as in two parts of a partition, both take a new identity. Each has allocated addresses that
-  are free to the other. This rule does not depend on which of them is told first.
-- If they see only each other, and neither serves, both wait: no member knows which of them was there first.
+- A process that is not serving yet takes a new identity. The other process keeps the addresses on its disk.
+- A process that is serving continues if the other one is not serving.
+- If both are serving, as on the two sides of a network partition, both take a new identity, because each has
+  allocated addresses that the other considers free. It does not matter which of them is notified first.
+- If neither is serving and they can reach only each other, both wait, because no member knows which is the
+  original.
 
-With different identities the running process keeps the name. The other one reports the problem and waits.
+If the two processes have the same name but different identities, the one that was already running keeps the
+name. The other one reports the problem and waits.
 
-If a host gets another address its daemon goes on serving. Members then find it at the new one.
+A daemon whose host merely gets a new IP address continues to serve, and the members find it at the new
+address.
 """
 
 from __future__ import annotations
@@ -37,17 +41,17 @@ from weaveipam.core.protocol.messages.identity import DuplicateNotice, PresenceQ
 from weaveipam.core.protocol.values import Endpoint
 
 QUERIES_MAX = 64
-"""Queries whose answer is awaited. If there are more, the oldest is dropped."""
+"""The most queries that await a reply. Beyond that, the oldest query is dropped."""
 HOLD_S = 12.0
-"""Seconds for which a daemon does not serve after a member reported a duplicate."""
+"""Seconds for which a daemon does not serve clients after a member has reported a duplicate."""
 CALL_INTERVAL_S = 1.0
-"""Seconds between two queries to an endpoint that has this daemon's identity."""
+"""The minimum seconds between two queries to an endpoint that appears to have this daemon's identity."""
 REPORT_INTERVAL_S = 60.0
-"""Seconds between two reports of one kind, so that packets do not fill the log."""
+"""The minimum seconds between two reports of a duplicate, so that packets cannot flood the log."""
 
 
 ANY_QUERY = 0
-"""The number of a `PresenceQuery` if any answer will do."""
+"""The ID of a `PresenceQuery` for which any reply will do."""
 
 
 class DuplicateIdentity:
@@ -55,47 +59,52 @@ class DuplicateIdentity:
     Detects duplicates of this process, and helps other members to detect theirs.
 
     Args:
-        members: The table of members.
-        rng: Draws the numbers of the process and of queries.
+        members: The membership table.
+        rng: Generates the IDs of this process and of its queries.
     """
 
     def __init__(self, members: Members, rng: Random) -> None:
         self._members = members
         self._rng = rng
         self.process = rng.getrandbits(64)
-        """The number of this process."""
+        """The random ID of this process."""
         self.serving = True
-        """Whether this process answers clients, or other members must assume that it does."""
+        """Whether this process serves clients, or other members must assume that it does."""
         self.why = ""
-        """Why it does not serve: the last report of a duplicate, with what to do."""
+        """Why this process is not serving: a description of the last duplicate, with advice."""
         self._refused: dict[Peer, float] = {}
-        """Until when the report of each member counts."""
+        """For each member that has reported a duplicate, the time at which its report expires."""
         self.unsure = False
         """
-        Whether the duplicate may have this identity or a newer one.
+        Whether a reported duplicate has this daemon's identity or a newer one.
 
-        False again once a member admits this daemon.
+        It is reset when a member lets this daemon in.
         """
         self._queries: dict[int, tuple[Header, int, bool]] = {}
-        """By query: the process to tell about an answer, its number, and whether it serves."""
+        """
+        The queries that await a reply, by ID.
+
+        Each value describes the process to notify of the reply: its header, its ID, and whether it is
+        serving.
+        """
         self._own_call = -1
         self._called_at = -math.inf
         self._reported_at = -math.inf
 
-    # As a member that sees one name at two endpoints
+    # The role of a member that sees one name at two endpoints
 
     def holder(self, header: Header) -> Member | None:
-        """The member with the sender's name at another endpoint; None if there is none."""
+        """Returns the live or suspect member that has the sender's name at another endpoint, or None."""
         return self.holder_of(header.sender.name, header.endpoint)
 
     def holder_of(self, name: str, endpoint: Endpoint) -> Member | None:
-        """As `holder`, for a name and an endpoint."""
+        """Returns the live or suspect member that has `name` at another endpoint, or None."""
         member = self._members.get(name)
         there = member is not None and member.present and member.endpoint != endpoint
         return member if there else None
 
     def refuse(self, header: Header, holder: Member, process: int, *, serves: bool) -> list[SendMessage]:
-        """The answer to a process that wants to join while another one has its name."""
+        """Rejects a process whose name `holder` is using, and checks whether `holder` is still running."""
         call = self._rng.getrandbits(63)
         self._queries[call] = (header, process, serves)
         if len(self._queries) > QUERIES_MAX:
@@ -103,10 +112,10 @@ class DuplicateIdentity:
         notice = DuplicateNotice(process, holder.peer, holder.endpoint)
         return [SendMessage(header.endpoint, notice), SendMessage(holder.endpoint, PresenceQuery(call))]
 
-    # As a process that may be a duplicate
+    # The role of a process that may be a duplicate
 
     def query_endpoint(self, endpoint: Endpoint, now: float) -> list[SendMessage]:
-        """Ask whether another process with this identity runs at the endpoint."""
+        """Asks whether another process with this identity is running at `endpoint`. This is rate-limited."""
         if now < self._called_at + CALL_INTERVAL_S:
             return []
         self._called_at = now
@@ -116,21 +125,21 @@ class DuplicateIdentity:
     @property
     def refused_until(self) -> float:
         """
-        Until when this daemon must not serve, on the monotonic clock.
+        The time until which this daemon must not serve clients, in seconds on the monotonic clock.
 
-        Infinity: until a member admits it.
+        It is infinity if the daemon must wait until a member lets it in.
         """
         return math.inf if self.unsure else max(self._refused.values(), default=-math.inf)
 
     def note_admission(self, header: Header) -> None:
-        """Note that a member has answered this daemon's `Sync` or mark, and so knows no duplicate."""
+        """Records that a member has replied to a `Sync` or `WitnessRequest`, and so knows no duplicate."""
         self._refused.pop(header.sender, None)
         self.unsure = False
 
     def receive(
         self, header: Header, message: PresenceQuery | PresenceReply | DuplicateNotice, now: float
     ) -> list[Step]:
-        """Handle a message of this protocol. Its sender may have this daemon's identity."""
+        """Handles a duplicate detection message. Its sender may have this daemon's own identity."""
         match message:
             case PresenceQuery():
                 return [
@@ -149,7 +158,7 @@ class DuplicateIdentity:
             return self._prove(header.endpoint, now, serves=here.serves)
         case = self._queries.pop(here.query, None)
         if case is None or header.sender.name != case[0].sender.name:
-            return []  # another daemon uses the endpoint by now
+            return []  # the query is unknown, or another daemon now uses the endpoint
         asker, process, serves = case
         there = DuplicateNotice(process, header.sender, header.endpoint, proved=True, serves=here.serves)
         steps: list[Step] = [SendMessage(asker.endpoint, there)]
@@ -180,7 +189,7 @@ class DuplicateIdentity:
         return self._report("name-in-use", notice.endpoint, self.why, now) if notice.proved else []
 
     def _wait(self, endpoint: Endpoint, now: float) -> list[Step]:
-        """Handle a duplicate if neither process serves: both wait, unless a member knows which came first."""
+        """Makes this process wait, because neither duplicate is serving or known to be the original."""
         self._refused[self._members.me.peer] = now + HOLD_S
         self.why = (
             f"the daemon at {endpoint} runs with a copy of this disk, so neither of them serves clients. "
@@ -189,7 +198,7 @@ class DuplicateIdentity:
         return self._report("clone", endpoint, self.why, now)
 
     def _prove(self, endpoint: Endpoint, now: float, *, serves: bool) -> list[Step]:
-        """Handle the proof that another process with this identity runs at an endpoint."""
+        """Handles the proof that another process with this identity is running at `endpoint`."""
         if not self.serving:
             return [TakeNewIdentity(f"the daemon at {endpoint} runs with a copy of this disk")]
         if serves:

@@ -1,8 +1,11 @@
 """
-Membership and the spreading of news: the interface of this package.
+The interface of the gossip package, which tracks membership and disseminates updates.
 
-`Gossip` combines the table of members, failure detection, rumours and pushes. Wherever a method takes `now`,
-that is seconds on the monotonic clock, and never less than in an earlier call.
+`Gossip` combines the membership table, the failure detector, and two kinds of dissemination: *rumours* carry
+the state of members, and *pushes* carry changes of address ownership. Both are piggybacked on other packets,
+and are also sent in *bursts* of dedicated packets to a few random members.
+
+The argument `now` is always in seconds on the monotonic clock, and must never decrease between calls.
 """
 
 from __future__ import annotations
@@ -40,45 +43,50 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 __all__ = ["Digest", "Effect", "Gossip", "GossipSettings", "Reconcile"]
 
 NAME_REPORT_INTERVAL_S = 60.0
-"""Seconds between two reports that another daemon uses this daemon's name."""
+"""The minimum seconds between two reports that another daemon is using this daemon's name."""
 
 MEMBERS_MAX = 20_000
-"""Names that are known at most, `GONE_MAX` of them dead or left. Rumours about more names are ignored."""
+"""
+The most names in the membership table. Rumours about additional names are ignored.
+
+Up to `GONE_MAX` of the names belong to members that are dead or have left.
+"""
 
 RUMOURS_PER_PACKET = 16
-"""About as many as a datagram has room for. If more are waiting, a burst goes to more members."""
+"""Roughly how many rumours fit into a datagram. If more are queued, a burst goes to more members."""
 
 WIDE_BURST = 4
 """A burst of rumours goes to at most this many times `fan_out` members."""
 
 TELLINGS_MAX = 2048
 """
-Waiting rumours, times the packets that each travels on: some 80 kB.
+The limit for the number of queued rumours times the transmissions of each, which is about 80 kB.
 
-If that would be more, as after a partition, each travels on fewer packets. Most of the later packets would
-go to members that know the rumour, and anti-entropy delivers the rest at a lower cost.
+If the limit would be exceeded, as after a partition, each rumour is transmitted fewer times. Most of the
+later transmissions would reach members that already know the rumour, and anti-entropy delivers the rest more
+cheaply.
 """
 
 TIMES_MIN = 3
 """
-Packets that each rumour travels on if many are waiting. One member of some twenty then misses it.
+The minimum transmissions of each rumour when many are queued. About one member in 20 then misses it.
 
-Source: an epidemic leaves out the share s of members that solves s = exp(-times * (1 - s)).
+An epidemic protocol misses the fraction s of the members that solves s = exp(-times * (1 - s)).
 """
 
 EXCHANGE_ROUND_TRIPS = 3
-"""Round trips of one exchange of anti-entropy. A daemon that is late begins no other one meanwhile."""
+"""The round trips in one anti-entropy exchange. An overloaded daemon starts no other in that time."""
 
 STALL_REPORT_INTERVAL_S = 60.0
-"""Seconds between two reports that this daemon was stalled. Each names the longest stall."""
+"""The minimum seconds between two reports that this daemon has stalled. Each reports the longest stall."""
 
 LEAVE_NOTICES = 8
-"""Members that are told at once when this daemon leaves or moves. They tell the others."""
+"""How many members are notified directly when this daemon leaves or moves. They inform the others."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reconcile:
-    """Start anti-entropy with this peer: the fingerprints differ."""
+    """A step that starts anti-entropy with a peer, because the fingerprints differ."""
 
     peer: Peer
     endpoint: Endpoint
@@ -90,19 +98,19 @@ Effect: TypeAlias = SendMessage | Report | Reconcile | TakeNewIdentity
 
 class Gossip:
     """
-    Membership and dissemination of one daemon.
+    One daemon's part in the gossip protocol.
 
     Args:
         me: The identity of this daemon.
-        endpoint: Where peers reach it.
-        settings: Intervals and limits.
+        endpoint: Where peers reach this daemon.
+        settings: The intervals and limits.
         rng: The only source of random numbers.
-        now: Seconds on the monotonic clock.
-        size: Returns the bytes that a message adds to a packet.
+        now: The current time.
+        size: Returns how many bytes a message adds to a packet.
     """
 
     _PUSH: ClassVar[type[Push]] = Push
-    """Benchmarks replace this to measure another way of spreading."""
+    """The class that spreads ownership changes. Benchmarks replace it to measure alternatives."""
 
     def __init__(
         self,
@@ -128,19 +136,19 @@ class Gossip:
         self._rumoured_at = now - settings.rumour_interval_s
         """When the last burst of rumours was sent."""
         self._awake = False
-        """Whether `wake` was called before, so that a late call is a stall."""
+        """Whether `wake` has been called before. A late first call does not count as a stall."""
         self._stall_s = 0.0
-        """The longest stall that was not reported yet."""
+        """The longest stall that has not been reported yet."""
         self._stall_reported_at = now - STALL_REPORT_INTERVAL_S
         self._reconciled_at = now - settings.reconcile_interval_s
         self._name_reported_at = now - NAME_REPORT_INTERVAL_S
         self._corrected_at: dict[str, float] = {}
-        """When a member was last sent the rumour about itself, by name."""
+        """When each member was last sent the rumour about itself, by name."""
         self._rumours.add(self.members.me.rumour())
         self.bind(b"")
 
     def bind(self, key: bytes) -> None:
-        """Use this key, of at most 64 bytes, for the digests that members compare."""
+        """Sets the key, of at most 64 bytes, for the membership digests that members compare."""
 
         def digests(peer: Peer, endpoint: Endpoint, refutation: int) -> tuple[int, int]:
             place, digest = codec.member_digest(peer, endpoint, refutation, key)
@@ -150,18 +158,18 @@ class Gossip:
 
     @property
     def wake_at(self) -> float:
-        """When `wake` is due, in seconds on the monotonic clock. In the past: at once."""
+        """When `wake` is next due, in seconds on the monotonic clock. The time may be in the past."""
         if self._left:
             return self._push.wake_at
         return min(self._probe.wake_at, self._push.wake_at, self._rumours_at)
 
     @property
     def health(self) -> int:
-        """This daemon's own health: 0 is good, `health_max` the worst (Lifeguard, section IV-A)."""
+        """This daemon's health score, from 0 (good) to `health_max` (Lifeguard, section IV-A)."""
         return self._probe.health
 
     def wake(self, digest: Digest, now: float) -> list[Effect]:
-        """Do all that is due. Calling it too early does no harm."""
+        """Runs the timers that are due. Calling it early is harmless."""
         effects: list[Effect] = []
         if not self._left:
             effects += self._stalled(self._probe.detect_stall(now), now)
@@ -178,11 +186,12 @@ class Gossip:
 
     def receive_header(self, header: Header, now: float) -> list[Effect]:
         """
-        Handle the header of any packet of the same cluster, before its messages: the sender is alive.
+        Handles the header of a packet from this cluster. Call it before handling the packet's messages.
 
-        An unknown sender, or a newer identity, is added to the members. If the table says something else
-        about the sender, this daemon tells it so and pings it, and the sender refutes. The packet alone
-        proves nothing, as it may be late.
+        An unknown sender or a newer identity is added to the membership table. If the table disagrees with
+        the header, for example because it lists the sender as dead, this daemon sends its entry to the sender
+        and pings it, so that the sender can refute the entry. The packet alone is no proof, because it may
+        have been delayed.
         """
         me, sender = self.members.me, header.sender
         if sender == me.peer and header.endpoint == me.endpoint:
@@ -198,7 +207,7 @@ class Gossip:
             and known.peer != sender
             and not self.member_digest.holds(known, sender.name)
         ):
-            self._drop(known)  # it may name an identity that never existed
+            self._drop(known)  # the entry is corrupt, and may name an identity that never existed
             known = None
         later = known is not None and known.peer.incarnation < sender.incarnation
         if known is None or (later and self.duplicates.holder(header) is None):
@@ -215,13 +224,14 @@ class Gossip:
         now: float,
     ) -> list[Effect]:
         """
-        Handle a message about membership.
+        Handles a membership message.
 
         Args:
-            header: Of its packet. The answer goes to its endpoint.
-            message: The message.
-            digest: What this daemon knows, to compare and to send.
-            now: Seconds on the monotonic clock.
+            header: The header of the message's packet. Replies go to its endpoint.
+            message: The message to handle.
+            digest: The summary of this daemon's state, which is compared with the sender's and included in
+                replies.
+            now: The current time.
         """
         match message:
             case Ping():
@@ -244,15 +254,15 @@ class Gossip:
                 assert_never(message)
 
     def probe_at_once(self, peers: Iterable[Peer], now: float) -> None:
-        """Ping these members in each round, until they answer or count as dead. `wake` may be due at once."""
+        """Pings these members in every round until they respond or are dead. `wake` may become due."""
         self._probe.probe_at_once(peers, now)
 
     def push(self, message: Ownership) -> list[Report]:
         """
-        Spread statements of ownership at once. `wake_at` may be in the past afterwards.
+        Spreads an ownership change immediately. Afterwards, `wake_at` may be in the past.
 
-        Call it for statements that this daemon made or just learned. Returns a report if older pushes were
-        dropped.
+        Call it for statements that this daemon has made or has just learned. Returns a report if older pushes
+        were dropped to make room.
         """
         self._push.lossy = self._probe.lossy
         dropped = self._push.add(message)
@@ -260,12 +270,10 @@ class Gossip:
 
     def piggyback(self, budget_bytes: int) -> tuple[Message, ...]:
         """
-        Messages that travel on a packet with this much room. Call it once for each packet that is sent.
+        Returns rumours and pushes to piggyback on a packet. Call it once for each outgoing packet.
 
-        While ownership is being pushed, rumours take at most half of the room, so that many changes of
-        members cannot delay it.
-
-        Invariant: the encoded sizes add up to at most `budget_bytes`.
+        Their encoded sizes add up to at most `budget_bytes`. While ownership changes are being pushed,
+        rumours get at most half of that space, so that membership churn cannot delay the pushes.
         """
         offered = self._push.offered()
         if not offered:
@@ -280,9 +288,9 @@ class Gossip:
 
     def audit(self) -> bool:
         """
-        Check some members against corruption in memory. Returns whether any was damaged.
+        Checks some entries of the membership table for memory corruption, and returns whether it found any.
 
-        Damaged entries are dropped, and learned again from other members.
+        Corrupt entries are dropped, and are learned again from other members.
         """
         wrong = self.member_digest.audit()
         for name in wrong:
@@ -293,16 +301,17 @@ class Gossip:
         return bool(wrong)
 
     def _drop(self, member: Member) -> None:
-        """Remove a member whose entry was damaged in memory."""
+        """Removes a member whose entry was corrupted in memory."""
         self.member_digest.drop(member)
         self.members.drop(member.peer.name)
         self.profiles.members_changed()
 
     def move(self, endpoint: Endpoint) -> list[Report | SendMessage]:
         """
-        Use another endpoint from now on, and tell some members.
+        Changes this daemon's endpoint, and notifies some members.
 
-        A daemon that does not serve yet refutes only rumours that it is dead, as it may be a duplicate.
+        A daemon that is not serving yet may be a duplicate, so it does not override its old endpoint, and
+        only refutes rumours that it is dead.
         """
         before = self.members.me
         if endpoint == before.endpoint:
@@ -313,16 +322,16 @@ class Gossip:
 
     def leave(self, now: float) -> list[Effect]:
         """
-        Tell some members that this daemon has left.
+        Notifies some members that this daemon has left the cluster.
 
-        After that it sends only acks, and pushes under way.
+        Afterwards, the daemon only sends acks and finishes the pushes that are in progress.
         """
         before = self.members.me
         self.members.leave(now)
         return [*self._spread_own_change(before)]
 
     def _spread_own_change(self, before: Member) -> list[SendMessage]:
-        """Spread the new entry of this daemon, and send it to some members at once."""
+        """Queues a rumour with this daemon's new entry, and also sends it directly to some members."""
         alive, rumour = self.members.alive(), self.members.me.rumour()
         self.member_digest.note(MemberChange(before, self.members.me))
         self._rumours.add(rumour)
@@ -333,20 +342,22 @@ class Gossip:
         self, header: Header, rumour: Rumour, now: float, *, bulk: bool = False
     ) -> list[SendMessage | Report | TakeNewIdentity]:
         """
-        Handle a rumour: apply it if it is news, and refute it if it is a wrong one about this daemon.
+        Applies a rumour if it is new, or refutes it if it is a false rumour about this daemon.
 
         Args:
-            header: Of its packet.
-            rumour: The rumour.
-            now: Seconds on the monotonic clock.
-            bulk: Whether it is one of many at once. New names are then not spread. Otherwise a new daemon
-                that learns of a thousand members would tell all of them about each other.
+            header: The header of the rumour's packet.
+            rumour: The rumour to handle.
+            now: The current time.
+            bulk: Whether the rumour is part of a large batch, in which case new names are not spread.
+                Otherwise a new daemon that learns of a thousand members would tell all of them about each
+                other.
         """
         if rumour.peer.name == self.members.me.peer.name:
             return self._receive_rumour_of_self(header, rumour, now)
         holder = self.duplicates.holder_of(rumour.peer.name, rumour.endpoint)
         if holder is not None:
-            # The rumour may come from a duplicate, so it needs a refutation of the member that is present.
+            # The rumour may come from a duplicate. Accept the new endpoint only if another member reports it
+            # for the same identity, with a higher refutation count.
             refuted = rumour.peer == holder.peer and rumour.refutation > holder.refutation
             if rumour.peer.name == header.sender.name or not refuted:
                 return []
@@ -359,7 +370,7 @@ class Gossip:
     def _receive_rumour_of_self(
         self, header: Header, rumour: Rumour, now: float
     ) -> list[SendMessage | Report | TakeNewIdentity]:
-        """The answer to a rumour about this daemon's name."""
+        """Handles a rumour about this daemon's name, which may concern another identity."""
         me = self.members.me
         if rumour.peer.incarnation > me.peer.incarnation:
             if rumour.endpoint == me.endpoint:
@@ -380,7 +391,7 @@ class Gossip:
             else:
                 called += self._name_in_use(rumour.peer, rumour.endpoint, now)
         if rumour.peer.incarnation < me.peer.incarnation:
-            # An earlier identity of this daemon: the new one supersedes it.
+            # The rumour is about an earlier identity of this daemon, which the current one supersedes.
             self._rumours.add(me.rumour())
             return [SendMessage(header.endpoint, me.rumour()), *called]
         effects: list[SendMessage | Report | TakeNewIdentity] = [*called, *self._apply(rumour, now)]
@@ -390,9 +401,9 @@ class Gossip:
     @property
     def _rumour_times(self) -> int:
         """
-        Packets that carry one rumour; fewer if many are waiting.
+        How many times each rumour is transmitted. The number is lower if many rumours are queued.
 
-        Dead members count too, as many of them may be coming back.
+        Dead members count towards the cluster size, because many of them may be about to return.
         """
         most = self._settings.retransmissions(1 + self.members.alive_count + self.members.gone_count)
         return min(most, max(TIMES_MIN, TELLINGS_MAX // max(1, len(self._rumours))))
@@ -403,10 +414,11 @@ class Gossip:
 
     def _weakened(self, rumour: Rumour) -> Rumour:
         """
-        The rumour. A death becomes a suspicion if this daemon does not even suspect the member.
+        Returns the rumour, with a death downgraded to a suspicion if the member is alive in this table.
 
-        Every death follows a suspicion that all members were to hear. A member from the other side of a
-        partition considers all members on this side dead, and they need time to refute that.
+        A real death is preceded by a suspicion, which all members should have heard. But a member from the
+        other side of a partition considers everyone on this side dead, and those members need time to refute
+        that.
         """
         if rumour.state is not MemberState.DEAD:
             return rumour
@@ -415,7 +427,7 @@ class Gossip:
         return replace(rumour, state=MemberState.SUSPECT) if undoubted else rumour
 
     def _apply(self, rumour: Rumour, now: float, *, bulk: bool = False) -> list[SendMessage | Report]:
-        """Put a rumour into the table, and spread and report it if it is news."""
+        """Applies a rumour to the membership table. If the rumour is new, spreads it and logs the change."""
         if self.members.known_count >= MEMBERS_MAX and self.members.get(rumour.peer.name) is None:
             return [Report.warning("members-full", peer=str(rumour.peer))]
         change = self.members.hear(rumour, now)
@@ -427,7 +439,7 @@ class Gossip:
         self.profiles.members_changed()
         me = self.members.me.peer
         if not sound and change.after.peer.name != me.name:
-            self._drop(change.after)  # it was damaged in memory, and must not be spread
+            self._drop(change.after)  # the entry was corrupted in memory, and must not be spread
             return []
         if change.after.peer == me:
             self._rumours.add(change.after.rumour())
@@ -442,7 +454,7 @@ class Gossip:
         return [*_reports(change, me, rumour.accuser)]
 
     def _confirm(self, rumour: Rumour, now: float) -> None:
-        """Count another accuser of a suspect, and spread that if it is one of the first."""
+        """Counts another accuser of a suspect, and spreads the accusation if it is one of the first few."""
         known = self.members.get(rumour.peer.name)
         suspicion = (rumour.peer, rumour.state, rumour.refutation)
         if known is None or (known.peer, known.state, known.refutation) != suspicion:
@@ -452,13 +464,13 @@ class Gossip:
 
     @property
     def _rumours_at(self) -> float:
-        """When the next burst of rumours is due. Infinity if there are no rumours or no members."""
+        """When the next burst of rumours is due, or infinity if there are no rumours or no other members."""
         if not self._rumours or not self.members.alive_count:
             return math.inf
         return self._rumoured_at + self._settings.rumour_interval_s + self.lateness.pause_s
 
     def _burst(self, now: float) -> list[SendMessage]:
-        """The first rumour, to some members, if a burst is due. Others travel on the same packets."""
+        """Sends the first queued rumour to some members if a burst is due. More rumours are piggybacked."""
         if now < self._rumours_at:
             return []
         self._rumoured_at = now
@@ -468,7 +480,7 @@ class Gossip:
         return [] if rumour is None else [SendMessage(member.endpoint, rumour) for member in chosen]
 
     def _stalled(self, stall_s: float, now: float) -> list[Report]:
-        """A report that this daemon was stalled or its clock jumped, limited to one in an interval."""
+        """Returns a rate-limited report if this daemon has stalled or its clock has jumped."""
         if self._awake and stall_s > self._settings.probe_interval_s:
             self._stall_s = max(self._stall_s, stall_s)
         self._awake = True
@@ -482,7 +494,7 @@ class Gossip:
         return [report]
 
     def _correct(self, header: Header, rumour: Rumour, now: float) -> list[Effect]:
-        """Send a member the rumour about itself, so that it refutes. At most once in each probe time-out."""
+        """Sends a member the rumour about itself so that it can refute it, at most once per probe timeout."""
         name = rumour.peer.name
         if now < self._corrected_at.get(name, -math.inf) + self._settings.probe_timeout_s:
             return []
@@ -493,9 +505,10 @@ class Gossip:
 
     def _compare(self, header: Header, fingerprint: int, digest: Digest, now: float) -> list[Effect]:
         """
-        Start anti-entropy with the sender, if fingerprints differ and the last exchange was long ago.
+        Starts anti-entropy with the sender if the fingerprints differ, unless an exchange started recently.
 
-        Only the member that was pinged begins: its first digests travel on the ack.
+        Only the member that was pinged starts an exchange, so that its first digests share a packet with the
+        ack.
         """
         pause_s = self._settings.reconcile_interval_s + EXCHANGE_ROUND_TRIPS * self.lateness.round_trip_s
         if fingerprint == digest.fingerprint or now < self._reconciled_at + pause_s:
@@ -504,7 +517,7 @@ class Gossip:
         return [Reconcile(header.sender, header.endpoint)]
 
     def _name_in_use(self, other: Peer, endpoint: Endpoint, now: float) -> list[SendMessage | Report]:
-        """Report that another daemon has this daemon's name, and tell it, at most once in an interval."""
+        """Logs that another daemon is using this daemon's name, and notifies it. This is rate-limited."""
         if now < self._name_reported_at + NAME_REPORT_INTERVAL_S:
             return []
         self._name_reported_at = now
@@ -521,7 +534,7 @@ class Gossip:
 
 
 def _reports(change: MemberChange, me: Peer, accuser: str) -> list[Report]:
-    """The log events of a change. Members that were dead when first heard of cause none."""
+    """Returns the log events for a change. A member that is first heard of as dead causes none."""
     before, after = change.before, change.after
     fields: tuple[tuple[str, str | int], ...] = (("peer", str(after.peer)), ("endpoint", str(after.endpoint)))
     if after.peer == me:

@@ -1,10 +1,12 @@
 """
-Measures how late this daemon does its work, so that it sends less and waits longer while it is overloaded.
+Detects overload by measuring how late this daemon's timers fire.
 
-An overloaded daemon reads answers late. With fixed time-outs it would repeat requests and suspect members,
-and all that makes more work for it and for others. The load could then outlast its cause.
+An overloaded daemon reads replies late. With fixed timeouts, it would retransmit requests and suspect healthy
+members, which creates more work for itself and for others, so the overload could outlast its cause. The
+daemon therefore sends less and waits longer while its timers are late.
 
-Source: our own. Lifeguard's health score reacts only after probes have failed, and slows only probes.
+This mechanism is specific to weaveipam. Lifeguard's health score is not enough, because it reacts only after
+probes have failed, and slows down only the probes.
 """
 
 from __future__ import annotations
@@ -12,26 +14,27 @@ from __future__ import annotations
 import math
 
 ON_TIME_S = 0.02
-"""A timer that is at most this late is on time: a commit or a batch of packets takes as long."""
+"""The delay up to which a timer counts as on time. A commit or a batch of packets can take this long."""
 LATE_MAX_S = 1.0
-"""No timer counts as later than this, so that every interval has a limit."""
+"""The cap on each measurement, which keeps all derived intervals bounded."""
 RISE = 0.5
+"""The weight of a measurement that is above the moving average."""
 FALL = 0.15
-"""The weight of a measurement that is above the average, and of one that is below it."""
+"""The weight of a measurement that is below the moving average."""
 
 ROUND_TRIP_TIMES = 8
 """
-An answer takes up to this many times the lateness.
+The factor between the lateness and the longest expected delay of a reply.
 
-A timer waits for half a batch on average. A message waits for a batch and a half at each end.
+A timer waits for half a batch on average, whereas a message waits for one and a half batches at each end.
 """
 PAUSE_TIMES = 4
-"""This many times the lateness is added to the pause between two bursts of news."""
+"""The factor between the lateness and the extra pause between two bursts of gossip."""
 
 
 class Lateness:
     """
-    The average time by which the timers of this daemon are late.
+    A moving average of how late this daemon's timers fire.
 
     Args:
         interval_s: Seconds between two measurements while the daemon is late.
@@ -41,29 +44,30 @@ class Lateness:
         self._interval_s = interval_s
         self._last_s = 0.0
         self.seconds = 0.0
-        """The average. 0: the daemon is on time."""
+        """The average lateness, which is 0 while the daemon is on time."""
         self.wake_at = math.inf
-        """When to call `measure`, if no other timer is due before. Infinity while the daemon is on time."""
+        """When to call `measure` unless another timer fires first. Infinity while the daemon is on time."""
 
     @property
     def round_trip_s(self) -> float:
-        """Seconds to add to the time-out of a request. Other members may be as late as this one."""
+        """Seconds to add to the timeout of a request, assuming that other members are equally late."""
         return ROUND_TRIP_TIMES * self.seconds
 
     @property
     def pause_s(self) -> float:
-        """Seconds to add to the pause between two bursts of news."""
+        """Seconds to add to the pause between two bursts of gossip."""
         return PAUSE_TIMES * self.seconds
 
     def measure(self, due: float, now: float) -> None:
         """
-        Note when a timer ran. Nothing happens if no timer is due yet.
+        Records how late a timer has fired. Does nothing if no timer is due yet.
 
-        Only two late timers in a row count. So one stall, or a jump of the clock, changes nothing.
+        Lateness counts only if two consecutive timers are late, so a single stall or clock jump has no
+        effect.
 
         Args:
-            due: The deadline of another timer, which was in the future when it was set.
-            now: Seconds on the monotonic clock.
+            due: The deadline of another timer, which was in the future when the timer was set.
+            now: The current time, in seconds on the monotonic clock.
         """
         due = min(due, self.wake_at)
         if now < due:

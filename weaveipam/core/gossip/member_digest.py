@@ -1,11 +1,12 @@
 """
-The table of members, as anti-entropy compares it: entries at places, by a hash of the member's name.
+Maintains the digests of the membership table, which `reconcile` compares during anti-entropy.
 
-The table has only members that are alive or suspect. Each daemon drops dead members at another time, so
-comparing those would bring them back. Suspicions are left out, as they end sooner than they could be
+Each member is assigned to a *place* (a hash bucket) by its name. Only members that are alive or suspect are
+included. Daemons drop dead members at different times, so comparing dead members would keep bringing them
+back. The digests also ignore whether a member is suspect, because a suspicion ends sooner than it could be
 compared.
 
-`reconcile` compares such tables.
+The stored digests also reveal entries that were corrupted in memory, so that those are never spread.
 """
 
 from __future__ import annotations
@@ -22,26 +23,28 @@ from weaveipam.core.protocol.messages.membership import Rumour
 from weaveipam.core.protocol.values import Endpoint, MemberState
 
 PLACES = 1024
-"""Places for names. With 5,000 members each has five."""
+"""The number of hash buckets. With 5,000 members, each bucket has about five."""
 
 AUDITED = 64
-"""Places that `audit` checks at a time; a divisor of `PLACES`."""
+"""How many places each call of `audit` checks. It must be a divisor of `PLACES`."""
 
 Digests: TypeAlias = Callable[[Peer, Endpoint, int], tuple[int, int]]
 """
-Of an identity, its endpoint and its refutation: the place of the name, and 64 bits that depend on all three.
+A function that hashes a member's identity, endpoint and refutation count.
+
+It returns the place of the member's name, and a 64-bit digest of all three arguments.
 """
 
 
 class MemberDigest:
-    """The digests of all members, updated with each change."""
+    """The digests of all live members, updated incrementally. It implements `reconcile.SharedTable`."""
 
     def __init__(self, members: Members, digests: Digests) -> None:
         self._members = members
         self._digests = digests
         self._totals = array("Q", bytes(8 * PLACES))
         self._names: list[dict[str, int]] = [{} for _ in range(PLACES)]
-        """Digests by place and name."""
+        """For each place, the digests of its members by name."""
         self._audited = 0
         """The next place that `audit` checks."""
         self.fingerprint = 0
@@ -50,26 +53,22 @@ class MemberDigest:
             self._add(member)
 
     def note(self, change: MemberChange) -> bool:
-        """
-        Update the table after a change.
-
-        Returns: Whether the old entry was still intact in memory.
-        """
+        """Updates the digests after a change, and returns whether the member's old entry was intact."""
         sound = change.before is None or self.drop(change.before)
         self._add(change.after)
         return sound
 
     def holds(self, member: Member | None, name: str) -> bool:
-        """Whether this member is in the table, and intact in memory."""
+        """Returns whether `member` is alive or suspect, and matches the digest that is stored for `name`."""
         return member is not None and member.present and self._is_sound(member, name)
 
     def _is_sound(self, member: Member, name: str) -> bool:
-        """Whether the table has the digest of a present member, and none of an absent one."""
+        """Returns whether the stored digest matches a live member, or is absent for any other member."""
         place, digest = self._digests(*_facts(member))
         return self._names[place].get(name) == (digest if member.present else None)
 
     def drop(self, member: Member) -> bool:
-        """Remove a member. Returns whether it was intact in memory, or absent."""
+        """Removes a member's digest. Returns False if the member was live and did not match that digest."""
         if not member.present:
             return True
         place, digest = self._digests(*_facts(member))
@@ -79,10 +78,10 @@ class MemberDigest:
 
     def audit(self) -> list[str]:
         """
-        Check the next places against corruption in memory. Returns the names of damaged members.
+        Checks the next `AUDITED` places for memory corruption, and returns the names of corrupt members.
 
-        They are removed from the table. After all places had their turn, sums that a flipped bit has changed
-        are right again.
+        The digests of those members are removed. The sums are recomputed too, so a flipped bit in a sum is
+        repaired once all places have been checked.
         """
         wrong = []
         for place in range(self._audited, self._audited + AUDITED):
@@ -98,32 +97,34 @@ class MemberDigest:
 
     @property
     def places(self) -> int:
-        """As in `reconcile.SharedTable`."""
+        """The number of places."""
         return PLACES
 
     def count(self, low: int, high: int) -> int:
-        """As in `reconcile.SharedTable`."""
+        """Returns the number of members in the places `[low, high)`."""
         return sum(map(len, self._names[low:high]))
 
     def total(self, low: int, high: int) -> int:
-        """As in `reconcile.SharedTable`."""
+        """Returns the sum of the digests in the places `[low, high)`, modulo 2^64."""
         return sum(self._totals[low:high]) % (1 << 64)
 
     def cuts(self, low: int, high: int, parts: int) -> Sequence[int]:
-        """As in `reconcile.SharedTable`. Names are spread evenly over the places."""
+        """Returns boundaries that divide `[low, high)` into equal parts, as names are spread evenly."""
         return sorted({low + (high - low) * part // parts for part in range(1, parts)} - {low})
 
     def share(self, low: int, high: int) -> MemberShare:
-        """As in `reconcile.SharedTable`."""
+        """Returns the members in the places `[low, high)`, as a share that asks for a reply."""
         return MemberShare(low, high, True, tuple(member.rumour() for member in self._there(low, high)))
 
     def lacking(self, share: MemberShare) -> MemberShare | None:
         """
-        The rumours that the sender of a share lacks; None if there are none. Call `receive_rumour` first.
+        Returns the rumours that the sender of a share lacks, or None if there are none.
 
-        That is every member about which this daemon knows better. If the sender asks, it is also every member
-        that it did not name. Dead members are sent as suspects: after a partition heals this daemon
-        considers the whole other side dead, and those members need time to refute that.
+        Apply the share's rumours with `Gossip.receive_rumour` first. The result contains each member about
+        which this daemon has newer information and, if `share.asks` is set, each member that the share omits.
+
+        Dead members are sent as suspects. After a partition heals, this daemon considers the whole other side
+        dead, and those members need time to refute that.
         """
         named = {rumour.peer.name: rumour for rumour in share.rumours}
         lacks = [
@@ -141,11 +142,11 @@ class MemberDigest:
         return MemberShare(share.low, share.high, False, rumours) if rumours else None
 
     def _there(self, low: int, high: int) -> Iterator[Member]:
-        """Members in these places, by place and name."""
+        """Yields the members in the places `[low, high)`, sorted by place and name."""
         for names in self._names[low:high]:
             for name in sorted(names):
                 member = self._members.get(name)
-                if member is not None and self.holds(member, name):  # damaged entries must not spread
+                if member is not None and self.holds(member, name):  # corrupt entries must not spread
                     yield member
 
     def _add(self, member: Member) -> None:
@@ -160,20 +161,21 @@ class MemberDigest:
 
 
 def _facts(member: Member) -> tuple[Peer, Endpoint, int]:
-    """The fields of a member that anti-entropy compares."""
+    """Returns the fields of a member that anti-entropy compares."""
     return member.peer, member.endpoint, member.refutation
 
 
 def _doubt(rumour: Rumour) -> Rumour:
+    """Returns the rumour, with a death downgraded to a suspicion."""
     return replace(rumour, state=MemberState.SUSPECT) if rumour.state is MemberState.DEAD else rumour
 
 
 def _denies(member: Member, rumour: Rumour) -> bool:
     """
-    Whether what is known supersedes a rumour, in more than a suspicion.
+    Returns whether this daemon's entry supersedes a rumour by more than just a suspicion.
 
-    A death does not deny the suspicion that `_doubt` makes of it. If both daemons knew of the death, they
-    would otherwise send it to each other forever.
+    A known death does not supersede the suspicion to which `_doubt` downgrades it. Otherwise two daemons that
+    both know of the death would send it to each other forever.
     """
     same = (rumour.peer, rumour.endpoint, rumour.refutation) == _facts(member) and member.present
     return not same and supersedes(_doubt(member.rumour()), rumour)

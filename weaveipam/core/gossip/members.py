@@ -1,28 +1,29 @@
 """
-The table of members, and which of two rumours about a member is newer.
+The membership table, and the rules for which of two rumours about a member is newer.
 
-A rumour says that an identity (a name and its incarnation) is alive, suspect, dead or has left. Rumours
-arrive late, twice and out of order. So the two rumours alone must decide which one supersedes the other
-(SWIM, section 4.2):
+A rumour states that an identity (a name and an incarnation) is alive, suspect or dead, or has left. Rumours
+can be delayed, duplicated and reordered, so their content alone must determine which one wins (SWIM, section
+4.2):
 
-- A higher incarnation supersedes a lower one, whatever the states are. Later rumours about the old identity
-  are ignored, except that it has left.
-- For one identity the higher refutation supersedes. Only the member itself raises it, when it hears a wrong
-  rumour about itself.
-- At one refutation the higher state supersedes: alive < suspect < dead < left. Only the member itself says
-  that it has left.
-- At one refutation and state the greater endpoint supersedes. This happens only if the member moved or was
-  copied. Any rule will do if it is the same everywhere, and a member that moved refutes.
+- A higher incarnation wins, whatever the states are. Later rumours about the old identity are ignored, except
+  for the rumour that it has left.
+- For the same identity, the higher refutation count wins. Only the member itself increments that count, when
+  it hears a false rumour about itself.
+- For the same refutation count, the higher state wins: alive < suspect < dead < left. Only the member itself
+  can announce that it has left.
+- For the same state, the greater endpoint wins. This case arises only if the member has moved or was cloned.
+  The choice is arbitrary but the same everywhere, and a member that has moved refutes the wrong endpoint.
 
-This is a total order, and the table has the maximum for each name. So the order of arrival does not matter.
+These rules define a total order, and the table keeps the maximum for each name, so the order in which rumours
+arrive does not matter.
 
-SWIM has one rule that we do not have: there a death is final. Here a refutation overrides it. Otherwise the
-two sides of a healed partition could not accept each other without new incarnations for all members.
+In SWIM a death is final, but here a refutation overrides it. Otherwise all members would need new
+incarnations before the two sides of a healed partition could accept each other.
 
-Dead members stay in the table for a while, so that late rumours do not bring them back. Two rules make sure
-that a cluster drops them in the end. A daemon that only hears that an unknown member is dead does not
-spread that. And if a rumour says that a dropped member is alive, that member is probed, does not answer,
-and is soon dead again.
+Dead members stay in the table for a while, so that delayed rumours do not revive them. Two rules ensure that
+the cluster eventually forgets them. First, a daemon does not spread the death of a member that it never knew
+to be alive. Second, if a rumour revives a forgotten member, the member is probed, fails to respond, and is
+soon declared dead again.
 """
 
 from __future__ import annotations
@@ -38,62 +39,58 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 
 REFUTATIONS_MAX = 1 << 32
 """
-Rumours with a higher refutation are ignored. With one refutation a second it takes 136 years to get there.
+The highest refutation count that is accepted. At one refutation per second, it lasts for 136 years.
 
-Without a limit one wrong rumour could make the number too large for a packet.
+Without a limit, a single bad rumour could make the count too large to encode.
 """
 
 GONE_MAX = 10_000
 """
-Dead members and those that left, which stay in the table. If there are more, the oldest is dropped.
+The most dead or departed members that the table keeps. Beyond that, the oldest is dropped.
 
 It is half of `MEMBERS_MAX`, so that there is always room for new members.
 """
 
 
 HINTS_MAX = 128
-"""Hints that are stored for one member. A datagram has fewer."""
+"""The most free-space hints that are stored per member. This is more than fit into a datagram."""
 
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An entry in the table of members."""
+    """An entry in the membership table."""
 
     peer: Peer
     endpoint: Endpoint
     state: MemberState
     refutation: int
-    """As in `Rumour`."""
+    """How often the member has refuted a rumour about itself."""
     since: float
     """When the identity or state last changed, in seconds on the monotonic clock."""
     witnessed: bool = True
-    """
-    Whether this daemon has known the member as alive.
-
-    If not, it does not spread that the member is dead.
-    """
+    """Whether this daemon has ever known the member to be alive. If not, it does not spread its death."""
 
     @property
     def present(self) -> bool:
-        """Whether it is alive or suspect."""
+        """Whether the member is alive or suspect."""
         return self.state <= MemberState.SUSPECT
 
     def rumour(self) -> Rumour:
-        """This entry as a rumour."""
+        """Returns this entry as a rumour."""
         return Rumour(self.peer, self.endpoint, self.state, self.refutation)
 
 
 @dataclass(frozen=True, slots=True)
 class MemberChange:
-    """A change of the table."""
+    """A change to one entry of the membership table."""
 
     before: Member | None
-    """None: the name was not known."""
+    """The previous entry, or None if the name was unknown."""
     after: Member
 
 
 def supersedes(rumour: Rumour, known: Rumour | Member) -> bool:
-    """Whether a rumour replaces what is known about the same name."""
+    """Returns whether a rumour is newer than what is known about the same name."""
     return (rumour.peer.incarnation, rumour.refutation, rumour.state, rumour.endpoint) > (
         known.peer.incarnation,
         known.refutation,
@@ -104,9 +101,9 @@ def supersedes(rumour: Rumour, known: Rumour | Member) -> bool:
 
 class Members:
     """
-    The table of members, with one identity for each name.
+    The membership table, which has one identity for each name.
 
-    It is used to choose peers. Who owns an address never depends on it.
+    It is used to choose which peers to contact. The ownership of addresses never depends on it.
     """
 
     def __init__(self, me: Peer, endpoint: Endpoint, now: float) -> None:
@@ -114,28 +111,28 @@ class Members:
         self._others: dict[str, Member] = {}
         self._hints: dict[str, tuple[FreeHint, ...]] = {}
         self._present: list[Member] = []
-        """Other members that are alive or suspect, sorted by name."""
+        """The other members that are alive or suspect, sorted by name."""
         self._gone: OrderedDict[str, None] = OrderedDict()
-        """Names of dead members and of those that left, oldest first."""
+        """The names of the members that are dead or have left, oldest first."""
         self._left: dict[str, Peer] = {}
-        """For each name the last identity that has left. The name may have a newer one by now."""
+        """For each name, the last identity that has left. The name may have a newer identity by now."""
         self.moves = 0
-        """Changes whenever an endpoint may have changed."""
+        """A counter that changes whenever an endpoint may have changed."""
 
     @property
     def me(self) -> Member:
-        """This daemon: alive, or left."""
+        """This daemon's own entry, whose state is either alive or left."""
         return self._me
 
     def get(self, name: str) -> Member | None:
-        """The newest identity of a name, which may be this daemon's. None: the name is not known."""
+        """Returns the entry for a name, which may be this daemon's own, or None if the name is unknown."""
         return self._me if name == self._me.peer.name else self._others.get(name)
 
     def state_of(self, peer: Peer) -> MemberState | None:
         """
-        The state of one identity. None: it is not known.
+        Returns the state of an identity, or None if the identity is unknown.
 
-        If the name has a newer identity, this one has left or is dead.
+        An identity that a newer one has replaced counts as dead, unless it is known to have left.
         """
         member = self.get(peer.name)
         if member is None or member.peer.incarnation < peer.incarnation:
@@ -145,65 +142,66 @@ class Members:
         return MemberState.LEFT if self._left.get(peer.name) == peer else MemberState.DEAD
 
     def alive(self) -> tuple[Member, ...]:
-        """Other members that are alive or suspect, sorted by name."""
+        """Returns the other members that are alive or suspect, sorted by name."""
         return tuple(self._present)
 
     @property
     def alive_count(self) -> int:
-        """The length of `alive`, in constant time."""
+        """The number of members in `alive`, in constant time."""
         return len(self._present)
 
     def sample(self, rng: Random, count: int) -> list[Member]:
-        """Random members of `alive`: this many, or all. The cost depends on `count` only."""
+        """Returns up to `count` random members from `alive`. The cost depends only on `count`."""
         return rng.sample(self._present, min(count, len(self._present)))
 
     def dead(self) -> list[str]:
-        """Names of dead members, oldest first."""
+        """Returns the names of the dead members, oldest first."""
         return [name for name in self._gone if self._others[name].state is MemberState.DEAD]
 
     @property
     def gone_count(self) -> int:
-        """How many members in the table are dead or have left, in constant time."""
+        """The number of members that are dead or have left, in constant time."""
         return len(self._gone)
 
     def all(self) -> tuple[Member, ...]:
-        """Other members in any state, sorted by name."""
+        """Returns the other members in any state, sorted by name."""
         return tuple(self._others[name] for name in sorted(self._others))
 
     def identities(self) -> list[Peer]:
-        """Identities of other members that have not left, sorted by name."""
+        """Returns the identities of the other members that have not left, sorted by name."""
         return [member.peer for member in self.all() if member.state is not MemberState.LEFT]
 
     @property
     def known_count(self) -> int:
-        """How many other members are in the table, in any state."""
+        """The number of other members in the table, in any state."""
         return len(self._others)
 
     def rumours(self) -> tuple[Rumour, ...]:
-        """All entries that may be spread, this daemon's too; sorted by name."""
+        """Returns all entries that may be spread, including this daemon's own, sorted by name."""
         members = [self._me, *(member for member in self._others.values() if member.witnessed)]
         return tuple(member.rumour() for member in sorted(members, key=lambda member: member.peer))
 
     def hints_of(self, peer: Peer) -> tuple[FreeHint, ...]:
-        """The free space that an identity reported last; empty if it reported none."""
+        """Returns the free-space hints that an identity last reported, if any."""
         member = self._others.get(peer.name)
         return self._hints.get(peer.name, ()) if member is not None and member.peer == peer else ()
 
     def note_hints(self, peer: Peer, hints: tuple[FreeHint, ...]) -> None:
-        """Store what a member says it could give. Ignored for unknown identities."""
+        """Stores a member's free-space hints. Hints from unknown identities are ignored."""
         member = self._others.get(peer.name)
         if member is not None and member.peer == peer:
             self._hints[peer.name] = hints[:HINTS_MAX]
 
     def hear(self, rumour: Rumour, now: float) -> MemberChange | None:
         """
-        Apply a rumour if it supersedes what is known. Returns None if it does not.
+        Applies a rumour and returns the change, or returns None if the rumour is not newer than the table.
 
-        If the rumour is wrong and about this daemon, its own refutation is raised above the rumour's, and the
-        change has the answer. Rumours about another identity of this name change nothing.
+        If the rumour is a false one about this daemon, the daemon raises its refutation count above the
+        rumour's, and the returned change contains the refuting entry. Rumours about another identity with
+        this daemon's name change nothing.
 
-        Invariant: the order of the same rumours does not change the table, except for `since` and the own
-        refutation.
+        The resulting table does not depend on the order of the rumours, except for `since` and this daemon's
+        own refutation count.
         """
         if rumour.refutation > REFUTATIONS_MAX:
             return None
@@ -233,9 +231,9 @@ class Members:
 
     def forget(self, before: float) -> list[str]:
         """
-        Drop members that were dead or had left by that time, and the oldest of too many.
+        Drops the members that died or left no later than `before`, and returns their names.
 
-        Returns their names.
+        It also drops the oldest ones if there are more than `GONE_MAX`.
         """
         names = []
         while self._gone:
@@ -250,24 +248,24 @@ class Members:
         return names
 
     def drop(self, name: str) -> None:
-        """Remove another member from the table."""
+        """Removes another member from the table."""
         for table in (self._others, self._gone, self._hints):
             table.pop(name, None)
         self._present = [member for member in self.all() if member.present]
         self.moves += 1
 
     def move(self, endpoint: Endpoint, *, refute: bool) -> None:
-        """Set this daemon's endpoint. `refute`: also raise its refutation, which overrides older rumours."""
+        """Changes this daemon's endpoint. With `refute`, the new entry also overrides older rumours."""
         refutation = self._me.refutation + refute
         self._me = replace(self._me, endpoint=endpoint, refutation=refutation)
         self.moves += 1
 
     def leave(self, now: float) -> None:
-        """Set this daemon's state to left, for good."""
+        """Permanently sets this daemon's state to left."""
         self._me = replace(self._me, state=MemberState.LEFT, since=now)
 
     def _hear_of_me(self, rumour: Rumour) -> MemberChange | None:
-        """Refute a rumour, unless it is about another identity, outdated or true."""
+        """Refutes a rumour about this daemon, unless it concerns another identity, is outdated or is true."""
         before = self._me
         if rumour.peer != before.peer or not supersedes(rumour, before):
             return None

@@ -1,7 +1,7 @@
 """
-Reports refused packets, and tracks which member sends with which key.
+Reports rejected packets, and tracks which encryption key each member sends with.
 
-`seal` encrypts, and `replay` recognises repeated packets.
+The encryption itself is in `seal`, and the replay protection is in `replay`.
 """
 
 from __future__ import annotations
@@ -20,43 +20,44 @@ from weaveipam.errors import PeerError
 
 NOTICE_INTERVAL_S: Final = 1.0
 """
-Seconds between two notices to senders of packets that could not be opened.
+The minimum seconds between two notices to the senders of packets that could not be decrypted.
 
-A notice puts the problem into the log of a daemon with the wrong key. Sources can be forged, so notices must
-be few.
+A notice makes the problem appear in the log of the daemon that has the wrong key. Notices are rate-limited
+because source addresses can be forged.
 """
 LOUD_INTERVAL_S: Final = 60.0
-"""Seconds between two warnings about one kind of packet. Others are counted, and logged at level `debug`."""
+"""
+The minimum seconds between two warnings of one kind. Packets in between are counted and logged as `debug`.
+"""
 _MISFIT: Final = frozenset({"unsealed-packet", "unknown-key"})
-"""Events that a correct daemon with other keys causes."""
+"""The events that a legitimate daemon causes if its keys differ from this daemon's."""
 
 
 class PacketSecurity(Seal):
-    """
-    A `Seal` that also reports refused packets.
-
-    Args:
-        ring: As of `Seal`.
-        session: As of `Seal`.
-    """
+    """A `Seal` that also reports rejected packets and tracks key rotations. It takes the same arguments."""
 
     def __init__(self, ring: KeyRing, session: bytes) -> None:
         super().__init__(ring, session)
         self._notice_at = -math.inf
         self.told = ""
-        """The last notice of a peer, as a sentence. Empty: none. It may be forged."""
+        """A description of the last notice from a peer, or empty if there was none. It may be forged."""
         self._loud_at: dict[str, float] = {}
-        """When the next warning about each kind of packet is allowed."""
+        """For each event, when the next warning may be logged."""
         self._others: dict[str, str] = {}
-        """By member: the id of the key that it last sent with, if that is not the one in use."""
+        """The key ID that each member last sent with, by name, unless it is this daemon's sending key."""
 
     @property
     def sealed(self) -> bool:
-        """Whether all packets must be encrypted, sent and received ones."""
+        """Whether all packets must be encrypted, in both directions."""
         return not any(not key.secret for key in self.ring.keys)
 
     def refused(self, error: PeerError, source: Endpoint, now: float) -> tuple[Effect, ...]:
-        """The effects for a packet that could not be opened or decoded: report, hang up, maybe a notice."""
+        """
+        Returns the effects for a packet that could not be decrypted or decoded.
+
+        They log the error and close the connection. If the keys differ, they also notify the daemon and may
+        send a notice to the peer.
+        """
         event = error.event if isinstance(error, UnopenedError) else "bad-packet"
         report = Report(self._level(event, now), event, (("source", str(source)), ("why", str(error))))
         if event == "refused-by-peer":
@@ -70,14 +71,18 @@ class PacketSecurity(Seal):
         return *effects, Send(source, notice(self.ring), Channel.DATAGRAM)
 
     def _level(self, event: str, now: float) -> Level:
-        """Networks duplicate packets, which is normal. Of everything else a flood must not fill the log."""
+        """
+        Returns the log level for an event, which is `DEBUG` for repeats so that a flood cannot fill the log.
+
+        Replayed packets are never a warning, because networks routinely duplicate packets.
+        """
         if event == "replayed-packet" or now < self._loud_at.get(event, -math.inf):
             return Level.DEBUG
         self._loud_at[event] = now + LOUD_INTERVAL_S
         return Level.WARNING
 
     def heard(self, member: str, key: Key) -> None:
-        """Note that a member has sent a packet with this key."""
+        """Records that a member has sent a packet with this key."""
         used = self.ring.used
         if key is not used and key != used:
             self._others[member] = key.id
@@ -86,11 +91,11 @@ class PacketSecurity(Seal):
 
     def change(self, ring: KeyRing, members: Iterable[str]) -> list[Report]:
         """
-        Use other keys from now on. Returns a report if they differ from the present ones.
+        Replaces the key ring. Returns a report if it differs from the current one.
 
         Args:
             ring: The new keys.
-            members: Names of all members. They may go on with the old key for a while.
+            members: The names of all members. They may continue to use the old key for a while.
         """
         if ring == self.ring:
             return []
@@ -103,9 +108,9 @@ class PacketSecurity(Seal):
 
     def show(self, members: Iterable[str]) -> Keyring:
         """
-        The keys, and which of these members last sent with each.
+        Returns the keys, each with those of `members` that last sent with it.
 
-        A member whose key is not in the ring is not listed.
+        A member whose key is not in the key ring is not listed.
         """
         present = sorted(members)
         views = []

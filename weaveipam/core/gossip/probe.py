@@ -1,18 +1,21 @@
 """
-Failure detection: each round pings one member, and asks others to help if it does not answer.
+The failure detector, which follows SWIM (sections 3.1 and 4.3) and Lifeguard (section IV).
 
-Source: SWIM, sections 3.1 and 4.3, and Lifeguard, section IV. A round pings the next member of a shuffled
-list. If there is no ack after the time-out, the member is pinged again by datagram and by stream, and some
-helpers are asked to ping it and to relay its ack. Without an ack at the end of the round the member is
-suspected. If it does not refute that in time, it is declared dead. Dead members are pinged now and then, so
-that the two sides of a healed partition find each other.
+Each round pings the next member in a shuffled list. If no ack arrives within the timeout, the member is
+pinged again over both UDP and TCP, and a few other members, the *helpers*, are asked to ping it and relay its
+ack. If there is still no ack at the end of the round, the member becomes a suspect, and is declared dead
+unless it refutes the suspicion in time. Dead members are pinged occasionally, so that the two sides of a
+healed partition find each other.
 
-A daemon that is slow or badly connected would suspect members only because it missed their acks. So it keeps
-a score of its own health. A round in which the helpers did not answer either makes the score worse, and the
-next rounds and time-outs longer. Until the score is good again every suspect has the longest time-out. If a
-deadline is noticed much too late, this daemon was stalled: it drops the ping under way, and extends all
-suspicions by the length of the stall. While its timers are late again and again, it waits longer for acks,
-and every suspect has the longest time-out.
+A slow or badly connected daemon would suspect healthy members just because it misses their acks. Three
+mechanisms prevent that:
+
+- The daemon keeps a health score, which gets worse if the helpers do not respond either. A worse score
+  lengthens rounds and timeouts, and every suspect gets the maximum timeout until the score is good again.
+- If a timer fires much too late, the daemon has stalled. It abandons the current ping, and extends all
+  suspicions by the length of the stall.
+- While its timers are repeatedly late, the daemon waits longer for acks, and every suspect gets the maximum
+  timeout.
 """
 
 from __future__ import annotations
@@ -35,68 +38,72 @@ from weaveipam.core.protocol.messages.membership import Ack, FreeHint, Nack, Pin
 from weaveipam.core.protocol.values import Endpoint, MemberState
 
 RELAYS_MAX = 1024
-"""Pings on behalf of others. If there are more, the oldest is dropped, as if its ack were lost."""
+"""
+The most pings that are tracked on behalf of other members.
+
+Beyond that, the oldest is dropped, as if its ack had been lost.
+"""
 
 NACK_SHARE = 0.8
 """
-The part of the probe time-out after which a helper without an ack sends a nack.
+The fraction of the probe timeout after which a helper that has no ack sends a nack.
 
-The nack then arrives before the asker's round ends. Source: Lifeguard section IV-A.
+The nack then arrives before the requester's round ends (Lifeguard, section IV-A).
 """
 
 UNDOUBTED_EXTRA = 8
-"""Members that are looked at besides the number of helpers, as some may be suspects."""
+"""How many extra members are sampled when choosing helpers, because some of them may be suspects."""
 
 HEALING_ROUNDS = 3
-"""How often more dead members are pinged after the return of one."""
+"""For how many rounds additional dead members are pinged after a dead member has returned."""
 
 HEALING_PROBES_MAX = 32
-"""Dead members that one daemon pings each time at most."""
+"""The most dead members that one daemon pings in each of those rounds."""
 
 DEAD_PINGERS = 20
-"""About so many members ping each dead one in `dead_probe_rounds`, however large the cluster is."""
+"""Roughly how many members ping each dead member per `dead_probe_rounds`, whatever the cluster size."""
 
 RESPITE_ROUNDS = 4
 """
-Rounds after a refutation in which a missing ack of that member causes nothing.
+For how many rounds a member's missing acks are ignored after it has refuted a suspicion.
 
-The pings and rumours of one suspicion keep a slow member busy, and would cause the next one.
+The pings and rumours of one suspicion keep a slow member busy, and would otherwise cause the next suspicion.
 """
 
 NO_PROBE = -1
-"""Stands for no probe. Real numbers are higher."""
+"""A placeholder that is lower than any real probe number."""
 
 MISSED_WEIGHT = 0.1
-"""The weight of the latest ping in the share of pings without an ack. Some ten rounds count."""
+"""The weight of the latest ping in the moving average of missed acks, which spans about ten rounds."""
 
 MISSED_LOSSY = 0.19
-"""The share of pings without an ack if the network loses one packet in ten."""
+"""The fraction of pings that get no ack if the network loses one packet in ten."""
 
 
 @dataclass(frozen=True, slots=True)
 class Digest:
-    """The summary of a daemon's state that travels on each of its pings and acks."""
+    """The summary of a daemon's state that is included in each of its pings and acks."""
 
     fingerprint: int
-    """64 bits over all shared state."""
+    """A 64-bit digest of all shared state."""
     hints: tuple[FreeHint, ...] = ()
-    """Its free space by pool; as many pools as fit into a datagram besides a ping."""
+    """The daemon's free space in each pool, for as many pools as fit into a datagram with a ping."""
 
 
 @dataclass(slots=True)
 class _Pending:
-    """The ping of this round, while there is no ack."""
+    """The ping of the current round, which has not been acknowledged yet."""
 
     probe: int
     target: Peer
     ask_at: float
-    """When helpers are asked. Infinity once they were."""
+    """When to ask the helpers, or infinity if that time has passed."""
     fail_at: float
     """When the round ends."""
     helped: bool = False
-    """Whether helpers were asked."""
+    """Whether any helpers were asked."""
     silent: dict[Peer, None] = field(default_factory=dict)
-    """Helpers that have sent neither ack nor nack."""
+    """The helpers that have sent neither an ack nor a nack."""
 
 
 class FailureDetector:
@@ -104,10 +111,10 @@ class FailureDetector:
     The failure detector of one daemon.
 
     Args:
-        members: The table, which is only read.
-        settings: Uses the `probe_` and `suspicion_` settings, and those next to them.
-        rng: For the order of probes, the choice of helpers and the jitter of rounds.
-        now: Seconds on the monotonic clock.
+        members: The membership table. The detector only reads it.
+        settings: The intervals and limits for probes and suspicions.
+        rng: Chooses the order of probes, the helpers, and the jitter of rounds.
+        now: The current time, in seconds on the monotonic clock.
     """
 
     def __init__(self, members: Members, settings: GossipSettings, rng: Random, now: float) -> None:
@@ -116,45 +123,45 @@ class FailureDetector:
         self._rng = rng
         self._number = rng.getrandbits(32)  # acks for an earlier process must not match
         self._rounds = rng.randrange(settings.dead_probe_rounds)
-        # The random part spreads the probes of daemons that start together.
+        # A random offset staggers the probes of daemons that start at the same time.
         self._round_at = now + rng.random() * settings.probe_interval_s
         self._order: list[str] = []
-        """Names that are still to be probed before the list is shuffled again. The next one is last."""
+        """The names that remain to be probed before the list is reshuffled. The next target is last."""
         self._in_order: set[str] = set()
-        """The same names, as a set."""
+        """The names in `_order`, as a set."""
         self._health = 0
         self.lateness = Lateness(settings.probe_interval_s)
         self._missed = 0.0
         """
-        The share of pings to live members without an ack in time. The latest count most.
+        A moving average of the fraction of pings to live members that are not acknowledged in time.
 
-        Pings of members that neither helpers nor a stream reach are left out, as they say nothing about lost
-        packets.
+        It ignores members that cannot be reached through helpers or over TCP either, because those failures
+        say nothing about packet loss.
         """
         self._pending: _Pending | None = None
         self.suspicions = Suspicions(settings)
         self.bulk = BulkProbe()
         self._accused: dict[str, int] = {}
         """
-        Suspects that this daemon has accused itself. It pings them in each round, so that they can refute.
+        The suspects that this daemon has accused itself. It pings them every round, so that they can refute.
 
-        The value is their last ping whose ack has counted for this daemon's health, as one ping may have
-        several acks.
+        Each value is the number of the last ping whose ack has improved this daemon's health. It prevents
+        counting a ping twice if it has several acks.
         """
         self._extra_pings: dict[str, None] = {}
         self._extra_pings_at = now
         self._healing_at = math.inf
-        """When dead members are pinged next, as one of them is back."""
+        """When to ping more dead members, because one of them has returned."""
         self._healing_rounds = 0
-        """How often they will be pinged, unless another one comes back."""
+        """How many rounds of those pings remain. The count is reset if another dead member returns."""
         self._relays: dict[int, tuple[int, Endpoint]] = {}
-        """By the number of a ping on behalf of another daemon: that daemon's number, and its endpoint."""
+        """The requester's probe number and endpoint for each relayed ping, by the number of that ping."""
         self._nacks: deque[tuple[float, int]] = deque()
-        """When to send a nack for which of these pings; in order of both."""
+        """The due time and the number of each relayed ping that may need a nack, in ascending order."""
 
     @property
     def wake_at(self) -> float:
-        """The next deadline, in seconds on the monotonic clock. In the past if it was missed."""
+        """The next deadline, in seconds on the monotonic clock. It is in the past if it was missed."""
         while self._nacks and self._nacks[0][1] not in self._relays:
             self._nacks.popleft()
         nack_at = self._nacks[0][0] if self._nacks else math.inf
@@ -164,21 +171,21 @@ class FailureDetector:
 
     @property
     def health(self) -> int:
-        """This daemon's own health: 0 is good, `health_max` the worst (Lifeguard, section IV-A)."""
+        """This daemon's health score, from 0 (good) to `health_max` (Lifeguard, section IV-A)."""
         return self._health
 
     def worsen(self) -> None:
-        """Note a sign that this daemon is slow or badly connected, such as a suspicion of it."""
+        """Records a sign that this daemon is slow or badly connected, such as being suspected by others."""
         self._health = min(self._health + 1, self._settings.health_max)
 
     def note(self, change: MemberChange, now: float, accuser: str = "") -> None:
         """
-        Update suspicions and the order of probes after a change of another member.
+        Updates the suspicions and the probe order after another member's entry has changed.
 
         Args:
-            change: The change.
-            now: Seconds on the monotonic clock.
-            accuser: If the member is suspected, the name of its accuser. Empty: not told.
+            change: The change to the membership table.
+            now: The current time, in seconds on the monotonic clock.
+            accuser: If the member is now a suspect, the name of its accuser, or empty if that is unknown.
         """
         name, state = change.after.peer.name, change.after.state
         if state is MemberState.SUSPECT:
@@ -194,7 +201,7 @@ class FailureDetector:
             self._place(name)
         moved = change.before is not None and change.before.endpoint != change.after.endpoint
         if moved and self._pending is not None and self._pending.target == change.after.peer:
-            self._pending = None  # it went to the old endpoint
+            self._pending = None  # the ping went to the old endpoint
         if (
             state is MemberState.ALIVE
             and change.before is not None
@@ -203,21 +210,22 @@ class FailureDetector:
             self._note_healing(now)
 
     def ping_soon(self, name: str, now: float) -> None:
-        """Ping this member as soon as possible, besides the member of the round."""
+        """Schedules an immediate ping to a member, in addition to the target of the round."""
         self._extra_pings[name] = None
         self._extra_pings_at = now
 
     def probe_at_once(self, peers: Iterable[Peer], now: float) -> None:
-        """Begin a bulk probe of those of `peers` that seem to run."""
+        """Starts a bulk probe of those `peers` that are currently alive or suspect."""
         self.bulk.begin((member.peer for member in self._present(peers)), now)
 
     def detect_stall(self, now: float) -> float:
         """
-        Drop the ping under way and extend suspicions, if a deadline is noticed much too late.
+        Abandons the current ping and extends all suspicions if a timer has fired much too late.
 
-        This also measures `lateness`. Call it once in each wake, before the other methods.
+        It also measures `lateness`. Call it once in each wake, before the other methods.
 
-        Returns: Seconds of the stall, or of a clock jump. 0 if there was none.
+        Returns:
+            The length of the stall or clock jump in seconds, or 0 if there was none.
         """
         self.lateness.measure(self._deadline(), now)
         stall_s = now - self._deadline()
@@ -228,7 +236,7 @@ class FailureDetector:
         return stall_s
 
     def verdicts(self, now: float) -> list[Rumour]:
-        """Rumours about members whose deadlines have passed: suspect or dead."""
+        """Returns rumours that declare members suspect or dead because their deadlines have passed."""
         due = self.suspicions.due(now, ill=self._health > 0 or self.lateness.seconds > 0)
         rumours = [
             Rumour(member.peer, member.endpoint, MemberState.DEAD, member.refutation)
@@ -243,7 +251,7 @@ class FailureDetector:
         return rumours
 
     def pings(self, digest: Digest, now: float) -> list[SendMessage]:
-        """All pings, requests for pings and nacks that are due."""
+        """Returns all pings, ping requests and nacks that are due."""
         tells: list[SendMessage] = []
         if self._pending is not None and self._pending.ask_at <= now:
             tells += self._ask_helpers(self._pending, digest)
@@ -261,7 +269,7 @@ class FailureDetector:
         return [*tells, *self._overdue_nacks(now)]
 
     def answer(self, header: Header, ping: Ping, digest: Digest) -> SendMessage:
-        """The ack. If the ping is for another identity or daemon, this daemon's own rumour."""
+        """Returns the ack for a ping, or this daemon's own rumour if the ping is for another identity."""
         me = self._members.me
         if ping.target == me.peer:
             ack = Ack(ping.probe, None, digest.fingerprint, digest.hints)
@@ -272,9 +280,9 @@ class FailureDetector:
         self, header: Header, request: PingRequest, digest: Digest, now: float
     ) -> list[SendMessage | Report]:
         """
-        Ping a member on behalf of the sender.
+        Pings a member on behalf of the sender.
 
-        `acked` passes the ack on, and `pings` sends a nack if there is none.
+        Later, `acked` relays the ack, or `pings` sends a nack if no ack has arrived.
         """
         number = self._next_number()
         self._relays[number] = (request.probe, header.endpoint)
@@ -288,9 +296,9 @@ class FailureDetector:
 
     def acked(self, ack: Ack, now: float) -> list[SendMessage]:
         """
-        Note that the subject, which must be named, is alive.
+        Records that the subject of an ack is alive, and relays the ack if another daemon asked for it.
 
-        Pass the ack on if another daemon asked for it.
+        The caller must have filled in `ack.subject`.
         """
         assert ack.subject is not None, "named by the caller"
         self.bulk.end(ack.subject)
@@ -312,22 +320,22 @@ class FailureDetector:
 
     @property
     def lossy(self) -> bool:
-        """Whether so many acks are missing that the network seems to lose over a tenth of all packets."""
+        """Whether so many acks are missing that the network appears to lose more than 10% of packets."""
         return self._missed > MISSED_LOSSY
 
     def returned(self, now: float) -> None:
-        """Ping accused and dead members soon. Call it when this daemon learns that it was cut off."""
+        """Schedules pings to accused and dead members, after this daemon learns that it was isolated."""
         for name in self._accused:
             self.ping_soon(name, now)
         self._note_healing(now)
 
     def nacked(self, sender: Peer, nack: Nack) -> None:
-        """Note that a helper is alive, though it has no ack."""
+        """Records that a helper is alive, although it has not received an ack."""
         if self._pending is not None and self._pending.probe == nack.probe:
             self._pending.silent.pop(sender, None)
 
     def _recover(self, now: float) -> None:
-        """Note a sign that this daemon is well. The next round need not wait for the longer interval."""
+        """Improves this daemon's health score, and moves the next round forward to match."""
         if not self._health:
             return
         self._health -= 1
@@ -335,7 +343,7 @@ class FailureDetector:
             self._round_at = min(self._round_at, now + self._interval_s())
 
     def _is_excused(self, pending: _Pending, now: float) -> bool:
-        """Whether an ack is overdue, but its member has refuted a suspicion a moment ago."""
+        """Returns whether to ignore an overdue ack, because its member has just refuted a suspicion."""
         member = self._members.get(pending.target.name)
         if now < min(pending.ask_at, pending.fail_at) or member is None or not member.refutation:
             return False
@@ -343,7 +351,7 @@ class FailureDetector:
         return member.state is MemberState.ALIVE and now < member.since + respite_s
 
     def _failed(self, pending: _Pending, now: float) -> list[Rumour]:
-        """Follow a ping without an ack: suspect its target, and adjust this daemon's own health."""
+        """Suspects the target of a failed probe, and worsens the health score unless all helpers replied."""
         if pending.silent or not pending.helped:
             self.worsen()
         member = self._members.get(pending.target.name)
@@ -355,14 +363,14 @@ class FailureDetector:
         return [Rumour(member.peer, member.endpoint, MemberState.SUSPECT, member.refutation, me)]
 
     def _present(self, peers: Iterable[Peer]) -> Iterator[Member]:
-        """The other members that have these identities, and are alive or suspect."""
+        """Yields the other members that have these identities and are alive or suspect."""
         for peer in peers:
             member = self._members.get(peer.name)
             if member is not None and member.peer == peer != self._members.me.peer and member.present:
                 yield member
 
     def _bulk_round(self, digest: Digest, now: float) -> Iterator[SendMessage]:
-        """The pings of the bulk probe. Health does not slow them, since dead helpers make it bad."""
+        """Yields the pings of a bulk probe round. It ignores the health score, which dead helpers worsen."""
         interval_s = self._settings.probe_interval_s + 3 * self.lateness.round_trip_s
         others = [member for member in self._members.alive() if member.peer not in self.bulk]
         helpers = self._rng.sample(others, min(self._settings.helpers, len(others)))
@@ -379,7 +387,7 @@ class FailureDetector:
                     yield SendMessage(helper.endpoint, PingRequest(number, target.peer, target.endpoint))
 
     def _overdue_nacks(self, now: float) -> Iterator[SendMessage]:
-        """Nacks for pings on behalf of others that have no ack so far."""
+        """Yields nacks for the relayed pings that have not been acknowledged in time."""
         while self._nacks and self._nacks[0][0] <= now:
             _, number = self._nacks.popleft()
             if number in self._relays:
@@ -387,21 +395,21 @@ class FailureDetector:
                 yield SendMessage(endpoint, Nack(probe))
 
     def _deadline(self) -> float:
-        """The next deadline of a round or a suspicion."""
+        """Returns the next deadline of a round or a suspicion."""
         pending = self._pending
         pending_at = math.inf if pending is None else min(pending.ask_at, pending.fail_at)
         return min(self._round_at, pending_at, self.suspicions.wake_at)
 
     def _interval_s(self) -> float:
-        """Seconds until the next round. The ping needs one round trip, and the helpers two."""
+        """Returns a round's length in seconds. The ping needs one round trip, and the helpers two."""
         seconds = self._stretch() * self._settings.probe_interval_s + 3 * self.lateness.round_trip_s
         return seconds * (0.9 + 0.2 * self._rng.random())
 
     def _stretch(self) -> int:
         """
-        The factor for rounds and time-outs.
+        Returns the factor by which the health score lengthens rounds and timeouts.
 
-        Without other members it is 1, as no member can be accused wrongly.
+        The factor is 1 if there are no other live members, because nobody can then be accused falsely.
         """
         return 1 + self._health if self._members.alive_count else 1
 
@@ -410,7 +418,7 @@ class FailureDetector:
         return self._number
 
     def _next_round(self, digest: Digest, now: float) -> list[SendMessage]:
-        """Ping the next member, all that this daemon has accused, and now and then a dead one."""
+        """Pings the next member, the members that this daemon has accused, and occasionally a dead member."""
         self._rounds += 1
         for name in self._accused:
             self.ping_soon(name, now)
@@ -426,14 +434,14 @@ class FailureDetector:
         return self._ping(target, number, digest)
 
     def _is_round_for_dead(self) -> bool:
-        """Whether to ping a dead member. In a large cluster few do: it may only be overloaded."""
+        """Returns whether to ping a dead member. In a large cluster few do, as it may just be overloaded."""
         if self._rounds % self._settings.dead_probe_rounds:
             return False
         share = DEAD_PINGERS * len(self._members.dead()) / self._members.alive_count
         return share >= 1 or (share > 0 and self._rng.random() < share)
 
     def _next_target(self) -> Member | None:
-        """The next member of the list that is still present. An empty list is filled and shuffled again."""
+        """Returns the next member in the list that is alive or suspect, and reshuffles an exhausted list."""
         for _ in range(2):
             while self._order:
                 name = self._order.pop()
@@ -447,14 +455,14 @@ class FailureDetector:
         return None
 
     def _place(self, name: str) -> None:
-        """Put a new member at a random place of the list (SWIM, section 4.3)."""
+        """Inserts a new member at a random position in the probe order (SWIM, section 4.3)."""
         self._in_order.add(name)
         self._order.append(name)
         place = self._rng.randrange(len(self._order))
         self._order[place], self._order[-1] = self._order[-1], self._order[place]
 
     def _ping(self, member: Member, number: int, digest: Digest) -> list[SendMessage]:
-        """A ping, with the rumour that the target should refute (Lifeguard's buddy system, section IV-C)."""
+        """Returns a ping, and any rumour that its target should refute (Lifeguard's buddy system, IV-C)."""
         ping = Ping(number, member.peer, digest.fingerprint, digest.hints)
         tells = [SendMessage(member.endpoint, ping)]
         if member.state is not MemberState.ALIVE:
@@ -463,10 +471,10 @@ class FailureDetector:
 
     def _ask_helpers(self, pending: _Pending, digest: Digest) -> Iterator[SendMessage]:
         """
-        Requests to some live members to ping the target, and the ping again, by datagram and by stream.
+        Asks some live members to ping the target, and repeats the direct ping over both UDP and TCP.
 
-        All members hear of each suspicion, and of each refutation. If one packet in ten is lost, a second
-        datagram avoids four of five wrong suspicions.
+        False suspicions are expensive, because every member hears of each suspicion and its refutation. At
+        10% packet loss, the second datagram avoids four out of five of them.
         """
         pending.ask_at = math.inf
         target = self._members.get(pending.target.name)
@@ -481,22 +489,23 @@ class FailureDetector:
         yield SendMessage(target.endpoint, ping, stream=True)
 
     def _helpers(self, target: Peer) -> list[Member]:
-        """Random members that are alive, without the target. There may be few if most are suspects."""
+        """Returns random live members other than the target. There may be few if most are suspects."""
         some = self._members.sample(self._rng, self._settings.helpers + UNDOUBTED_EXTRA)
         sound = [member for member in some if member.state is MemberState.ALIVE and member.peer != target]
         return sound[: self._settings.helpers]
 
     def _note_healing(self, now: float) -> None:
-        """Look for more members that a partition had hidden, as one of them is back."""
+        """Schedules pings to more dead members, because one has returned and a partition may have healed."""
         self._healing_rounds = HEALING_ROUNDS
         if self._healing_at == math.inf:
             self._healing_at = now
 
     def _ping_hidden(self, now: float) -> None:
         """
-        Ping some dead members. All members of this side together ping all of them, within limits.
+        Pings some dead members, so that this side of a partition together covers all of them, within limits.
 
-        This does not wait for the next round. A daemon that was alone has long rounds, as its health is bad.
+        These pings do not wait for the next round, because a daemon that was isolated has poor health and
+        therefore long rounds.
         """
         self._healing_rounds -= 1
         self._healing_at = now + self._settings.probe_interval_s if self._healing_rounds else math.inf
@@ -504,7 +513,7 @@ class FailureDetector:
         self._ping_dead(max(self._settings.healing_probes, min(share, HEALING_PROBES_MAX)), now)
 
     def _ping_dead(self, count: int, now: float) -> None:
-        """Ping this many dead members, or all."""
+        """Schedules pings to up to `count` random dead members."""
         dead = self._members.dead()
         for name in self._rng.sample(dead, min(count, len(dead))):
             self.ping_soon(name, now)

@@ -1,10 +1,12 @@
 """
-Spreads the profile of each member: a few bytes that only this member changes.
+Disseminates profiles. A profile is a small, opaque value that only its own member changes.
 
-A change is pushed at once. Whatever the pushes miss is pulled: each ack has a fingerprint of all profiles,
-and a prober with another one asks for the parts that differ. So idle traffic is the same for any profiles.
+A change is pushed immediately, and members pull whatever the pushes have missed. Each ack carries a
+fingerprint of all profiles, and a prober whose fingerprint differs requests the parts of the table that
+differ. The traffic of an idle cluster therefore does not depend on the profiles.
 
-Profiles are not stored. A restarted daemon learns its own from the others, and raises the version above it.
+Profiles are not stored on disk. A restarted daemon learns its previous profile from the other members, and
+publishes the new one with a higher version.
 """
 
 from __future__ import annotations
@@ -29,18 +31,18 @@ from weaveipam.core.protocol.messages.profiles import (
 )
 
 PARTS = 64
-"""Of the table, by a hash of the name. With 5,000 members, a part has some 25 kB."""
+"""The number of hash buckets in the profile table. With 5,000 members, each has about 25 kB."""
 NOTICES = 8
-"""Members that are told at once when this daemon's profile changes."""
+"""How many members are notified directly when this daemon's profile changes."""
 PUSHES_MAX = 16
-"""Profiles of others that are passed on in one probe interval. If more change, pulling them costs less."""
+"""The most profiles of other members to forward per probe interval. Beyond that, pulling is cheaper."""
 ANSWER_BYTES_MAX = 1 << 18
-"""Bytes of profiles that answer queries in one probe interval."""
+"""The most bytes of profiles to send in response to queries per probe interval."""
 VERSION_MAX = 1 << 48
-"""Higher versions are ignored, so that a wrong one cannot make the next one too large for a packet."""
+"""The highest version that is accepted, so that a bad version cannot make the next too large to encode."""
 _PRINTS = 1 << 32
 _ENTRY_BYTES = 32
-"""Bytes that a profile adds to a packet besides its content, roughly."""
+"""Roughly how many bytes a profile adds to a packet, in addition to its content."""
 
 
 class _Entry(NamedTuple):
@@ -50,7 +52,7 @@ class _Entry(NamedTuple):
 
 
 class Profiles:
-    """The profiles that one daemon knows. `now` is seconds on the monotonic clock."""
+    """The profiles that one daemon knows. The argument `now` is in seconds on the monotonic clock."""
 
     def __init__(self, members: Members, settings: GossipSettings, rng: Random) -> None:
         self._members = members
@@ -58,40 +60,40 @@ class Profiles:
         self._rng = rng
         self._entries: dict[str, _Entry] = {}
         self._own: bytes | None = None
-        """The content that this process has published. None: none yet, so that of the last process stays."""
+        """The content that this process has published. While it is None, the previous profile stays."""
         self._prints: tuple[int, ...] | None = None
-        """Of each part. None: not computed since the last change."""
+        """The cached fingerprint of each part, or None if the table has changed since they were computed."""
         self.revision = 0
-        """Changes with each profile, and with the state of each member."""
+        """A counter that changes whenever a profile or the state of a member changes."""
         self._counted_until = -math.inf
         self._pushes = self._answered_bytes = 0
 
     def of(self, peer: Peer) -> bytes:
-        """The profile of an identity, also of a dead one. Empty if it is not known."""
+        """Returns the profile content of an identity, even a dead one, or empty bytes if it is unknown."""
         entry = self._entries.get(peer.name)
         return entry.profile.content if entry is not None and entry.profile.peer == peer else b""
 
     def members_changed(self) -> None:
-        """Call it when a member has come, gone or changed its identity."""
+        """Invalidates the fingerprints. Call it when a member has joined, gone, or changed its identity."""
         self._prints = None
         self.revision += 1
 
     def publish(self, content: bytes) -> list[SendMessage]:
-        """Replace this daemon's profile."""
+        """Replaces this daemon's profile, and returns the messages that announce the change."""
         is_first, self._own = self._own is None, content
         me = self._members.me.peer
         tells = [] if content == self.of(me) else self._replace(me, content)
-        if is_first:  # sooner than the next ack would bring the others
+        if is_first:  # fetch the other profiles now, instead of waiting for the next ack
             query = ProfileQuery(self._fingerprints())
             tells += [SendMessage(member.endpoint, query) for member in self._members.sample(self._rng, 1)]
         return tells
 
     def summary(self, header: Header) -> list[SendMessage]:
-        """The `ProfileSum` to send with the ack to a member's ping; empty if no profile is known."""
+        """Returns the `ProfileSum` to send with an ack, or nothing if no profiles are known."""
         return [SendMessage(header.endpoint, ProfileSum(self._sum()))] if self._entries else []
 
     def receive(self, header: Header, message: ProfileMessage, now: float) -> list[SendMessage]:
-        """Handle a message of a member."""
+        """Handles a profile message from another member."""
         if now >= self._counted_until:
             self._counted_until = now + self._settings.probe_interval_s
             self._pushes = self._answered_bytes = 0
@@ -143,7 +145,7 @@ class Profiles:
         self.revision += 1
 
     def _present(self) -> list[_Entry]:
-        """The entries of members that are alive or suspect. Drops those of unknown identities."""
+        """Returns the entries of live or suspect members, and deletes those of unknown identities."""
         present = []
         for name, entry in list(self._entries.items()):
             member = self._members.get(name)
@@ -165,7 +167,11 @@ class Profiles:
         return sum(self._fingerprints()) % _PRINTS
 
     def _differing(self, query: ProfileQuery) -> list[Profile]:
-        """The answer to a query. It begins at a random part, so that all get their turn if it is cut off."""
+        """
+        Returns the profiles in the parts whose fingerprints differ from the query's.
+
+        It starts at a random part, so that every part gets its turn even if responses are truncated.
+        """
         if len(query.fingerprints) != PARTS or self._answered_bytes >= ANSWER_BYTES_MAX:
             return []
         own, first = self._fingerprints(), self._rng.randrange(PARTS)

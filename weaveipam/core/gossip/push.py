@@ -1,10 +1,12 @@
 """
-Spreads changes of ownership at once, in bursts to a few random members. Each burst is repeated twice.
+Spreads ownership changes immediately, by pushing them to a few random members.
 
-A push reaches all members in a few hops of some milliseconds, as each member that learns from it pushes it
-on. Bursts keep a minimum distance, and have one datagram for each member, which bounds their cost.
-A daemon that is late keeps a longer distance, and sends each push once. Anti-entropy delivers what is dropped
-for that.
+Each member that learns something from a push forwards it, so a change reaches all members within a few hops
+of some milliseconds each. Every push is repeated twice, or more often if the network is lossy.
+
+Pushes are sent in *bursts* of one datagram per receiver, with a minimum interval between bursts, which bounds
+their cost. An overloaded daemon uses a longer interval, and sends each push only once. Anti-entropy delivers
+whatever is missed as a result.
 """
 
 from __future__ import annotations
@@ -21,36 +23,36 @@ from weaveipam.core.protocol.messages import Message
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 
 RUNS_MAX = 1024
-"""Runs of one push, some 40 kB. Anti-entropy transfers more than that at a lower cost."""
+"""The most runs in one push, which is about 40 kB. Anti-entropy transfers larger changes more cheaply."""
 
 
 @dataclass(slots=True)
 class _PendingPush:
-    """A push under way."""
+    """A push that has transmissions left."""
 
     message: Ownership
     size: int
-    """Encoded, in bytes."""
+    """The encoded size of the message in bytes."""
     due: float
-    """When the next burst is due. It may come later, to keep its distance from the last one."""
+    """When the next transmission is due. It may be delayed by the minimum interval between bursts."""
     repeats: tuple[float, ...]
-    """Seconds from the first burst to the later ones, without the next one."""
+    """The times of the transmissions after the next one, in seconds after `first`."""
     first: float | None = None
-    """When the first burst was sent."""
+    """When the push was first sent, or None if it has not been sent yet."""
     last: float = -math.inf
-    """When the last burst was sent."""
+    """When the push was last sent."""
 
 
 class Push:
     """
-    The queue of pushes, newest first.
+    The queue of pending pushes, newest first.
 
     Args:
-        settings: Uses the `push_` settings and `fan_out`.
+        settings: Provides `fan_out` and the `push_` settings.
         rng: Chooses the receivers.
         size: Returns the encoded size of a message in bytes.
-        budget_bytes: Bytes of one burst to one member: the room in a datagram.
-        now: Seconds on the monotonic clock.
+        budget_bytes: The space in a datagram, which limits what one burst sends to each member.
+        now: The current time, in seconds on the monotonic clock.
     """
 
     def __init__(
@@ -70,11 +72,11 @@ class Push:
         self.lossy = False
         """Whether the network loses so many packets that new pushes are repeated more often."""
         self.pause_s = 0.0
-        """Further seconds between two bursts, because this daemon is late. 0: it is on time."""
+        """Extra seconds between two bursts because this daemon is overloaded, or 0 if it is not."""
 
     @property
     def wake_at(self) -> float:
-        """When the next burst is due. In the past if it is overdue, infinity if there is none."""
+        """When the next burst is due, which may be in the past, or infinity if the queue is empty."""
         if not self._items:
             return math.inf
         due = min([item.due for item in self._items])
@@ -82,9 +84,9 @@ class Push:
 
     def add(self, message: Ownership) -> int:
         """
-        Push a message of at most `RUNS_MAX` runs. A longer one is left to anti-entropy.
+        Queues a message, and returns how many older pushes were dropped to make room for it.
 
-        Returns: How many older pushes were dropped for it.
+        A message with more than `RUNS_MAX` runs is left to anti-entropy.
         """
         if not 0 < len(message.runs) <= RUNS_MAX:
             return 0
@@ -92,7 +94,7 @@ class Push:
         fresh = [
             _PendingPush(piece, size, -math.inf, again_s)
             for piece, size in self._pieces(message)
-            if size <= self._budget_bytes  # anti-entropy delivers a run that is too long for a datagram
+            if size <= self._budget_bytes  # anti-entropy delivers a run that is too large for a datagram
         ]
         self._items[:0] = fresh
         dropped = len(self._items) - self._settings.push_queue_max
@@ -101,13 +103,14 @@ class Push:
 
     def burst(self, members: Sequence[Member], now: float) -> list[SendMessage]:
         """
-        The next burst, if it is due: newest pushes first, until the datagrams are full.
+        Returns the next burst if it is due. The newest pushes come first, until the datagram is full.
 
         Args:
             members: The possible receivers, in a stable order.
-            now: Seconds on the monotonic clock.
+            now: The current time, in seconds on the monotonic clock.
 
-        Returns: All messages to one member, then to the next; at most `fan_out` members.
+        Returns:
+            The messages for up to `fan_out` members, grouped by member.
         """
         if now < self.wake_at:
             return []
@@ -127,17 +130,17 @@ class Push:
 
     def offered(self) -> list[tuple[Ownership, int]]:
         """
-        Pushes that may also travel on other packets, newest first, with encoded sizes.
+        Returns the pushes that may be piggybacked on other packets, newest first, with their sizes.
 
-        Pushes of the latest burst are left out, as the packet may have them already. A daemon that is late
-        offers none.
+        The pushes of the latest burst are omitted, because the packet may already contain them. An overloaded
+        daemon piggybacks none.
         """
         if self.pause_s:
             return []
         return [(item.message, item.size) for item in self._items if item.last < self._last_burst]
 
     def _pieces(self, message: Ownership) -> Iterator[tuple[Ownership, int]]:
-        """The message in parts that fit into a datagram, with their sizes."""
+        """Splits a message into pieces that fit into a datagram, and yields each with its size."""
         size = self._size(message)
         if size <= self._budget_bytes or len(message.runs) == 1:
             yield message, size
@@ -148,7 +151,7 @@ class Push:
 
 
 def _sent(item: _PendingPush, now: float) -> None:
-    """Note a burst, and when the next one is due. After the last that is never."""
+    """Records a transmission and schedules the next one. After the last one, `due` is infinity."""
     if item.first is None:
         item.first = now
     item.last = now

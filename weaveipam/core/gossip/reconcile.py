@@ -1,21 +1,23 @@
 """
-Anti-entropy: finds what two daemons know differently, and sends that and little more.
+Anti-entropy: finds the differences between two daemons' shared state, and sends little more than those.
 
-Shared state is in tables: one for each ring, and one for the members. A table has entries at places, which
-are integers. Its fingerprint is the sum of the digests of all entries. If the fingerprints of two daemons
-differ, one sends a `TableDigest`: fingerprints of consecutive parts. The other answers for each part that
-differs: with its entries there if they are few, else with finer fingerprints. Entries are answered with
-those that the sender lacks. Every message has all that its answer needs, so no daemon stores the state of an
-exchange. If a message is lost, the next fingerprint that differs starts over.
+The shared state consists of *tables*: one for each ring, and one for the members. Each entry of a table has
+an integer position, its *place*. The fingerprint of a table, or of a part of it, is the sum of its entries'
+digests.
 
-The rounds grow with the logarithm of a table's size, and the bytes with the differences times the rounds.
+If the fingerprints of two daemons differ, one of them sends a `TableDigest` with the fingerprints of
+consecutive parts. For each part that differs, the other daemon replies with its entries (a *share*) if there
+are few, and otherwise with finer fingerprints. The reply to a share contains the entries that its sender
+lacks. Each message is self-contained, so neither daemon keeps any state for an exchange. If a message is
+lost, the next fingerprint mismatch starts a new exchange.
 
-If a whole table differs, as after a partition, an exchange follows only some of its parts. Rumours spread
-most of that anyway.
+The number of rounds grows with the logarithm of the table's size, and the traffic with the number of
+differences times the number of rounds. If a whole table differs, as after a partition, an exchange follows
+only some of its parts, because rumours spread most of the differences anyway.
 
-Source: range-based set reconciliation (Meyer, arXiv 2212.13567), with sums of digests as fingerprints. We do
-not compare versions by author, as a hash trie would. Comparing the content also removes differences that
-come from a bug or a flipped bit.
+This is range-based set reconciliation (Meyer, arXiv 2212.13567), with sums of digests as fingerprints. It
+compares content, and not versions by author as a hash trie would, so it also repairs differences that were
+caused by a bug or a flipped bit.
 """
 
 from __future__ import annotations
@@ -30,58 +32,58 @@ from weaveipam.core.protocol.values import RingId
 
 PARTS = 16
 """
-Parts into which a differing part is divided.
+The number of parts into which a differing part is subdivided.
 
-Fewer take more rounds. More take more bytes if little differs.
+Fewer parts would need more rounds, and more parts would need more bytes when the differences are small.
 """
 
 SHARED_MAX = 4
-"""Entries of a part that are sent at once: about as many bytes as finer fingerprints of it."""
+"""The most entries that are sent directly. They take about as many bytes as finer fingerprints would."""
 
 BULK_MAX = 64
-"""The same if all differences are followed and most parts differ, as most finer parts would then too."""
+"""Replaces `SHARED_MAX` if all parts are followed and most differ, as most finer parts would differ too."""
 
 FOLLOWED_MAX = 4
-"""Parts that are followed if all of them differ, and rumours will bring most of that."""
+"""How many parts are followed if all of them differ, and rumours will deliver most of the differences."""
 
 SYNC_STATEMENTS = 16
-"""Entries for each part of the digest in a `Sync`. It bounds how many equal entries are sent."""
+"""The entries per part in the digests of a `Sync`. It bounds how many equal entries are sent needlessly."""
 
 SYNC_PARTS_MAX = 1024
-"""Parts of that digest."""
+"""The most parts in each digest of a `Sync`."""
 
 Share: TypeAlias = RingShare | MemberShare
 Name: TypeAlias = RingId | None
-"""The name of a table: its ring, or None for the members."""
+"""The name of a table: its ring, or None for the membership table."""
 
 
 class SharedTable(Protocol):
-    """Entries by place."""
+    """A table that anti-entropy can compare. Each of its entries has an integer place."""
 
     @property
     def places(self) -> int:
-        """Every place is at least 0, and below this."""
+        """The exclusive upper limit for places. The lowest place is 0."""
 
     def count(self, low: int, high: int) -> int:
-        """The number of entries in `[low, high)`."""
+        """Returns the number of entries in `[low, high)`."""
 
     def total(self, low: int, high: int) -> int:
-        """The sum of their digests, modulo 2^64."""
+        """Returns the sum of the digests of the entries in `[low, high)`, modulo 2^64."""
 
     def cuts(self, low: int, high: int, parts: int) -> Sequence[int]:
-        """Increasing places between `low` and `high` that divide them into this many parts, or fewer."""
+        """Returns ascending places between `low` and `high` that divide the interval into at most `parts`."""
 
     def share(self, low: int, high: int) -> Share:
-        """All entries in `[low, high)`, with `asks` set."""
+        """Returns all entries in `[low, high)`, as a share with `asks` set."""
 
 
 def begin(tables: Iterable[tuple[Name, SharedTable]]) -> list[TableDigest]:
-    """The shortest digest of every table, which begins an exchange."""
+    """Returns the digests that start an exchange, with a single fingerprint for each table."""
     return [_digest(name, table, (0, table.places)) for name, table in tables]
 
 
 def sync(tables: Iterable[tuple[Name, SharedTable]]) -> tuple[TableDigest, ...]:
-    """Digests of every table, so fine that the answer can have all that differs."""
+    """Returns digests for a `Sync`, which are fine enough for one reply to contain all differences."""
     digests = []
     for name, table in tables:
         parts = min(1 + table.count(0, table.places) // SYNC_STATEMENTS, SYNC_PARTS_MAX)
@@ -91,12 +93,12 @@ def sync(tables: Iterable[tuple[Name, SharedTable]]) -> tuple[TableDigest, ...]:
 
 def answer(digest: TableDigest, table: SharedTable, rng: Random | None = None) -> list[TableDigest | Share]:
     """
-    The answer to a digest: entries or finer digests, wherever the table differs.
+    Returns the reply to a digest: shares or finer digests for the parts in which the table differs.
 
     Args:
-        digest: The digest of another daemon.
-        table: The same table of this daemon.
-        rng: Chooses the parts that are followed if all of them differ. None: follow all.
+        digest: The digest that another daemon has sent.
+        table: This daemon's copy of the same table.
+        rng: Chooses which parts to follow if all of them differ. If it is None, all parts are followed.
     """
     differing = list(_differing(digest, table))
     if rng is not None and len(differing) == len(digest.lengths) > FOLLOWED_MAX:
@@ -106,7 +108,7 @@ def answer(digest: TableDigest, table: SharedTable, rng: Random | None = None) -
     digests: list[TableDigest | Share] = []
     parts: list[tuple[int, int]] = []
     for low, high in differing:
-        if high - low == 1 or table.count(low, high) <= shared_max:  # nothing is finer than one place
+        if high - low == 1 or table.count(low, high) <= shared_max:  # a single place cannot be subdivided
             parts.append((low, high))
         else:
             digests.append(_digest(digest.ring, table, _bounds(table, low, high, PARTS)))
@@ -114,7 +116,7 @@ def answer(digest: TableDigest, table: SharedTable, rng: Random | None = None) -
 
 
 def shares(digest: TableDigest, table: SharedTable) -> list[Share]:
-    """All entries wherever the table differs from a digest."""
+    """Returns all entries in the parts in which the table differs from a digest."""
     return [table.share(low, high) for low, high in _joined(_differing(digest, table))]
 
 
@@ -133,7 +135,7 @@ def _print(table: SharedTable, low: int, high: int) -> bytes:
 
 
 def _differing(digest: TableDigest, table: SharedTable) -> Iterator[tuple[int, int]]:
-    """The parts of a digest in which the table differs, limited to the table's places."""
+    """Yields the parts of a digest in which the table differs, clipped to the table's places."""
     bounds = accumulate(digest.lengths, initial=digest.low)
     for index, (low, high) in enumerate(pairwise(bounds)):
         theirs = digest.prints[index * PRINT_BYTES : (index + 1) * PRINT_BYTES]
@@ -142,7 +144,7 @@ def _differing(digest: TableDigest, table: SharedTable) -> Iterator[tuple[int, i
 
 
 def _joined(parts: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    """Sorted parts, with adjacent ones joined."""
+    """Merges adjacent intervals in a sorted sequence."""
     joined: list[tuple[int, int]] = []
     for low, high in parts:
         if joined and joined[-1][1] == low:

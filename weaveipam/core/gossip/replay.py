@@ -1,9 +1,9 @@
 """
-Protection against replays: recognises packets that were opened before.
+Replay protection: recognizes encrypted packets that have been received before.
 
-Each sealed packet has a session and a counter (see `seal`). For every session this module keeps the highest
-counter, and which of the `WINDOW` counters up to it were seen. Source: IPsec's anti-replay window (RFC 4303,
-section 3.4.3).
+Each encrypted packet has a session ID and a counter (see `seal`). For each session, this module keeps the
+highest counter, and a bitmap of which of the last `WINDOW` counters were seen. This is IPsec's anti-replay
+window (RFC 4303, section 3.4.3).
 """
 
 from __future__ import annotations
@@ -12,32 +12,32 @@ from typing import Final
 
 WINDOW: Final = 1024
 """
-Counters up to a session's highest that are tracked. Packets with older ones are refused.
+How many of a session's most recent counters are tracked. Packets with older counters are rejected.
 
-At 200 packets a second, as in a storm of pushes, a packet may be five seconds late.
+At 200 packets per second, as in a storm of pushes, this allows a packet to be five seconds late.
 """
 SESSIONS_MAX: Final = 1 << 14
-"""Sessions that are tracked: two for each of 8,192 members. The one silent for longest is dropped."""
+"""The most sessions to track, which is two each for 8,192 members. The least recently used is dropped."""
 
 _WINDOW_MASK: Final = (1 << WINDOW) - 1
 
 
 class ReplayWindows:
-    """The counters that were seen, by session."""
+    """The anti-replay windows of all known sessions."""
 
     def __init__(self) -> None:
         self._windows: dict[bytes, tuple[int, int]] = {}
         """
-        The highest counter, and a bit for each counter from there down that was seen.
+        For each session, the highest counter and a bitmap in which bit n means that `highest - n` was seen.
 
-        The session that was silent for longest comes first.
+        The least recently used session comes first.
         """
 
     def __contains__(self, session: bytes) -> bool:
         return session in self._windows
 
     def refusal(self, session: bytes, counter: int) -> str | None:
-        """Why a packet with this counter must not be opened; None if it is new."""
+        """Returns why a packet with this counter must be rejected, or None if the packet is new."""
         highest, seen = self._windows.get(session, (-1, 0))
         if counter > highest:
             return None
@@ -46,7 +46,7 @@ class ReplayWindows:
         return "it was opened before" if seen >> highest - counter & 1 else None
 
     def note(self, session: bytes, counter: int) -> None:
-        """Store that a packet was opened. Call this only for packets that are authentic and not refused."""
+        """Records a packet's counter. Call it only for authentic packets that were not rejected."""
         highest, seen = self._windows.pop(session, (counter, 0))
         if counter > highest:
             ahead = counter - highest

@@ -1,9 +1,12 @@
 """
-Rumours that are being spread, and how often each was sent.
+The queue of membership rumours that this daemon is spreading.
 
-Each rumour travels on a bounded number of packets. Those sent least often go first (SWIM, section 4.1), and
-of these the newest, as others may have spread the older ones. There are also bursts: packets that are sent
-only because there are rumours.
+Each rumour is transmitted a limited number of times. The rumours with the fewest transmissions go first
+(SWIM, section 4.1). Among those, the newest goes first, because other members may already have spread the
+older ones.
+
+Rumours are usually piggybacked on other packets. They are also sent in *bursts*: dedicated packets that start
+with one rumour and are filled up with others.
 """
 
 from __future__ import annotations
@@ -14,26 +17,26 @@ from weaveipam.core.protocol.messages import Message
 from weaveipam.core.protocol.messages.membership import Rumour
 
 MISSES_MAX = 8
-"""Rumours too large for the rest of a packet that are skipped in search of a smaller one."""
+"""How many rumours that do not fit into a packet are skipped in search of a smaller one."""
 
 
 class Rumours:
-    """The rumours that are being spread; at most one for each member's name."""
+    """The rumours that are being spread, at most one for each member name."""
 
     def __init__(self, size: Callable[[Message], int]) -> None:
         self._size = size
         self._told: dict[str, int] = {}
-        """How often each rumour was sent: the index of its queue below."""
+        """How often the rumour about each name has been sent, which is its index in `_queues`."""
         self._queues: list[dict[str, tuple[Rumour, int]]] = [{}]
-        """By how often they were sent: rumour and encoded size by name, oldest first."""
+        """One queue per transmission count. Each maps names to a rumour and its size, oldest first."""
         self._leading = ""
-        """The name in the rumour that the latest burst began with."""
+        """The member name of the rumour that started the latest burst."""
 
     def __len__(self) -> int:
         return len(self._told)
 
     def add(self, rumour: Rumour) -> None:
-        """Spread this rumour. It replaces an older one about the same name."""
+        """Queues a rumour, replacing any older rumour about the same name."""
         self._forget(rumour.peer.name)
         self._place(rumour.peer.name, 0, (rumour, self._size(rumour)))
         if self._leading == rumour.peer.name:
@@ -41,9 +44,9 @@ class Rumours:
 
     def lead(self, packets_count: int, times_max: int) -> Rumour | None:
         """
-        The first rumour of a burst, which counts as sent `packets_count` times; None if there is none.
+        Returns the rumour that starts a burst, or None, and counts it as sent `packets_count` times.
 
-        Until the next burst `fill` leaves it out, as it may be in the packet already.
+        `fill` skips this rumour until the next burst, because the packet may already contain it.
         """
         self._trim(times_max)
         name = next((next(reversed(queue)) for queue in self._queues if queue), None)
@@ -59,13 +62,13 @@ class Rumours:
 
     def fill(self, budget_bytes: int, times_max: int) -> tuple[Rumour, ...]:
         """
-        The rumours for one packet. They count as sent.
+        Returns the rumours to piggyback on one packet, and counts them as sent.
+
+        The cost is linear in the number of rumours returned.
 
         Args:
-            budget_bytes: The sum of their encoded sizes is at most this. May be negative.
-            times_max: Rumours that were sent this often are dropped.
-
-        Cost: linear in the rumours returned.
+            budget_bytes: The limit for the sum of their encoded sizes. It may be negative.
+            times_max: The number of transmissions after which a rumour is dropped.
         """
         self._trim(times_max)
         chosen: list[str] = []
@@ -85,15 +88,15 @@ class Rumours:
         return self._tell(chosen, times_max)
 
     def _trim(self, times_max: int) -> None:
-        """Drop the rumours that were sent this often."""
+        """Drops the rumours that have been sent `times_max` times or more."""
         while len(self._queues) > max(1, times_max):
             for name in self._queues.pop():
                 del self._told[name]
 
     def _tell(self, names: list[str], times_max: int) -> tuple[Rumour, ...]:
-        """The rumours about these names, each moved to the next queue, or out of the last one."""
+        """Returns the rumours about `names`, and moves each to the next queue or drops it after the last."""
         rumours = []
-        # Backwards, so that the newest stays the newest of its next queue.
+        # Iterate backwards, so that the newest rumour is still the newest in its next queue.
         for name in reversed(names):
             times = self._told[name] + 1
             entry = self._forget(name)
@@ -104,18 +107,18 @@ class Rumours:
         return tuple(reversed(rumours))
 
     def _place(self, name: str, times: int, entry: tuple[Rumour, int]) -> None:
-        """Put a rumour at the newest end of a queue."""
+        """Appends a rumour to the queue for its transmission count."""
         while len(self._queues) <= times:
             self._queues.append({})
         self._queues[times][name] = entry
         self._told[name] = times
 
     def _forget(self, name: str) -> tuple[Rumour, int] | None:
-        """Remove the rumour about a name, if there is one."""
+        """Removes and returns the entry for a name, if there is one."""
         times = self._told.pop(name, None)
         if times is None:
             return None
         entry = self._queues[times].pop(name)
         if not self._queues[times]:
-            self._queues[times] = {}  # a dictionary that was large never shrinks
+            self._queues[times] = {}  # free the memory, because a dict never shrinks
         return entry

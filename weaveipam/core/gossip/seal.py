@@ -1,18 +1,19 @@
 """
 Encrypts and authenticates packets with the cluster's keys.
 
-A sealed packet is a header of 16 bytes, which is authenticated, and AES-GCM's ciphertext and tag:
+A sealed (encrypted) packet consists of an authenticated 16-byte header, followed by the AES-GCM ciphertext
+and tag. The header contains:
 
-    1 byte    SEALED, which no unencrypted packet begins with
-    3 bytes   the key's tag, see `Key.tag`
-    8 bytes   the session: a random number that identifies the sending process
-    4 bytes   the counter: packets of this session, from 1
+    1 byte    `SEALED`, which no unencrypted packet starts with
+    3 bytes   the ID of the key (`Key.tag`)
+    8 bytes   the session ID, a random number that identifies the sending process
+    4 bytes   the counter, which numbers the session's packets from 1
 
-Each session has a key of its own, derived from the cluster's key. The nonce is the counter, so it is unique
-within a session. Every start of a daemon begins a new session, so a crash cannot make a counter repeat. The
-sender's name and the cluster are in the encrypted content.
+Each session has its own key, which is derived from the cluster's key. The nonce is the counter, so it is
+unique within a session. A daemon begins a new session every time it starts, so a crash cannot cause a nonce
+to be reused. The sender's name and the cluster ID are part of the encrypted content.
 
-`replay` refuses packets that were opened before.
+`replay` uses the counter to reject packets that have been received before.
 """
 
 from __future__ import annotations
@@ -31,34 +32,35 @@ from weaveipam.core.protocol.keyring import KEY_ID_BYTES, PLAIN, Key, KeyRing
 from weaveipam.errors import PeerError
 
 SEALED: Final = 0x81
-"""First byte of a sealed packet: version 1, with a bit that no version of an unencrypted packet has."""
+"""The first byte of a sealed packet: format version 1, plus the high bit that no wire version has."""
 NOTICE: Final = 0x82
 """
-First byte of a notice: the sender could not open a packet. A notice is not encrypted.
+The first byte of a *notice*, which tells a peer that its packet could not be decrypted.
 
-The tag of the sender's key follows, or zeros. A notice can be forged, so the receiver only reports it.
+It is followed by the ID of the sender's key, or by zeros if the sender does not encrypt. A notice is
+unencrypted and can be forged, so the receiver only reports it.
 """
 NOTICE_BYTES: Final = 1 + KEY_ID_BYTES
 SESSION_BYTES: Final = 8
-"""Random. With a million sessions, two are equal with a chance of one in 37 million."""
+"""The length of the random session ID. Among a million sessions, a collision has odds of 1 in 37 million."""
 COUNTER_BYTES: Final = 4
 TAG_BYTES: Final = 16
-"""Length of AES-GCM's tag, after the ciphertext."""
+"""The length of the AES-GCM authentication tag, which follows the ciphertext."""
 HEADER_BYTES: Final = 1 + KEY_ID_BYTES + SESSION_BYTES + COUNTER_BYTES
 OVERHEAD_BYTES: Final = HEADER_BYTES + TAG_BYTES
-"""Bytes that a packet has besides its content, at most. An unencrypted packet has fewer."""
+"""The most bytes that a packet adds to its content. An unencrypted packet adds fewer."""
 
 PACKETS_MAX: Final = 1 << 28
 """
-Packets of one session. The next packet begins another session.
+The most packets in one session. The next packet starts a new session.
 
-Together with `BLOCKS_MAX` this is the limit of TLS 1.3 for AES-GCM (RFC 8446, section 5.5: 2^24.5 records of
-2^10 blocks). It leaves an attacker an advantage of 2^-57.
+Together with `BLOCKS_MAX`, this matches the limit of TLS 1.3 for AES-GCM (RFC 8446, section 5.5: 2^24.5
+records of 2^10 blocks), which leaves an attacker an advantage of 2^-57.
 """
 BLOCKS_MAX: Final = 1 << 34
-"""Blocks of 16 bytes in one session: 256 GiB."""
+"""The most 16-byte blocks in one session, which is 256 GiB."""
 CIPHERS_MAX: Final = 1 << 15
-"""Derived keys that the process caches."""
+"""The number of session ciphers that the process caches."""
 
 _FIRST: Final = bytes((SEALED,))
 _DERIVATION: Final = b"weaveipam seal 1"
@@ -66,34 +68,38 @@ _NONCE_HEAD: Final = bytes(12 - COUNTER_BYTES)
 
 
 class UnopenedError(PeerError):
-    """A packet was refused before it was decoded."""
+    """A packet was rejected before it was decoded."""
 
     def __init__(self, event: str, why: str) -> None:
         super().__init__(why)
         self.event = event
-        """`unsealed-packet`, `unknown-key`, `forged-packet`, `replayed-packet` or `refused-by-peer`."""
+        """
+        The name of the log event.
+
+        It is `unsealed-packet`, `unknown-key`, `forged-packet`, `replayed-packet` or `refused-by-peer`.
+        """
 
 
 def _cipher(secret: bytes, session: bytes) -> AESGCM:
-    """The AES-GCM cipher of one session. The length of the key selects AES-128 or AES-256."""
+    """Returns the AES-GCM cipher for a session. The length of the secret selects AES-128 or AES-256."""
     return AESGCM(blake2b(session, key=secret, digest_size=len(secret), person=_DERIVATION).digest())
 
 
 _kept_cipher = lru_cache(CIPHERS_MAX)(_cipher)
-"""For authenticated sessions only. All daemons of the process share the cache."""
+"""The cached `_cipher`, for authenticated sessions only. All daemons in a process share the cache."""
 
 
 def _another(session: bytes, purpose: bytes) -> bytes:
-    """A new session, derived from another one."""
+    """Derives a new session ID from an existing one."""
     return blake2b(session, digest_size=SESSION_BYTES, person=purpose).digest()
 
 
 class _Lane:
     """
-    The session of one channel.
+    The sending session for one channel, UDP or TCP.
 
-    A stream may take seconds while thousands of datagrams overtake it. With a shared counter it would be too
-    old on arrival.
+    The channels need separate sessions, because a packet on a stream can take seconds while thousands of
+    datagrams overtake it. With a shared counter, it would be outside the replay window when it arrives.
     """
 
     __slots__ = ("_blocks", "_counter", "_session")
@@ -108,7 +114,7 @@ class _Lane:
             self._session = _another(self._session, b"weaveipam next 1")
             self._counter = self._blocks = 0
         self._counter += 1
-        self._blocks += len(content) // 16 + 2  # a partial block, and that of the tag
+        self._blocks += len(content) // 16 + 2  # allow for a partial block and the tag's block
         counter = self._counter.to_bytes(COUNTER_BYTES, "big")
         header = b"".join((_FIRST, key.tag, self._session, counter))
         return header + _kept_cipher(key.secret, self._session).encrypt(
@@ -118,12 +124,12 @@ class _Lane:
 
 class Seal:
     """
-    Encrypts the packets that one daemon sends, and decrypts those that it receives.
+    Encrypts the packets that a daemon sends, and decrypts those that it receives.
 
     Args:
-        ring: The first keys.
-        session: `SESSION_BYTES` random bytes that no process has used before. May be empty if no key is ever
-            used.
+        ring: The initial keys.
+        session: `SESSION_BYTES` random bytes that no process has used before. It may be empty if the daemon
+            never encrypts.
     """
 
     def __init__(self, ring: KeyRing, session: bytes) -> None:
@@ -137,7 +143,7 @@ class Seal:
         self.use(ring)
 
     def use(self, ring: KeyRing) -> None:
-        """Use other keys from now on. Packets that were opened under the old keys are still refused."""
+        """Replaces the key ring. Replays of packets that arrived under the old keys are still rejected."""
         assert self._has_session or not ring.used.secret, (
             "encryption needs a session that no process has used before"
         )
@@ -146,7 +152,7 @@ class Seal:
         self._keys = {key.tag: key for key in ring.keys if key.secret}
 
     def seal(self, content: bytes, *, stream: bool) -> bytes:
-        """The packet with this content: encrypted, or with a checksum if the key in use is `PLAIN`."""
+        """Returns the packet for `content`: encrypted, or just checksummed if the sending key is `PLAIN`."""
         key = self.ring.used
         if not key.secret:
             return codec.plain_packet(content)
@@ -154,23 +160,23 @@ class Seal:
 
     def open(self, packet: bytes) -> tuple[bytes, Key]:
         """
-        The content of a packet, and its key. The same process opens a packet only once.
+        Returns a packet's content and the key that it used. Each encrypted packet is accepted only once.
 
         Raises:
-            UnopenedError: No key of the ring fits, the packet was changed, it was opened before, or it is too
+            UnopenedError: The packet uses no key of the key ring, or it was modified, is a replay, or is too
                 old.
-            PeerError: The packet is unencrypted and damaged.
+            PeerError: The packet is unencrypted and corrupt.
         """
         if packet[:1] != _FIRST:
             return self._open_plain(packet), PLAIN
         key, session, counter = self._header(packet)
         if refusal := self._replay.refusal(session, counter):
             raise UnopenedError("replayed-packet", refusal)
-        # Forged sessions must not displace ciphers in use, so only known sessions are cached.
+        # Cache only the ciphers of known sessions, so that forged sessions cannot evict those in use.
         cipher = (_kept_cipher if session in self._replay else _cipher)(key.secret, session)
         nonce = _NONCE_HEAD + packet[HEADER_BYTES - COUNTER_BYTES : HEADER_BYTES]
         try:
-            # A view, as the packet may be large and forged.
+            # Avoid a copy, because the packet may be large and forged.
             content = cipher.decrypt(nonce, memoryview(packet)[HEADER_BYTES:], packet[:HEADER_BYTES])
         except InvalidTag:
             raise UnopenedError(
@@ -190,7 +196,7 @@ class Seal:
         return content
 
     def _header(self, packet: bytes) -> tuple[Key, bytes, int]:
-        """The key, the session and the counter of a packet."""
+        """Parses a sealed packet's header into its key, session ID and counter."""
         if not OVERHEAD_BYTES <= len(packet) <= STREAM_BYTES_MAX:
             raise UnopenedError("forged-packet", f"sealed packet of {len(packet)} bytes")
         tag = packet[1 : 1 + KEY_ID_BYTES]
@@ -204,12 +210,12 @@ class Seal:
 
 
 def notice(ring: KeyRing) -> bytes:
-    """The packet that tells a sender that this daemon could not open its packet."""
+    """Returns the notice that tells a peer that this daemon could not decrypt its packet."""
     return bytes((NOTICE,)) + (ring.used.tag if ring.used.secret else bytes(KEY_ID_BYTES))
 
 
 def _meaning(packet: bytes, ring: KeyRing) -> str:
-    """The content of a notice, for the operator."""
+    """Describes a received notice for the operator."""
     tag = packet[1 : 1 + KEY_ID_BYTES]
     theirs = f"key {tag.hex()}" if any(tag) else "no key"
     ours = f"key {ring.used.id}" if ring.used.secret else "no key"

@@ -1,4 +1,9 @@
-"""Intervals and limits of membership and dissemination."""
+"""
+The intervals and limits for failure detection and dissemination.
+
+The docstrings cite the SWIM and Lifeguard papers, and compare the defaults with HashiCorp's memberlist and
+Serf. Settings that cite no paper are specific to weaveipam.
+"""
 
 from __future__ import annotations
 
@@ -10,178 +15,169 @@ from weaveipam.errors import ConfigError
 
 SUSPICION_DECADES_MIN = 3.0
 """
-The least logarithm of the number of members for a suspicion's time-out.
+The lower limit for the factor log10(members) in the suspicion timeout.
 
-A daemon's pauses come from its disk or host, and are not shorter in a small cluster.
+A daemon's pauses are caused by its disk or host, so they are no shorter in a small cluster.
 """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GossipSettings:
     """
-    All settings of this package. The defaults are those of `lan`, one data centre.
+    The settings of the gossip package. The defaults are the `lan` preset, for a single data centre.
 
-    All seconds are of the monotonic clock. Operators choose a `preset`.
+    Operators choose a `preset` instead of individual values. All durations are measured on the monotonic
+    clock.
     """
 
     probe_interval_s: float = 1.0
     """
-    Seconds from one probe round to the next, with a jitter of 10%.
+    Seconds from one probe round to the next, with 10% jitter.
 
-    A lower value finds failures sooner, and costs one ping and one ack per member and round.
+    A lower value detects failures sooner, but each round costs one ping and one ack per member.
 
-    Source: SWIM section 3.1 (the period T').  memberlist has 1 s in a LAN and 5 s over a WAN.
+    This is the protocol period T' in SWIM, section 3.1. memberlist uses 1 s on a LAN and 5 s on a WAN.
     """
     probe_timeout_s: float = 0.3
     """
-    Seconds to wait for an ack before helpers are asked.
+    Seconds to wait for an ack before asking other members, the *helpers*, to probe indirectly.
 
-    A lower value asks helpers needlessly if the path is slow. A higher one leaves them too little of the
+    A lower value involves helpers needlessly on a slow path, and a higher value leaves them too little of the
     round.
 
-    Source: SWIM section 3.1 (an estimate of the round trip, much below the period).  memberlist has 0.5 s of
-    1 s.
+    SWIM, section 3.1, uses an estimate of the round-trip time that is well below the period. memberlist uses
+    0.5 s of a 1 s period.
     """
     helpers: int = 3
     """
-    Members that are asked to ping a member without an ack.
+    How many members are asked to ping a member that has not sent an ack.
 
-    More of them cause fewer wrong suspicions when packets are lost, and cost four packets each.
+    More helpers cause fewer false suspicions under packet loss, but each costs four packets.
 
-    Source: SWIM section 3.1 (k).  memberlist has 3.
+    This is k in SWIM, section 3.1. memberlist also uses 3.
     """
     dead_probe_rounds: int = 10
     """
-    One round of this many also pings a dead member.
+    The number of rounds between two pings to a dead member.
 
-    A lower value finds the other side of a healed partition sooner. A higher one wastes less on members that
-    are gone for good.
+    A lower value finds the other side of a healed partition sooner. A higher value wastes fewer packets on
+    members that are permanently gone.
 
-    Source: our own. Serf tries one failed member every 30 s.
+    Serf tries one failed member every 30 s.
     """
     healing_probes: int = 4
     """
-    Dead members that are pinged at least in each `probe_interval_s` after the return of another one.
+    The minimum number of dead members to ping per `probe_interval_s` after a dead member has returned.
 
-    A higher value joins the sides of a large partition faster, with a burst of packets.
-
-    Source: our own.
+    A higher value rejoins the sides of a large partition faster, at the cost of a burst of packets.
     """
     health_max: int = 8
     """
-    The worst score of a daemon's own health.
+    The worst possible health score, at which rounds and timeouts are `health_max + 1` times as long.
 
-    Its rounds and time-outs are up to `health_max + 1` times as long.
+    A round in which neither the target nor the helpers respond adds one to the score, and each ack subtracts
+    one. With a higher limit, an overloaded daemon is slower to accuse others, but also slower to detect real
+    failures until it has recovered.
 
-    A round without an ack from the target or the helpers makes the score worse by one, and each ack better by
-    one. With a higher value an overloaded daemon accuses others more slowly, and finds failures more slowly
-    until it is well.
-
-    Source: Lifeguard section IV-A (S).  memberlist has the same.
+    This is S in Lifeguard, section IV-A. memberlist uses the same value.
     """
     suspicion_multiplier: float = 2.0
     """
-    Rounds that a suspect has to refute, if enough other members confirm the suspicion.
+    The base number of rounds that a suspect has to refute a suspicion that enough members confirm.
 
-    It is multiplied by log10 of the members, and at least by 3, as rumours need longer among more members. A
-    lower value finds failures sooner, and causes more wrong ones.
+    It is multiplied by log10 of the cluster size, but at least by 3, because rumours take longer in a larger
+    cluster. A lower value detects failures sooner, but causes more false positives.
 
-    Source: Lifeguard section IV-B (alpha, there 5). With 2 all of 5,000 members know a failure within 15 s,
-    and a daemon may pause for some 6 s in a cluster of any size.
+    This is alpha in Lifeguard, section IV-B, which uses 5. With 2, all of 5,000 members learn of a failure
+    within 15 s, and a daemon can pause for about 6 s in a cluster of any size.
     """
     suspicion_max_factor: float = 6.0
     """
-    The time-out is this many times longer if only one member accuses the suspect.
+    The factor by which the suspicion timeout is longer if only one member accuses the suspect.
 
-    A higher value protects members from an accuser that is faulty itself. A lower one finds failures sooner
-    if few members are left to confirm them.
+    A higher value protects members from an accuser that is itself faulty. A lower value detects failures
+    sooner if few members are left to confirm them.
 
-    Source: Lifeguard section IV-B (beta).  memberlist has the same.
+    This is beta in Lifeguard, section IV-B. memberlist uses the same value.
     """
     suspicion_confirmations: int = 3
     """
-    Further accusers that shorten the time-out to its minimum.
+    How many additional accusers reduce the suspicion timeout to its minimum.
 
-    A daemon also spreads only this many further accusers. With up to four members it waits for none. A
-    higher value needs more evidence and more packets.
+    A daemon also spreads only this many additional accusations. In a cluster of up to four members, it waits
+    for none. A higher value requires more evidence and more packets.
 
-    Source: Lifeguard section IV-B (K).  memberlist has the suspicion multiplier less 2, so 2 in a LAN.
+    This is K in Lifeguard, section IV-B. memberlist uses the suspicion multiplier minus 2, which is 2 on a
+    LAN.
     """
     remember_s: float = 86400.0
     """
-    Seconds for which a member that is dead or has left stays in the table.
+    Seconds for which a member that is dead or has left stays in the membership table.
 
-    Dead members are pinged now and then. A lower value keeps the table smaller if names change often. If it
-    is shorter than a partition, or than the pause of a daemon, late rumours bring dropped members back for
-    half a minute.
+    Dead members are pinged occasionally during that time. A lower value keeps the table smaller if names
+    change often. However, if it is shorter than a partition or a daemon's pause, delayed rumours revive
+    dropped members for half a minute.
 
-    Source: our own. Serf has 24 h (tombstone and reconnect time-outs).
+    Serf also uses 24 hours, for its tombstone and reconnect timeouts.
     """
     retransmission_multiplier: float = 4.0
     """
-    A rumour travels on this many packets for every factor of ten of members, or on fewer if many are waiting.
+    How many times a rumour is transmitted for each factor of ten in the cluster size.
 
-    A higher value reaches the last member more surely when packets are lost, and fills packets for longer.
+    Rumours are transmitted less often if many are queued. A higher value reaches the last member more
+    reliably under packet loss, but occupies space in packets for longer.
 
-    Source: SWIM section 4.1 (lambda).  memberlist has 4.
+    This is lambda in SWIM, section 4.1. memberlist also uses 4.
     """
     rumour_interval_s: float = 0.2
     """
-    Least seconds between two bursts of rumours. A burst is one datagram to each of `fan_out` members.
+    The minimum seconds between two bursts of rumours. Each sends a datagram to `fan_out` members.
 
-    There are bursts only while there are rumours, which also travel on other packets. If more are waiting
-    than a datagram holds, a burst goes to up to four times as many members. A lower value spreads rumours
-    faster, and raises the cost of frequent changes: 16 datagrams of 1,400 bytes every 0.2 s are 112 kB/s.
+    Bursts are sent only while rumours are queued, and in addition to piggybacking. If the rumours exceed one
+    datagram, a burst goes to up to four times as many members. A lower value spreads rumours faster, but
+    raises the cost of frequent changes: 16 datagrams of 1,400 bytes every 0.2 s amount to 112 kB/s.
 
-    Source: our own, as pings and acks alone need ten rounds and more in large clusters.  memberlist has a
-    gossip tick.
+    Bursts exist because piggybacking on pings and acks alone takes ten or more rounds in a large cluster.
+    They correspond to memberlist's gossip tick.
     """
     fan_out: int = 4
     """
-    Random members that receive each burst of pushes or rumours.
+    How many random members receive each burst of pushes or rumours.
 
-    A higher value is faster and costs as many packets. Below 3 the last members wait for anti-entropy.
+    A higher value is faster, but costs proportionally more packets. Below 3, the last members have to wait
+    for anti-entropy.
 
-    Source: our own.  memberlist's gossip tick has 3.
+    memberlist's gossip tick uses 3.
     """
     push_again_s: tuple[float, ...] = (0.1, 0.2)
     """
-    Seconds after its first burst when a push is repeated to other random members; increasing.
+    When a push is repeated to other random members, in ascending seconds after it was first sent.
 
-    More repeats tolerate more loss.
-
-    Source: our own, by simulation.
+    More repeats tolerate more packet loss. The values were chosen by simulation.
     """
     push_lossy_s: tuple[float, ...] = (0.3, 0.4)
     """
-    Seconds after its first burst for further repeats, if probes show that the network loses packets.
+    The times of additional repeats after `push_again_s`, which are used if probes detect packet loss.
 
-    Without them, and with a quarter of packets lost, most pushes miss one of some thousand members.
-
-    Source: our own, as above.
+    Without them, at 25% packet loss, most pushes miss at least one member if the cluster has a few thousand.
+    The values were chosen by simulation.
     """
     push_coalesce_s: float = 0.02
     """
-    Least seconds between two bursts of pushes, so that changes at the same time travel together.
+    The minimum seconds between two bursts of pushes, so that simultaneous changes share a packet.
 
-    A single push does not wait. Each burst is one datagram to each of `fan_out` members, so this also bounds
-    the cost: 4 datagrams of 1,400 bytes every 20 ms are 280 kB/s.
-
-    Source: our own.
+    An isolated push is not delayed. Each burst is one datagram to each of `fan_out` members, so this interval
+    also bounds the cost: 4 datagrams of 1,400 bytes every 20 ms amount to 280 kB/s.
     """
     push_queue_max: int = 256
-    """
-    Pushes under way. If there are more, the oldest is dropped, and anti-entropy delivers it.
-
-    Source: our own.
-    """
+    """The most pending pushes. Beyond that, the oldest is dropped and left to anti-entropy."""
     reconcile_interval_s: float = 0.2
     """
-    Least seconds between two exchanges of anti-entropy that this daemon starts.
+    The minimum seconds between two anti-entropy exchanges that this daemon starts.
 
-    A lower value removes differences faster, and sends more that is already on its way.
+    A lower value repairs differences faster, but sends more data that is already on its way.
 
-    Source: our own.  memberlist's push/pull runs every 30 s, and more rarely in large clusters.
+    memberlist's push/pull runs every 30 s, and less often in large clusters.
     """
 
     def __post_init__(self) -> None:
@@ -190,7 +186,7 @@ class GossipSettings:
     @classmethod
     def preset(cls, name: str) -> Self:
         """
-        The settings for `lan` (one data centre), `wan` (several) or `test` (one host, with short intervals).
+        Returns the settings for `lan` (one data centre), `wan` (several) or `test` (one host, fast timers).
 
         Raises:
             ConfigError: There is no such preset.
@@ -222,20 +218,20 @@ class GossipSettings:
         raise ConfigError(f"no gossip preset {name!r}: expected lan, wan or test")
 
     def confirmations(self, members_count: int) -> int:
-        """Further accusers that a suspicion waits for, with this many members including the suspect."""
+        """Returns how many additional accusers a suspicion needs. `members_count` includes the suspect."""
         others_count = members_count - 2
         return self.suspicion_confirmations if others_count >= self.suspicion_confirmations else 0
 
     def suspicion_s(self, members_count: int, confirmations: int) -> float:
         """
-        Seconds from suspect to dead.
+        Returns the seconds after which a suspect is declared dead.
+
+        The timeout falls from its maximum to its minimum with the logarithm of the confirmations (Lifeguard,
+        section IV-B).
 
         Args:
-            members_count: Members of the cluster, accuser and suspect included.
-            confirmations: Accusers besides the first one.
-
-        Source: Lifeguard section IV-B: from the longest to the shortest, by the logarithm of the
-        confirmations.
+            members_count: The size of the cluster, including the accuser and the suspect.
+            confirmations: The number of accusers in addition to the first one.
         """
         decades = max(SUSPICION_DECADES_MIN, math.log10(max(1, members_count)))
         least = self.suspicion_multiplier * decades * self.probe_interval_s
@@ -246,5 +242,5 @@ class GossipSettings:
         return most - (most - least) * math.log(confirmations + 1) / math.log(sought + 1)
 
     def retransmissions(self, members_count: int) -> int:
-        """Packets that carry one rumour in a cluster with this many members, this daemon included."""
+        """Returns how many times each rumour is transmitted. `members_count` includes this daemon."""
         return math.ceil(self.retransmission_multiplier * math.ceil(math.log10(max(1, members_count) + 1)))

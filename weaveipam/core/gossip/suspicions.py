@@ -1,10 +1,12 @@
 """
-How long each suspect has to refute, which depends on how many members accuse it.
+Tracks how long each suspect has to refute its suspicion before it is declared dead.
 
-Source: Lifeguard (arXiv 1707.00788), section IV-B. A single accuser may be the faulty one, so a suspicion
-begins with a long time-out. Each further accuser shortens it, the first ones most.
+A single accuser may itself be the faulty member, so a suspicion starts with a long timeout. Each additional
+accuser shortens the timeout, and the first few shorten it the most. This follows Lifeguard (arXiv
+1707.00788), section IV-B.
 
-Cost: logarithmic in the number of suspicions, amortised; `postpone` is linear.
+Operations take amortized logarithmic time in the number of suspicions, except for `postpone`, which is
+linear.
 """
 
 from __future__ import annotations
@@ -16,53 +18,54 @@ from heapq import heapify, heappop, heappush
 from weaveipam.core.gossip.settings import GossipSettings
 
 _STALE_MAX = 64
-"""Outdated deadlines that may be stored, besides twice the number of suspicions."""
+"""The heap is rebuilt when its size exceeds twice the number of suspicions by more than this."""
 
 
 @dataclass(slots=True)
 class _Suspicion:
-    """The suspicion of one member."""
+    """The state of the suspicion against one member."""
 
     members_count: int
-    """Members when it began, this daemon and the suspect included. The time-outs depend on it."""
+    """The cluster size at the start, including this daemon and the suspect. The timeouts depend on it."""
     since: float
     deadline: float
     accusers: dict[str, None] = field(default_factory=dict)
-    """Names. The first one is no confirmation."""
+    """The names of the accusers, as an ordered set. All but the first count as confirmations."""
 
 
 class Suspicions:
     """
-    The suspicions under way, by the names of the suspects.
+    The active suspicions, by the name of the suspect.
 
     Args:
-        settings: Uses the `suspicion_` settings.
+        settings: Provides the `suspicion_` settings.
     """
 
     def __init__(self, settings: GossipSettings) -> None:
         self._settings = settings
         self._running: dict[str, _Suspicion] = {}
         self._deadlines: list[tuple[float, str]] = []
-        """A heap. Entries are outdated if the suspicion has another deadline by now."""
+        """A heap of deadlines and names. An entry is stale if its suspicion has ended or was rescheduled."""
 
     def __len__(self) -> int:
         return len(self._running)
 
     @property
     def wake_at(self) -> float:
-        """The next deadline, in seconds on the monotonic clock; infinity if there is none."""
+        """The next deadline, in seconds on the monotonic clock, or infinity if there is none."""
         self._drop_outdated()
         return self._deadlines[0][0] if self._deadlines else math.inf
 
     def begin(self, name: str, accuser: str, members_count: int, now: float) -> None:
         """
-        Start the time-out of a suspect, or start it anew.
+        Starts or restarts the timeout for a suspect.
 
         Args:
-            name: The suspect.
-            accuser: The first member that accuses it. Empty: not told.
-            members_count: Members that are alive or suspect, this daemon and the suspect included.
-            now: Seconds on the monotonic clock.
+            name: The name of the suspect.
+            accuser: The name of the first member that accuses it, or empty if that is unknown.
+            members_count: The number of members that are alive or suspect, including this daemon and the
+                suspect.
+            now: The current time, in seconds on the monotonic clock.
         """
         deadline = now + self._settings.suspicion_s(members_count, 0)
         accusers: dict[str, None] = {accuser: None} if accuser else {}
@@ -71,10 +74,11 @@ class Suspicions:
 
     def confirm(self, name: str, accuser: str, now: float) -> bool:
         """
-        Count another accuser. Returns whether that is new, and so worth spreading.
+        Counts another accuser, and returns whether the accusation is new and therefore worth spreading.
 
-        It is not new if this member has accused the suspect before, or if enough others have. The suspect's
-        time may end at once, but not before `now`: an earlier deadline would count as missed.
+        It is not new if the same member has accused the suspect before, or if there are enough accusers
+        already. The new deadline is never earlier than `now`, because the daemon would mistake a missed
+        deadline for a stall.
         """
         suspicion = self._running.get(name)
         if suspicion is None or not accuser or accuser in suspicion.accusers:
@@ -86,23 +90,23 @@ class Suspicions:
         return True
 
     def expire_soon(self, name: str, now: float) -> None:
-        """Shorten a suspicion to the least time, as if enough members had confirmed it."""
+        """Shortens a suspicion to the minimum timeout, as if enough members had confirmed it."""
         suspicion = self._running.get(name)
         if suspicion is not None:
             self._shorten(name, suspicion, self._settings.confirmations(suspicion.members_count), now)
 
     def end(self, name: str) -> None:
-        """Drop a suspicion, if there is one."""
+        """Ends the suspicion against a member, if there is one."""
         self._running.pop(name, None)
 
     def due(self, now: float, *, ill: bool) -> list[str]:
         """
-        Remove and return the suspects whose time is over, in the order of their deadlines.
+        Removes and returns the suspects whose timeout has expired, in the order of their deadlines.
 
         Args:
-            now: Seconds on the monotonic clock.
-            ill: Whether this daemon may have missed refutations. Suspects then have the longest time-out, and
-                are checked again after a round.
+            now: The current time, in seconds on the monotonic clock.
+            ill: Whether this daemon is unhealthy, and may have missed refutations. If so, suspects get the
+                maximum timeout, and are checked again after a round.
         """
         names = []
         while self.wake_at <= now:
@@ -118,7 +122,7 @@ class Suspicions:
         return names
 
     def postpone(self, seconds: float, now: float) -> None:
-        """Extend all time-outs by a stall of this daemon, or by the part of it that a suspicion existed."""
+        """Extends each timeout by the length of a stall, or by the part of it since the suspicion began."""
         for suspicion in self._running.values():
             longer_s = min(seconds, now - suspicion.since)
             suspicion.since += longer_s

@@ -1,9 +1,10 @@
 """
-Tracks the wire version of each peer, and answers packets of unsupported versions.
+Tracks which wire version each peer supports, and handles packets from incompatible releases.
 
-Every packet names the highest version that its sender supports. It supports the one before as well. A
-daemon sends the version before its own until it knows that the receiver supports its own. What is stored
-here may be lost or wrong: a peer that cannot read a packet says so at once.
+Each packet's header contains the highest version that its sender supports, and a sender always supports the
+previous version too. A daemon writes the previous version until it learns that the receiver supports the
+current one. It is safe for this knowledge to be lost or wrong, because a peer that cannot read a packet
+immediately replies with its own version.
 """
 
 from __future__ import annotations
@@ -18,21 +19,21 @@ from weaveipam.core.protocol.messages.voting import Candidacy, Promise
 from weaveipam.core.protocol.values import Endpoint
 
 KNOWN_MAX = 1 << 14
-"""Endpoints whose version is stored. If there are more, the oldest is dropped."""
+"""The most endpoints whose version is remembered. Beyond that, the oldest is dropped."""
 ANSWER_INTERVAL_S = 1.0
-"""Seconds between two answers to one name."""
+"""The interval in which each name gets at most one reply to an unreadable packet, in seconds."""
 ANSWERS_MAX = 64
-"""Answers to all names in that time: some 20 kB/s, so that forged names are of little use to an attacker."""
+"""The most replies per interval. At about 20 kB/s, forged names are of little use to an attacker."""
 REPORT_INTERVAL_S = 60.0
-"""Seconds between two reports about one name."""
+"""The interval in which each name is reported at most once, in seconds."""
 REPORTS_MAX = 16
-"""Names that are reported in that time."""
+"""The most names that are reported per interval."""
 VERSION_OF_0_2 = 3
-"""The highest wire version of 0.2.0. The lower versions belong to 0.1.0."""
+"""The highest wire version of 0.2.0. All lower versions belong to 0.1.0."""
 
 
 class Versions:
-    """The versions that peers support."""
+    """The wire version to use for each peer."""
 
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
@@ -41,25 +42,25 @@ class Versions:
         self._may_report = _quota(REPORT_INTERVAL_S, REPORTS_MAX)
 
     def dialect(self, target: Endpoint) -> Dialect:
-        """The version for packets to this endpoint."""
+        """Returns the dialect in which to encode packets for an endpoint."""
         return self._dialects.get(target, self._wire.common)
 
     def is_known(self, target: Endpoint) -> bool:
-        """Whether a packet from this endpoint has shown its version."""
+        """Returns whether a packet from this endpoint has revealed its version."""
         return target in self._dialects
 
     def is_refused(self, header: Header) -> bool:
         """
-        Whether the sender of a readable packet runs 0.2.0.
+        Returns whether the sender of a readable packet runs 0.2.0, and must therefore be rejected.
 
-        The packet's own version cannot show that, because 0.4.0 also begins with the version of 0.2.0.
+        The packet's own version does not show that, because 0.4.0 also starts with the wire version of 0.2.0.
         """
         return header.speaks == VERSION_OF_0_2 < self._wire.own.version
 
     def heard(self, header: Header) -> None:
-        """Store the version of a packet's sender."""
+        """Records the version of a packet's sender."""
         wire = self._wire
-        # A refused daemon gets a version that it cannot read, so that it does not act on our packets either.
+        # A rejected daemon is sent a version that it cannot read, so that it ignores our packets too.
         is_older = header.speaks < wire.own.version and not self.is_refused(header)
         self._dialects[header.endpoint] = wire.common if is_older else wire.own
         if len(self._dialects) > KNOWN_MAX:
@@ -67,10 +68,11 @@ class Versions:
 
     def not_understood(self, header: Header, now: float) -> tuple[bool, list[Report]]:
         """
-        Decide how to handle a packet of an unsupported version.
+        Handles a packet with an unsupported version. Returns whether to reply, and the reports to log.
 
-        Returns whether to answer, and reports for the log. Any packet tells the sender the versions of this
-        daemon. If the two have no version in common, only the newer one answers, so that both report it.
+        Any packet serves as a reply, because its header tells the sender which versions this daemon supports.
+        If the two daemons have no version in common, only the newer one replies, so that both log the
+        problem.
         """
         self.heard(header)
         lowest, highest = self._wire.common.version, self._wire.own.version
@@ -89,10 +91,11 @@ class Versions:
 
     def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
         """
-        Report the sender of a message if the message proves that it runs 0.3.0.
+        Returns an error report if a message proves that its sender runs 0.3.0.
 
-        That release has the wire version of this one, and only its candidacy tells it from 0.4.0. Its packets
-        are still processed, because a decision must hear its promise to clear the marks of absent members.
+        That release has the same wire version as this one, and only its `Candidacy` distinguishes it from
+        0.4.0. Its packets are still processed, because a decision needs its promise in order to clear the
+        marks of absent members.
         """
         candidacy = message.candidacy if isinstance(message, Promise) else message
         is_outdated = isinstance(candidacy, Candidacy) and not candidacy.obeys_absences
@@ -111,7 +114,7 @@ class Versions:
 
 
 def _install_first(header: Header, release: str, next_release: str) -> str:
-    """The advice about a peer whose release is too old to share a cluster with this one."""
+    """Returns the upgrade advice for a peer whose release is too old to share a cluster with this one."""
     return (
         f"{header.sender.name} runs {release}, and needs {next_release} in between: install {next_release} "
         "on all nodes first and upgrade one release at a time, or stop all daemons and upgrade them together"
@@ -119,7 +122,7 @@ def _install_first(header: Header, release: str, next_release: str) -> str:
 
 
 def _quota(interval_s: float, names_max: int) -> Callable[[str, float], bool]:
-    """Returns a function that grants each name one turn in an interval, to at most `names_max` names."""
+    """Returns a rate limiter that allows each name once per interval, and at most `names_max` names."""
     granted: set[str] = set()
     began = -math.inf
 

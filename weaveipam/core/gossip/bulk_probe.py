@@ -28,7 +28,7 @@ DETOUR_EVERY = 5
 
 
 @dataclass(slots=True)
-class _Pings:
+class _PingCounts:
     """How many pings a member has been sent, and how many of them count as unanswered."""
 
     sent: int = 0
@@ -39,8 +39,8 @@ class BulkProbe:
     """Tracks the members that are pinged in every round until they respond or are declared dead."""
 
     def __init__(self) -> None:
-        self._pings: dict[Peer, _Pings] = {}
-        self._answered: dict[Peer, bool] = {}
+        self._pings: dict[Peer, _PingCounts] = {}
+        self._helper_replied: dict[Peer, bool] = {}
         """For each helper of the current round, whether a packet from it has arrived."""
         self._round_at = -math.inf
 
@@ -57,7 +57,7 @@ class BulkProbe:
         if not self._pings:
             self._round_at = max(self._round_at, now)
         for peer in peers:
-            self._pings.setdefault(peer, _Pings())
+            self._pings.setdefault(peer, _PingCounts())
 
     def end(self, peer: Peer) -> None:
         """Stops probing a member, if it is being probed."""
@@ -67,8 +67,8 @@ class BulkProbe:
         """Records that a packet has arrived from a member, which may be a target or a helper."""
         if self._pings:
             self.end(sender)
-            if sender in self._answered:
-                self._answered[sender] = True
+            if sender in self._helper_replied:
+                self._helper_replied[sender] = True
 
     def finish_round(self, now: float) -> list[Peer]:
         """
@@ -78,7 +78,7 @@ class BulkProbe:
         """
         if now < self.wake_at:
             return []
-        is_connected = 2 * sum(self._answered.values()) >= len(self._answered)
+        is_connected = 2 * sum(self._helper_replied.values()) >= len(self._helper_replied)
         dead = []
         for peer, pings in list(self._pings.items()):
             if is_connected and pings.sent:
@@ -98,7 +98,7 @@ class BulkProbe:
             until: The end of the round, in seconds on the monotonic clock.
         """
         self._round_at = until
-        self._answered = dict.fromkeys(helpers, False)
+        self._helper_replied = dict.fromkeys(helpers, False)
         for pings in self._pings.values():
             pings.sent += 1
         # Most live members respond to the first ping, so it needs no detour. Later detours are staggered by

@@ -72,7 +72,7 @@ class DuplicateIdentity:
         """Whether this process serves clients, or other members must assume that it does."""
         self.why = ""
         """Why this process is not serving: a description of the last duplicate, with advice."""
-        self._refused: dict[Peer, float] = {}
+        self._blocked_until: dict[Peer, float] = {}
         """For each member that has reported a duplicate, the time at which its report expires."""
         self.unsure = False
         """
@@ -87,8 +87,8 @@ class DuplicateIdentity:
         Each value describes the process to notify of the reply: its header, its ID, and whether it is
         serving.
         """
-        self._own_call = -1
-        self._called_at = -math.inf
+        self._own_query = -1
+        self._queried_at = -math.inf
         self._reported_at = -math.inf
 
     # The role of a member that sees one name at two endpoints
@@ -100,27 +100,27 @@ class DuplicateIdentity:
     def holder_of(self, name: str, endpoint: Endpoint) -> Member | None:
         """Returns the live or suspect member that has `name` at another endpoint, or None."""
         member = self._members.get(name)
-        there = member is not None and member.present and member.endpoint != endpoint
-        return member if there else None
+        is_elsewhere = member is not None and member.present and member.endpoint != endpoint
+        return member if is_elsewhere else None
 
     def refuse(self, header: Header, holder: Member, process: int, *, serves: bool) -> list[SendMessage]:
         """Rejects a process whose name `holder` is using, and checks whether `holder` is still running."""
-        call = self._rng.getrandbits(63)
-        self._queries[call] = (header, process, serves)
+        query = self._rng.getrandbits(63)
+        self._queries[query] = (header, process, serves)
         if len(self._queries) > QUERIES_MAX:
             del self._queries[next(iter(self._queries))]
         notice = DuplicateNotice(process, holder.peer, holder.endpoint)
-        return [SendMessage(header.endpoint, notice), SendMessage(holder.endpoint, PresenceQuery(call))]
+        return [SendMessage(header.endpoint, notice), SendMessage(holder.endpoint, PresenceQuery(query))]
 
     # The role of a process that may be a duplicate
 
     def query_endpoint(self, endpoint: Endpoint, now: float) -> list[SendMessage]:
         """Asks whether another process with this identity is running at `endpoint`. This is rate-limited."""
-        if now < self._called_at + CALL_INTERVAL_S:
+        if now < self._queried_at + CALL_INTERVAL_S:
             return []
-        self._called_at = now
-        self._own_call = self._rng.getrandbits(63)
-        return [SendMessage(endpoint, PresenceQuery(self._own_call))]
+        self._queried_at = now
+        self._own_query = self._rng.getrandbits(63)
+        return [SendMessage(endpoint, PresenceQuery(self._own_query))]
 
     @property
     def refused_until(self) -> float:
@@ -129,11 +129,11 @@ class DuplicateIdentity:
 
         It is infinity if the daemon must wait until a member lets it in.
         """
-        return math.inf if self.unsure else max(self._refused.values(), default=-math.inf)
+        return math.inf if self.unsure else max(self._blocked_until.values(), default=-math.inf)
 
     def note_admission(self, header: Header) -> None:
         """Records that a member has replied to a `Sync` or `WitnessRequest`, and so knows no duplicate."""
-        self._refused.pop(header.sender, None)
+        self._blocked_until.pop(header.sender, None)
         self.unsure = False
 
     def receive(
@@ -150,31 +150,33 @@ class DuplicateIdentity:
             case DuplicateNotice():
                 return self._receive_notice(header, message, now) if message.process == self.process else []
 
-    def _receive_reply(self, header: Header, here: PresenceReply, now: float) -> list[Step]:
+    def _receive_reply(self, header: Header, reply: PresenceReply, now: float) -> list[Step]:
         me = self._members.me
-        if here.query == self._own_call and header.sender == me.peer and here.process != self.process:
-            if not self.serving and not here.serves:
-                return self._wait(header.endpoint, now)
-            return self._prove(header.endpoint, now, serves=here.serves)
-        case = self._queries.pop(here.query, None)
-        if case is None or header.sender.name != case[0].sender.name:
+        if reply.query == self._own_query and header.sender == me.peer and reply.process != self.process:
+            if not self.serving and not reply.serves:
+                return self._wait_for_operator(header.endpoint, now)
+            return self._handle_proof(header.endpoint, now, serves=reply.serves)
+        pending = self._queries.pop(reply.query, None)
+        if pending is None or header.sender.name != pending[0].sender.name:
             return []  # the query is unknown, or another daemon now uses the endpoint
-        asker, process, serves = case
-        there = DuplicateNotice(process, header.sender, header.endpoint, proved=True, serves=here.serves)
-        steps: list[Step] = [SendMessage(asker.endpoint, there)]
-        if here.serves:
-            back = DuplicateNotice(here.process, asker.sender, asker.endpoint, proved=True, serves=serves)
-            steps.append(SendMessage(header.endpoint, back))
+        asker, process, serves = pending
+        to_asker = DuplicateNotice(process, header.sender, header.endpoint, proved=True, serves=reply.serves)
+        steps: list[Step] = [SendMessage(asker.endpoint, to_asker)]
+        if reply.serves:
+            to_holder = DuplicateNotice(
+                reply.process, asker.sender, asker.endpoint, proved=True, serves=serves
+            )
+            steps.append(SendMessage(header.endpoint, to_holder))
         return steps
 
     def _receive_notice(self, header: Header, notice: DuplicateNotice, now: float) -> list[Step]:
         me = self._members.me.peer
         if notice.identity == me and notice.proved:
-            return self._prove(notice.endpoint, now, serves=notice.serves)
+            return self._handle_proof(notice.endpoint, now, serves=notice.serves)
         if self.serving:
             detail = f"{notice.identity} has the same name. Give it another --name"
             return self._report("name-in-use", notice.endpoint, detail, now) if notice.proved else []
-        self._refused[header.sender] = now + HOLD_S
+        self._blocked_until[header.sender] = now + HOLD_S
         self.unsure = self.unsure or notice.identity >= me
         if notice.identity == me:
             self.why = (
@@ -188,16 +190,16 @@ class DuplicateIdentity:
         )
         return self._report("name-in-use", notice.endpoint, self.why, now) if notice.proved else []
 
-    def _wait(self, endpoint: Endpoint, now: float) -> list[Step]:
+    def _wait_for_operator(self, endpoint: Endpoint, now: float) -> list[Step]:
         """Makes this process wait, because neither duplicate is serving or known to be the original."""
-        self._refused[self._members.me.peer] = now + HOLD_S
+        self._blocked_until[self._members.me.peer] = now + HOLD_S
         self.why = (
             f"the daemon at {endpoint} runs with a copy of this disk, so neither of them serves clients. "
             "Stop one, and give it another --name and its own --data-dir"
         )
         return self._report("clone", endpoint, self.why, now)
 
-    def _prove(self, endpoint: Endpoint, now: float, *, serves: bool) -> list[Step]:
+    def _handle_proof(self, endpoint: Endpoint, now: float, *, serves: bool) -> list[Step]:
         """Handles the proof that another process with this identity is running at `endpoint`."""
         if not self.serving:
             return [TakeNewIdentity(f"the daemon at {endpoint} runs with a copy of this disk")]

@@ -133,9 +133,9 @@ class Gossip:
         self._push = self._PUSH(settings, rng, size, room, now)
         self.duplicates = DuplicateIdentity(self.members, rng)
         self.profiles = Profiles(self.members, settings, rng)
-        self._rumoured_at = now - settings.rumour_interval_s
+        self._last_burst_at = now - settings.rumour_interval_s
         """When the last burst of rumours was sent."""
-        self._awake = False
+        self._has_woken = False
         """Whether `wake` has been called before. A late first call does not count as a stall."""
         self._stall_s = 0.0
         """The longest stall that has not been reported yet."""
@@ -159,9 +159,9 @@ class Gossip:
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock. The time may be in the past."""
-        if self._left:
+        if self._has_left:
             return self._push.wake_at
-        return min(self._probe.wake_at, self._push.wake_at, self._rumours_at)
+        return min(self._probe.wake_at, self._push.wake_at, self._next_burst_at)
 
     @property
     def health(self) -> int:
@@ -171,13 +171,13 @@ class Gossip:
     def wake(self, digest: Digest, now: float) -> list[Effect]:
         """Runs the timers that are due. Calling it early is harmless."""
         effects: list[Effect] = []
-        if not self._left:
-            effects += self._stalled(self._probe.detect_stall(now), now)
+        if not self._has_left:
+            effects += self._report_stall(self._probe.detect_stall(now), now)
             self._push.pause_s = self.lateness.pause_s
             for verdict in self._probe.verdicts(now):
                 effects += self._apply(verdict, now)
             effects += self._probe.pings(digest, now)
-            effects += self._burst(now)
+            effects += self._send_burst(now)
             for name in self.members.forget(now - self._settings.remember_s):
                 self._corrected_at.pop(name, None)
         if self._push.wake_at <= now:
@@ -197,8 +197,8 @@ class Gossip:
         if sender == me.peer and header.endpoint == me.endpoint:
             return []
         if sender.name == me.peer.name:
-            called = self.duplicates.query_endpoint(header.endpoint, now) if sender == me.peer else []
-            return [*self._name_in_use(sender, header.endpoint, now), *called]
+            queries = self.duplicates.query_endpoint(header.endpoint, now) if sender == me.peer else []
+            return [*self._report_name_in_use(sender, header.endpoint, now), *queries]
         self._probe.bulk.heard(sender)
         known = self.members.get(sender.name)
         if (
@@ -209,12 +209,12 @@ class Gossip:
         ):
             self._drop(known)  # the entry is corrupt, and may name an identity that never existed
             known = None
-        later = known is not None and known.peer.incarnation < sender.incarnation
-        if known is None or (later and self.duplicates.holder(header) is None):
+        is_newer = known is not None and known.peer.incarnation < sender.incarnation
+        if known is None or (is_newer and self.duplicates.holder(header) is None):
             return [*self._apply(Rumour(sender, header.endpoint, MemberState.ALIVE, 0), now)]
         if (known.peer, known.endpoint, known.state) == (sender, header.endpoint, MemberState.ALIVE):
             return []
-        return self._correct(header, known.rumour(), now)
+        return self._send_correction(header, known.rumour(), now)
 
     def receive(
         self,
@@ -277,12 +277,12 @@ class Gossip:
         """
         offered = self._push.offered()
         if not offered:
-            return self._rumours.fill(budget_bytes, self._rumour_times)
-        messages: list[Message] = [*self._rumours.fill(budget_bytes // 2, self._rumour_times)]
-        left = budget_bytes - sum(map(self._size, messages))
+            return self._rumours.fill(budget_bytes, self._transmission_limit)
+        messages: list[Message] = [*self._rumours.fill(budget_bytes // 2, self._transmission_limit)]
+        remaining_bytes = budget_bytes - sum(map(self._size, messages))
         for ownership, size in offered:
-            if size <= left:
-                left -= size
+            if size <= remaining_bytes:
+                remaining_bytes -= size
                 messages.append(ownership)
         return tuple(messages)
 
@@ -292,13 +292,13 @@ class Gossip:
 
         Corrupt entries are dropped, and are learned again from other members.
         """
-        wrong = self.member_digest.audit()
-        for name in wrong:
+        corrupt = self.member_digest.audit()
+        for name in corrupt:
             self.members.drop(name)
             self.profiles.members_changed()
-        if self.members.me.peer.name in wrong:
+        if self.members.me.peer.name in corrupt:
             self.member_digest.note(MemberChange(None, self.members.me))
-        return bool(wrong)
+        return bool(corrupt)
 
     def _drop(self, member: Member) -> None:
         """Removes a member whose entry was corrupted in memory."""
@@ -361,9 +361,9 @@ class Gossip:
             refuted = rumour.peer == holder.peer and rumour.refutation > holder.refutation
             if rumour.peer.name == header.sender.name or not refuted:
                 return []
-        weakened = self._weakened(rumour)
-        effects = self._apply(weakened, now, bulk=bulk)
-        if weakened is not rumour:
+        downgraded = self._downgrade_death(rumour)
+        effects = self._apply(downgraded, now, bulk=bulk)
+        if downgraded is not rumour:
             self._probe.suspicions.expire_soon(rumour.peer.name, now)
         return [*effects]
 
@@ -379,40 +379,40 @@ class Gossip:
                         f"members know a newer identity of this daemon, {rumour.peer}", rumour.peer
                     )
                 ]
-            return [*self._name_in_use(rumour.peer, rumour.endpoint, now)]
+            return [*self._report_name_in_use(rumour.peer, rumour.endpoint, now)]
         if header.sender.name == me.peer.name:
             return []  # `receive_header` has reported it, and two duplicates would refute each other forever
-        called: list[SendMessage | Report] = []
+        duplicate_steps: list[SendMessage | Report] = []
         if rumour.endpoint != me.endpoint and rumour.state <= MemberState.SUSPECT:
             if not self.duplicates.serving:
                 return []  # the process at that endpoint keeps the name until it is dead
             if rumour.peer == me.peer:
-                called += self.duplicates.query_endpoint(rumour.endpoint, now)
+                duplicate_steps += self.duplicates.query_endpoint(rumour.endpoint, now)
             else:
-                called += self._name_in_use(rumour.peer, rumour.endpoint, now)
+                duplicate_steps += self._report_name_in_use(rumour.peer, rumour.endpoint, now)
         if rumour.peer.incarnation < me.peer.incarnation:
             # The rumour is about an earlier identity of this daemon, which the current one supersedes.
             self._rumours.add(me.rumour())
-            return [SendMessage(header.endpoint, me.rumour()), *called]
-        effects: list[SendMessage | Report | TakeNewIdentity] = [*called, *self._apply(rumour, now)]
-        mine = self.members.me.rumour()
-        return effects if rumour == mine else [SendMessage(header.endpoint, mine), *effects]
+            return [SendMessage(header.endpoint, me.rumour()), *duplicate_steps]
+        effects: list[SendMessage | Report | TakeNewIdentity] = [*duplicate_steps, *self._apply(rumour, now)]
+        own_rumour = self.members.me.rumour()
+        return effects if rumour == own_rumour else [SendMessage(header.endpoint, own_rumour), *effects]
 
     @property
-    def _rumour_times(self) -> int:
+    def _transmission_limit(self) -> int:
         """
         How many times each rumour is transmitted. The number is lower if many rumours are queued.
 
         Dead members count towards the cluster size, because many of them may be about to return.
         """
-        most = self._settings.retransmissions(1 + self.members.alive_count + self.members.gone_count)
-        return min(most, max(TIMES_MIN, TELLINGS_MAX // max(1, len(self._rumours))))
+        limit = self._settings.retransmissions(1 + self.members.alive_count + self.members.gone_count)
+        return min(limit, max(TIMES_MIN, TELLINGS_MAX // max(1, len(self._rumours))))
 
     @property
-    def _left(self) -> bool:
+    def _has_left(self) -> bool:
         return self.members.me.state is MemberState.LEFT
 
-    def _weakened(self, rumour: Rumour) -> Rumour:
+    def _downgrade_death(self, rumour: Rumour) -> Rumour:
         """
         Returns the rumour, with a death downgraded to a suspicion if the member is alive in this table.
 
@@ -423,8 +423,8 @@ class Gossip:
         if rumour.state is not MemberState.DEAD:
             return rumour
         known = self.members.get(rumour.peer.name)
-        undoubted = known is not None and (known.peer, known.state) == (rumour.peer, MemberState.ALIVE)
-        return replace(rumour, state=MemberState.SUSPECT) if undoubted else rumour
+        is_alive = known is not None and (known.peer, known.state) == (rumour.peer, MemberState.ALIVE)
+        return replace(rumour, state=MemberState.SUSPECT) if is_alive else rumour
 
     def _apply(self, rumour: Rumour, now: float, *, bulk: bool = False) -> list[SendMessage | Report]:
         """Applies a rumour to the membership table. If the rumour is new, spreads it and logs the change."""
@@ -435,10 +435,10 @@ class Gossip:
             if rumour.state is MemberState.SUSPECT:
                 self._confirm(rumour, now)
             return []
-        sound = self.member_digest.note(change)
+        was_intact = self.member_digest.note(change)
         self.profiles.members_changed()
         me = self.members.me.peer
-        if not sound and change.after.peer.name != me.name:
+        if not was_intact and change.after.peer.name != me.name:
             self._drop(change.after)  # the entry was corrupted in memory, and must not be spread
             return []
         if change.after.peer == me:
@@ -451,7 +451,7 @@ class Gossip:
             if change.after.witnessed and not (bulk and change.before is None):
                 self._rumours.add(rumour)
             self._probe.note(change, now, rumour.accuser)
-        return [*_reports(change, me, rumour.accuser)]
+        return [*_change_reports(change, me, rumour.accuser)]
 
     def _confirm(self, rumour: Rumour, now: float) -> None:
         """Counts another accuser of a suspect, and spreads the accusation if it is one of the first few."""
@@ -463,27 +463,27 @@ class Gossip:
             self._rumours.add(replace(known.rumour(), accuser=rumour.accuser))
 
     @property
-    def _rumours_at(self) -> float:
+    def _next_burst_at(self) -> float:
         """When the next burst of rumours is due, or infinity if there are no rumours or no other members."""
         if not self._rumours or not self.members.alive_count:
             return math.inf
-        return self._rumoured_at + self._settings.rumour_interval_s + self.lateness.pause_s
+        return self._last_burst_at + self._settings.rumour_interval_s + self.lateness.pause_s
 
-    def _burst(self, now: float) -> list[SendMessage]:
+    def _send_burst(self, now: float) -> list[SendMessage]:
         """Sends the first queued rumour to some members if a burst is due. More rumours are piggybacked."""
-        if now < self._rumours_at:
+        if now < self._next_burst_at:
             return []
-        self._rumoured_at = now
+        self._last_burst_at = now
         width = min(1 + len(self._rumours) // RUMOURS_PER_PACKET, WIDE_BURST)
         chosen = self.members.sample(self._rng, width * self._settings.fan_out)
-        rumour = self._rumours.lead(len(chosen), self._rumour_times)
+        rumour = self._rumours.lead(len(chosen), self._transmission_limit)
         return [] if rumour is None else [SendMessage(member.endpoint, rumour) for member in chosen]
 
-    def _stalled(self, stall_s: float, now: float) -> list[Report]:
+    def _report_stall(self, stall_s: float, now: float) -> list[Report]:
         """Returns a rate-limited report if this daemon has stalled or its clock has jumped."""
-        if self._awake and stall_s > self._settings.probe_interval_s:
+        if self._has_woken and stall_s > self._settings.probe_interval_s:
             self._stall_s = max(self._stall_s, stall_s)
-        self._awake = True
+        self._has_woken = True
         if not self._stall_s or now < self._stall_reported_at + STALL_REPORT_INTERVAL_S:
             return []
         detail = (
@@ -493,7 +493,7 @@ class Gossip:
         self._stall_s, self._stall_reported_at = 0.0, now
         return [report]
 
-    def _correct(self, header: Header, rumour: Rumour, now: float) -> list[Effect]:
+    def _send_correction(self, header: Header, rumour: Rumour, now: float) -> list[Effect]:
         """Sends a member the rumour about itself so that it can refute it, at most once per probe timeout."""
         name = rumour.peer.name
         if now < self._corrected_at.get(name, -math.inf) + self._settings.probe_timeout_s:
@@ -516,24 +516,24 @@ class Gossip:
         self._reconciled_at = now
         return [Reconcile(header.sender, header.endpoint)]
 
-    def _name_in_use(self, other: Peer, endpoint: Endpoint, now: float) -> list[SendMessage | Report]:
+    def _report_name_in_use(self, other: Peer, endpoint: Endpoint, now: float) -> list[SendMessage | Report]:
         """Logs that another daemon is using this daemon's name, and notifies it. This is rate-limited."""
         if now < self._name_reported_at + NAME_REPORT_INTERVAL_S:
             return []
         self._name_reported_at = now
-        mine = self.members.me
+        me = self.members.me
         report = Report.error(
             "name-in-use",
             peer=str(other),
             endpoint=str(endpoint),
-            mine=str(mine.peer),
-            mine_endpoint=str(mine.endpoint),
-            detail=f"{other.name} runs at {mine.endpoint} and at {endpoint}. Give one of them another --name",
+            mine=str(me.peer),
+            mine_endpoint=str(me.endpoint),
+            detail=f"{other.name} runs at {me.endpoint} and at {endpoint}. Give one of them another --name",
         )
-        return [report, SendMessage(endpoint, mine.rumour())]
+        return [report, SendMessage(endpoint, me.rumour())]
 
 
-def _reports(change: MemberChange, me: Peer, accuser: str) -> list[Report]:
+def _change_reports(change: MemberChange, me: Peer, accuser: str) -> list[Report]:
     """Returns the log events for a change. A member that is first heard of as dead causes none."""
     before, after = change.before, change.after
     fields: tuple[tuple[str, str | int], ...] = (("peer", str(after.peer)), ("endpoint", str(after.endpoint)))

@@ -45,7 +45,7 @@ class MemberDigest:
         self._totals = array("Q", bytes(8 * PLACES))
         self._names: list[dict[str, int]] = [{} for _ in range(PLACES)]
         """For each place, the digests of its members by name."""
-        self._audited = 0
+        self._next_audit_place = 0
         """The next place that `audit` checks."""
         self.fingerprint = 0
         """The sum of all digests, modulo 2^64."""
@@ -54,27 +54,27 @@ class MemberDigest:
 
     def note(self, change: MemberChange) -> bool:
         """Updates the digests after a change, and returns whether the member's old entry was intact."""
-        sound = change.before is None or self.drop(change.before)
+        was_intact = change.before is None or self.drop(change.before)
         self._add(change.after)
-        return sound
+        return was_intact
 
     def holds(self, member: Member | None, name: str) -> bool:
         """Returns whether `member` is alive or suspect, and matches the digest that is stored for `name`."""
-        return member is not None and member.present and self._is_sound(member, name)
+        return member is not None and member.present and self._is_intact(member, name)
 
-    def _is_sound(self, member: Member, name: str) -> bool:
+    def _is_intact(self, member: Member, name: str) -> bool:
         """Returns whether the stored digest matches a live member, or is absent for any other member."""
-        place, digest = self._digests(*_facts(member))
+        place, digest = self._digests(*_compared_fields(member))
         return self._names[place].get(name) == (digest if member.present else None)
 
     def drop(self, member: Member) -> bool:
         """Removes a member's digest. Returns False if the member was live and did not match that digest."""
         if not member.present:
             return True
-        place, digest = self._digests(*_facts(member))
-        counted = self._names[place].pop(member.peer.name, 0)
-        self._count(place, -counted)
-        return digest == counted
+        place, digest = self._digests(*_compared_fields(member))
+        stored = self._names[place].pop(member.peer.name, 0)
+        self._add_to_totals(place, -stored)
+        return digest == stored
 
     def audit(self) -> list[str]:
         """
@@ -83,17 +83,17 @@ class MemberDigest:
         The digests of those members are removed. The sums are recomputed too, so a flipped bit in a sum is
         repaired once all places have been checked.
         """
-        wrong = []
-        for place in range(self._audited, self._audited + AUDITED):
+        corrupt = []
+        for place in range(self._next_audit_place, self._next_audit_place + AUDITED):
             names = self._names[place]
             altered = [name for name in names if not self.holds(self._members.get(name), name)]
             for name in altered:
                 del names[name]
             self._totals[place] = sum(names.values()) % (1 << 64)
-            wrong += altered
-        self._audited = (self._audited + AUDITED) % PLACES
+            corrupt += altered
+        self._next_audit_place = (self._next_audit_place + AUDITED) % PLACES
         self.fingerprint = self.total(0, PLACES)
-        return wrong
+        return corrupt
 
     @property
     def places(self) -> int:
@@ -114,7 +114,7 @@ class MemberDigest:
 
     def share(self, low: int, high: int) -> MemberShare:
         """Returns the members in the places `[low, high)`, as a share that asks for a reply."""
-        return MemberShare(low, high, True, tuple(member.rumour() for member in self._there(low, high)))
+        return MemberShare(low, high, True, tuple(member.rumour() for member in self._members_in(low, high)))
 
     def lacking(self, share: MemberShare) -> MemberShare | None:
         """
@@ -126,22 +126,24 @@ class MemberDigest:
         Dead members are sent as suspects. After a partition heals, this daemon considers the whole other side
         dead, and those members need time to refute that.
         """
-        named = {rumour.peer.name: rumour for rumour in share.rumours}
-        lacks = [
+        received = {rumour.peer.name: rumour for rumour in share.rumours}
+        missing = [
             member
-            for name, theirs in named.items()
+            for name, received_rumour in received.items()
             if (member := self._members.get(name))
-            and _denies(member, theirs)
-            and self._is_sound(member, name)
+            and _contradicts(member, received_rumour)
+            and self._is_intact(member, name)
         ]
         if share.asks:
-            lacks += [
-                member for member in self._there(share.low, share.high) if member.peer.name not in named
+            missing += [
+                member
+                for member in self._members_in(share.low, share.high)
+                if member.peer.name not in received
             ]
-        rumours = tuple(_doubt(member.rumour()) for member in lacks)
+        rumours = tuple(_downgrade_death(member.rumour()) for member in missing)
         return MemberShare(share.low, share.high, False, rumours) if rumours else None
 
-    def _there(self, low: int, high: int) -> Iterator[Member]:
+    def _members_in(self, low: int, high: int) -> Iterator[Member]:
         """Yields the members in the places `[low, high)`, sorted by place and name."""
         for names in self._names[low:high]:
             for name in sorted(names):
@@ -151,31 +153,31 @@ class MemberDigest:
 
     def _add(self, member: Member) -> None:
         if member.present:
-            place, digest = self._digests(*_facts(member))
+            place, digest = self._digests(*_compared_fields(member))
             self._names[place][member.peer.name] = digest
-            self._count(place, digest)
+            self._add_to_totals(place, digest)
 
-    def _count(self, place: int, digest: int) -> None:
+    def _add_to_totals(self, place: int, digest: int) -> None:
         self._totals[place] = (self._totals[place] + digest) % (1 << 64)
         self.fingerprint = (self.fingerprint + digest) % (1 << 64)
 
 
-def _facts(member: Member) -> tuple[Peer, Endpoint, int]:
+def _compared_fields(member: Member) -> tuple[Peer, Endpoint, int]:
     """Returns the fields of a member that anti-entropy compares."""
     return member.peer, member.endpoint, member.refutation
 
 
-def _doubt(rumour: Rumour) -> Rumour:
+def _downgrade_death(rumour: Rumour) -> Rumour:
     """Returns the rumour, with a death downgraded to a suspicion."""
     return replace(rumour, state=MemberState.SUSPECT) if rumour.state is MemberState.DEAD else rumour
 
 
-def _denies(member: Member, rumour: Rumour) -> bool:
+def _contradicts(member: Member, rumour: Rumour) -> bool:
     """
     Returns whether this daemon's entry supersedes a rumour by more than just a suspicion.
 
-    A known death does not supersede the suspicion to which `_doubt` downgrades it. Otherwise two daemons that
-    both know of the death would send it to each other forever.
+    A known death does not supersede the suspicion to which it is downgraded. Otherwise two daemons that both
+    know of the death would send it to each other forever.
     """
-    same = (rumour.peer, rumour.endpoint, rumour.refutation) == _facts(member) and member.present
-    return not same and supersedes(_doubt(member.rumour()), rumour)
+    same = (rumour.peer, rumour.endpoint, rumour.refutation) == _compared_fields(member) and member.present
+    return not same and supersedes(_downgrade_death(member.rumour()), rumour)

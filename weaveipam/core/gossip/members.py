@@ -212,18 +212,18 @@ class Members:
         before = self._others.get(rumour.peer.name)
         if before is not None and not supersedes(rumour, before):
             return None
-        same = before is not None and (before.peer, before.state) == (rumour.peer, rumour.state)
-        since = before.since if before is not None and same else now
+        is_same_state = before is not None and (before.peer, before.state) == (rumour.peer, rumour.state)
+        since = before.since if before is not None and is_same_state else now
         witnessed = rumour.state <= MemberState.SUSPECT or (before is not None and before.witnessed)
         after = Member(rumour.peer, rumour.endpoint, rumour.state, rumour.refutation, since, witnessed)
         if before is not None and before.peer != after.peer:
             self._hints.pop(rumour.peer.name, None)
         self._others[rumour.peer.name] = after
         self.moves += before is None or before.endpoint != after.endpoint
-        at = bisect_left(self._present, after.peer.name, key=lambda member: member.peer.name)
-        stop = at + (before is not None and before.present)
-        self._present[at:stop] = [after] if after.present else []
-        if after.present or not same:
+        index = bisect_left(self._present, after.peer.name, key=lambda member: member.peer.name)
+        stop = index + (before is not None and before.present)
+        self._present[index:stop] = [after] if after.present else []
+        if after.present or not is_same_state:
             self._gone.pop(after.peer.name, None)
         if not after.present:
             self._gone.setdefault(after.peer.name)
@@ -269,7 +269,7 @@ class Members:
         before = self._me
         if rumour.peer != before.peer or not supersedes(rumour, before):
             return None
-        true = (rumour.state, rumour.endpoint) == (before.state, before.endpoint)
-        refutation = rumour.refutation if true else rumour.refutation + 1
+        is_true = (rumour.state, rumour.endpoint) == (before.state, before.endpoint)
+        refutation = rumour.refutation if is_true else rumour.refutation + 1
         self._me = replace(before, refutation=refutation)
         return MemberChange(before, self._me)

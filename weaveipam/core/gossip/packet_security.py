@@ -29,7 +29,7 @@ LOUD_INTERVAL_S: Final = 60.0
 """
 The minimum seconds between two warnings of one kind. Packets in between are counted and logged as `debug`.
 """
-_MISFIT: Final = frozenset({"unsealed-packet", "unknown-key"})
+_KEY_MISMATCH_EVENTS: Final = frozenset({"unsealed-packet", "unknown-key"})
 """The events that a legitimate daemon causes if its keys differ from this daemon's."""
 
 
@@ -41,9 +41,9 @@ class PacketSecurity(Seal):
         self._notice_at = -math.inf
         self.told = ""
         """A description of the last notice from a peer, or empty if there was none. It may be forged."""
-        self._loud_at: dict[str, float] = {}
+        self._next_warning_at: dict[str, float] = {}
         """For each event, when the next warning may be logged."""
-        self._others: dict[str, str] = {}
+        self._other_key_ids: dict[str, str] = {}
         """The key ID that each member last sent with, by name, unless it is this daemon's sending key."""
 
     @property
@@ -62,10 +62,10 @@ class PacketSecurity(Seal):
         report = Report(self._level(event, now), event, (("source", str(source)), ("why", str(error))))
         if event == "refused-by-peer":
             self.told = f"{source}: {error}"
-        elif event not in _MISFIT:
+        elif event not in _KEY_MISMATCH_EVENTS:
             return report, HangUp(source)
         effects = report, Notify(OtherKeyMet()), HangUp(source)
-        if event not in _MISFIT or now < self._notice_at:
+        if event not in _KEY_MISMATCH_EVENTS or now < self._notice_at:
             return effects
         self._notice_at = now + NOTICE_INTERVAL_S
         return *effects, Send(source, notice(self.ring), Channel.DATAGRAM)
@@ -76,18 +76,18 @@ class PacketSecurity(Seal):
 
         Replayed packets are never a warning, because networks routinely duplicate packets.
         """
-        if event == "replayed-packet" or now < self._loud_at.get(event, -math.inf):
+        if event == "replayed-packet" or now < self._next_warning_at.get(event, -math.inf):
             return Level.DEBUG
-        self._loud_at[event] = now + LOUD_INTERVAL_S
+        self._next_warning_at[event] = now + LOUD_INTERVAL_S
         return Level.WARNING
 
     def heard(self, member: str, key: Key) -> None:
         """Records that a member has sent a packet with this key."""
         used = self.ring.used
         if key is not used and key != used:
-            self._others[member] = key.id
-        elif self._others:
-            self._others.pop(member, None)
+            self._other_key_ids[member] = key.id
+        elif self._other_key_ids:
+            self._other_key_ids.pop(member, None)
 
     def change(self, ring: KeyRing, members: Iterable[str]) -> list[Report]:
         """
@@ -102,8 +102,10 @@ class PacketSecurity(Seal):
         before = self.ring.used
         self.use(ring)
         if ring.used != before:
-            self._others = dict.fromkeys(members, before.id) | self._others
-            self._others = {name: key_id for name, key_id in self._others.items() if key_id != ring.used.id}
+            self._other_key_ids = dict.fromkeys(members, before.id) | self._other_key_ids
+            self._other_key_ids = {
+                name: key_id for name, key_id in self._other_key_ids.items() if key_id != ring.used.id
+            }
         return [Report.info("keyring-changed", keys=",".join(key.id for key in ring.keys))]
 
     def show(self, members: Iterable[str]) -> Keyring:
@@ -112,9 +114,9 @@ class PacketSecurity(Seal):
 
         A member whose key is not in the key ring is not listed.
         """
-        present = sorted(members)
+        sorted_members = sorted(members)
         views = []
         for key in self.ring.keys:
-            names = tuple(name for name in present if self._others.get(name) == key.id)
+            names = tuple(name for name in sorted_members if self._other_key_ids.get(name) == key.id)
             views.append(KeyView(key.id, key is self.ring.used, names))
         return Keyring(tuple(views))

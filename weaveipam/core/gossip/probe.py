@@ -91,7 +91,7 @@ class Digest:
 
 
 @dataclass(slots=True)
-class _Pending:
+class _PendingProbe:
     """The ping of the current round, which has not been acknowledged yet."""
 
     probe: int
@@ -131,14 +131,14 @@ class FailureDetector:
         """The names in `_order`, as a set."""
         self._health = 0
         self.lateness = Lateness(settings.probe_interval_s)
-        self._missed = 0.0
+        self._miss_rate = 0.0
         """
         A moving average of the fraction of pings to live members that are not acknowledged in time.
 
         It ignores members that cannot be reached through helpers or over TCP either, because those failures
         say nothing about packet loss.
         """
-        self._pending: _Pending | None = None
+        self._pending: _PendingProbe | None = None
         self.suspicions = Suspicions(settings)
         self.bulk = BulkProbe()
         self._accused: dict[str, int] = {}
@@ -198,7 +198,7 @@ class FailureDetector:
         ):
             self.bulk.end(change.before.peer)
         if change.after.present and name not in self._in_order:
-            self._place(name)
+            self._insert_in_order(name)
         moved = change.before is not None and change.before.endpoint != change.after.endpoint
         if moved and self._pending is not None and self._pending.target == change.after.peer:
             self._pending = None  # the ping went to the old endpoint
@@ -246,27 +246,27 @@ class FailureDetector:
         if self._pending is not None and self._is_excused(self._pending, now):
             self._pending = None
         if self._pending is not None and self._pending.fail_at <= now:
-            rumours += self._failed(self._pending, now)
+            rumours += self._fail_probe(self._pending, now)
             self._pending = None
         return rumours
 
     def pings(self, digest: Digest, now: float) -> list[SendMessage]:
         """Returns all pings, ping requests and nacks that are due."""
-        tells: list[SendMessage] = []
+        sends: list[SendMessage] = []
         if self._pending is not None and self._pending.ask_at <= now:
-            tells += self._ask_helpers(self._pending, digest)
+            sends += self._ask_helpers(self._pending, digest)
         if self._round_at <= now:
-            tells += self._next_round(digest, now)
+            sends += self._next_round(digest, now)
         if self.bulk.wake_at <= now:
-            tells += self._bulk_round(digest, now)
+            sends += self._bulk_round(digest, now)
         if self._healing_at <= now:
-            self._ping_hidden(now)
+            self._ping_after_healing(now)
         for name in self._extra_pings:
             member = self._members.get(name)
             if member is not None and member.state is not MemberState.LEFT:
-                tells += self._ping(member, self._next_number(), digest)
+                sends += self._ping(member, self._next_number(), digest)
         self._extra_pings.clear()
-        return [*tells, *self._overdue_nacks(now)]
+        return [*sends, *self._overdue_nacks(now)]
 
     def answer(self, header: Header, ping: Ping, digest: Digest) -> SendMessage:
         """Returns the ack for a ping, or this daemon's own rumour if the ping is for another identity."""
@@ -303,14 +303,14 @@ class FailureDetector:
         assert ack.subject is not None, "named by the caller"
         self.bulk.end(ack.subject)
         pending = self._pending
-        answered = pending is not None and (ack.probe, ack.subject) == (pending.probe, pending.target)
-        if pending is not None and answered:
-            self._missed += MISSED_WEIGHT * ((pending.ask_at == math.inf) - self._missed)
+        is_current_probe = pending is not None and (ack.probe, ack.subject) == (pending.probe, pending.target)
+        if pending is not None and is_current_probe:
+            self._miss_rate += MISSED_WEIGHT * ((pending.ask_at == math.inf) - self._miss_rate)
             self._pending = None
-        late = ack.probe > self._accused.get(ack.subject.name, ack.probe)
-        if answered or late:
+        is_from_accused = ack.probe > self._accused.get(ack.subject.name, ack.probe)
+        if is_current_probe or is_from_accused:
             self._recover(now)
-        if late:
+        if is_from_accused:
             self._accused[ack.subject.name] = ack.probe
         relay = self._relays.pop(ack.probe, None)
         if relay is None:
@@ -321,7 +321,7 @@ class FailureDetector:
     @property
     def lossy(self) -> bool:
         """Whether so many acks are missing that the network appears to lose more than 10% of packets."""
-        return self._missed > MISSED_LOSSY
+        return self._miss_rate > MISSED_LOSSY
 
     def returned(self, now: float) -> None:
         """Schedules pings to accused and dead members, after this daemon learns that it was isolated."""
@@ -342,7 +342,7 @@ class FailureDetector:
         if self._pending is None:
             self._round_at = min(self._round_at, now + self._interval_s())
 
-    def _is_excused(self, pending: _Pending, now: float) -> bool:
+    def _is_excused(self, pending: _PendingProbe, now: float) -> bool:
         """Returns whether to ignore an overdue ack, because its member has just refuted a suspicion."""
         member = self._members.get(pending.target.name)
         if now < min(pending.ask_at, pending.fail_at) or member is None or not member.refutation:
@@ -350,7 +350,7 @@ class FailureDetector:
         respite_s = RESPITE_ROUNDS * self._settings.probe_interval_s
         return member.state is MemberState.ALIVE and now < member.since + respite_s
 
-    def _failed(self, pending: _Pending, now: float) -> list[Rumour]:
+    def _fail_probe(self, pending: _PendingProbe, now: float) -> list[Rumour]:
         """Suspects the target of a failed probe, and worsens the health score unless all helpers replied."""
         if pending.silent or not pending.helped:
             self.worsen()
@@ -402,10 +402,10 @@ class FailureDetector:
 
     def _interval_s(self) -> float:
         """Returns a round's length in seconds. The ping needs one round trip, and the helpers two."""
-        seconds = self._stretch() * self._settings.probe_interval_s + 3 * self.lateness.round_trip_s
+        seconds = self._health_multiplier() * self._settings.probe_interval_s + 3 * self.lateness.round_trip_s
         return seconds * (0.9 + 0.2 * self._rng.random())
 
-    def _stretch(self) -> int:
+    def _health_multiplier(self) -> int:
         """
         Returns the factor by which the health score lengthens rounds and timeouts.
 
@@ -429,8 +429,8 @@ class FailureDetector:
         if target is None:
             return []
         number = self._next_number()
-        ask_at = now + self._stretch() * self._settings.probe_timeout_s + self.lateness.round_trip_s
-        self._pending = _Pending(number, target.peer, ask_at, self._round_at)
+        ask_at = now + self._health_multiplier() * self._settings.probe_timeout_s + self.lateness.round_trip_s
+        self._pending = _PendingProbe(number, target.peer, ask_at, self._round_at)
         return self._ping(target, number, digest)
 
     def _is_round_for_dead(self) -> bool:
@@ -454,7 +454,7 @@ class FailureDetector:
             self._rng.shuffle(self._order)
         return None
 
-    def _place(self, name: str) -> None:
+    def _insert_in_order(self, name: str) -> None:
         """Inserts a new member at a random position in the probe order (SWIM, section 4.3)."""
         self._in_order.add(name)
         self._order.append(name)
@@ -464,12 +464,12 @@ class FailureDetector:
     def _ping(self, member: Member, number: int, digest: Digest) -> list[SendMessage]:
         """Returns a ping, and any rumour that its target should refute (Lifeguard's buddy system, IV-C)."""
         ping = Ping(number, member.peer, digest.fingerprint, digest.hints)
-        tells = [SendMessage(member.endpoint, ping)]
+        sends = [SendMessage(member.endpoint, ping)]
         if member.state is not MemberState.ALIVE:
-            tells.append(SendMessage(member.endpoint, member.rumour()))
-        return tells
+            sends.append(SendMessage(member.endpoint, member.rumour()))
+        return sends
 
-    def _ask_helpers(self, pending: _Pending, digest: Digest) -> Iterator[SendMessage]:
+    def _ask_helpers(self, pending: _PendingProbe, digest: Digest) -> Iterator[SendMessage]:
         """
         Asks some live members to ping the target, and repeats the direct ping over both UDP and TCP.
 
@@ -480,7 +480,7 @@ class FailureDetector:
         target = self._members.get(pending.target.name)
         if target is None or target.peer != pending.target:
             return
-        for helper in self._helpers(target.peer):
+        for helper in self._choose_helpers(target.peer):
             pending.silent[helper.peer] = None
             yield SendMessage(helper.endpoint, PingRequest(pending.probe, target.peer, target.endpoint))
         pending.helped = bool(pending.silent)
@@ -488,11 +488,13 @@ class FailureDetector:
         ping = Ping(pending.probe, target.peer, digest.fingerprint, digest.hints, stream=True)
         yield SendMessage(target.endpoint, ping, stream=True)
 
-    def _helpers(self, target: Peer) -> list[Member]:
+    def _choose_helpers(self, target: Peer) -> list[Member]:
         """Returns random live members other than the target. There may be few if most are suspects."""
-        some = self._members.sample(self._rng, self._settings.helpers + UNDOUBTED_EXTRA)
-        sound = [member for member in some if member.state is MemberState.ALIVE and member.peer != target]
-        return sound[: self._settings.helpers]
+        candidates = self._members.sample(self._rng, self._settings.helpers + UNDOUBTED_EXTRA)
+        eligible = [
+            member for member in candidates if member.state is MemberState.ALIVE and member.peer != target
+        ]
+        return eligible[: self._settings.helpers]
 
     def _note_healing(self, now: float) -> None:
         """Schedules pings to more dead members, because one has returned and a partition may have healed."""
@@ -500,7 +502,7 @@ class FailureDetector:
         if self._healing_at == math.inf:
             self._healing_at = now
 
-    def _ping_hidden(self, now: float) -> None:
+    def _ping_after_healing(self, now: float) -> None:
         """
         Pings some dead members, so that this side of a partition together covers all of them, within limits.
 

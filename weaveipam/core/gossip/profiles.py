@@ -40,7 +40,7 @@ ANSWER_BYTES_MAX = 1 << 18
 """The most bytes of profiles to send in response to queries per probe interval."""
 VERSION_MAX = 1 << 48
 """The highest version that is accepted, so that a bad version cannot make the next too large to encode."""
-_PRINTS = 1 << 32
+_FINGERPRINT_MODULUS = 1 << 32
 _ENTRY_BYTES = 32
 """Roughly how many bytes a profile adds to a packet, in addition to its content."""
 
@@ -59,14 +59,14 @@ class Profiles:
         self._settings = settings
         self._rng = rng
         self._entries: dict[str, _Entry] = {}
-        self._own: bytes | None = None
+        self._own_content: bytes | None = None
         """The content that this process has published. While it is None, the previous profile stays."""
-        self._prints: tuple[int, ...] | None = None
+        self._part_fingerprints: tuple[int, ...] | None = None
         """The cached fingerprint of each part, or None if the table has changed since they were computed."""
         self.revision = 0
         """A counter that changes whenever a profile or the state of a member changes."""
-        self._counted_until = -math.inf
-        self._pushes = self._answered_bytes = 0
+        self._quota_reset_at = -math.inf
+        self._pushes = self._response_bytes = 0
 
     def of(self, peer: Peer) -> bytes:
         """Returns the profile content of an identity, even a dead one, or empty bytes if it is unknown."""
@@ -75,38 +75,40 @@ class Profiles:
 
     def members_changed(self) -> None:
         """Invalidates the fingerprints. Call it when a member has joined, gone, or changed its identity."""
-        self._prints = None
+        self._part_fingerprints = None
         self.revision += 1
 
     def publish(self, content: bytes) -> list[SendMessage]:
         """Replaces this daemon's profile, and returns the messages that announce the change."""
-        is_first, self._own = self._own is None, content
+        is_first, self._own_content = self._own_content is None, content
         me = self._members.me.peer
-        tells = [] if content == self.of(me) else self._replace(me, content)
+        sends = [] if content == self.of(me) else self._replace(me, content)
         if is_first:  # fetch the other profiles now, instead of waiting for the next ack
             query = ProfileQuery(self._fingerprints())
-            tells += [SendMessage(member.endpoint, query) for member in self._members.sample(self._rng, 1)]
-        return tells
+            sends += [SendMessage(member.endpoint, query) for member in self._members.sample(self._rng, 1)]
+        return sends
 
     def summary(self, header: Header) -> list[SendMessage]:
         """Returns the `ProfileSum` to send with an ack, or nothing if no profiles are known."""
-        return [SendMessage(header.endpoint, ProfileSum(self._sum()))] if self._entries else []
+        return [SendMessage(header.endpoint, ProfileSum(self._total_fingerprint()))] if self._entries else []
 
     def receive(self, header: Header, message: ProfileMessage, now: float) -> list[SendMessage]:
         """Handles a profile message from another member."""
-        if now >= self._counted_until:
-            self._counted_until = now + self._settings.probe_interval_s
-            self._pushes = self._answered_bytes = 0
+        if now >= self._quota_reset_at:
+            self._quota_reset_at = now + self._settings.probe_interval_s
+            self._pushes = self._response_bytes = 0
         match message:
             case Profile():
                 return self._learn(message, is_news=False)
             case ProfileNews():
                 return self._learn(message.profile, is_news=True)
             case ProfileSum():
-                is_same = message.fingerprint == self._sum()
+                is_same = message.fingerprint == self._total_fingerprint()
                 return [] if is_same else [SendMessage(header.endpoint, ProfileQuery(self._fingerprints()))]
             case ProfileQuery():
-                return [SendMessage(header.endpoint, profile) for profile in self._differing(message)]
+                return [
+                    SendMessage(header.endpoint, profile) for profile in self._differing_profiles(message)
+                ]
             case _:
                 assert_never(message)
 
@@ -116,8 +118,12 @@ class Profiles:
         if member is None or member.peer != profile.peer or not is_newer or profile.version > VERSION_MAX:
             return []
         self._store(profile)
-        if member is self._members.me and self._own is not None and self._own != profile.content:
-            return self._replace(profile.peer, self._own)
+        if (
+            member is self._members.me
+            and self._own_content is not None
+            and self._own_content != profile.content
+        ):
+            return self._replace(profile.peer, self._own_content)
         if not is_news or self._pushes >= PUSHES_MAX:
             return []
         self._pushes += 1
@@ -141,10 +147,10 @@ class Profiles:
         fingerprint = int.from_bytes(blake2b(text, digest_size=4).digest(), "big")
         name = profile.peer.name
         self._entries[name] = _Entry(profile, crc32(name.encode()) % PARTS, fingerprint)
-        self._prints = None
+        self._part_fingerprints = None
         self.revision += 1
 
-    def _present(self) -> list[_Entry]:
+    def _present_entries(self) -> list[_Entry]:
         """Returns the entries of live or suspect members, and deletes those of unknown identities."""
         present = []
         for name, entry in list(self._entries.items()):
@@ -156,30 +162,32 @@ class Profiles:
         return present
 
     def _fingerprints(self) -> tuple[int, ...]:
-        if self._prints is None:
+        if self._part_fingerprints is None:
             sums = [0] * PARTS
-            for entry in self._present():
+            for entry in self._present_entries():
                 sums[entry.part] += entry.fingerprint
-            self._prints = tuple(total % _PRINTS for total in sums)
-        return self._prints
+            self._part_fingerprints = tuple(total % _FINGERPRINT_MODULUS for total in sums)
+        return self._part_fingerprints
 
-    def _sum(self) -> int:
-        return sum(self._fingerprints()) % _PRINTS
+    def _total_fingerprint(self) -> int:
+        return sum(self._fingerprints()) % _FINGERPRINT_MODULUS
 
-    def _differing(self, query: ProfileQuery) -> list[Profile]:
+    def _differing_profiles(self, query: ProfileQuery) -> list[Profile]:
         """
         Returns the profiles in the parts whose fingerprints differ from the query's.
 
         It starts at a random part, so that every part gets its turn even if responses are truncated.
         """
-        if len(query.fingerprints) != PARTS or self._answered_bytes >= ANSWER_BYTES_MAX:
+        if len(query.fingerprints) != PARTS or self._response_bytes >= ANSWER_BYTES_MAX:
             return []
         own, first = self._fingerprints(), self._rng.randrange(PARTS)
-        entries = [entry for entry in self._present() if own[entry.part] != query.fingerprints[entry.part]]
+        entries = [
+            entry for entry in self._present_entries() if own[entry.part] != query.fingerprints[entry.part]
+        ]
         found = []
         for entry in sorted(entries, key=lambda entry: (entry.part - first) % PARTS):
-            if self._answered_bytes >= ANSWER_BYTES_MAX:
+            if self._response_bytes >= ANSWER_BYTES_MAX:
                 break
-            self._answered_bytes += _ENTRY_BYTES + len(entry.profile.content)
+            self._response_bytes += _ENTRY_BYTES + len(entry.profile.content)
             found.append(entry.profile)
         return found

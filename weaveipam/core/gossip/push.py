@@ -90,9 +90,9 @@ class Push:
         """
         if not 0 < len(message.runs) <= RUNS_MAX:
             return 0
-        again_s = self._settings.push_again_s + (self._settings.push_lossy_s if self.lossy else ())
+        repeats_s = self._settings.push_again_s + (self._settings.push_lossy_s if self.lossy else ())
         fresh = [
-            _PendingPush(piece, size, -math.inf, again_s)
+            _PendingPush(piece, size, -math.inf, repeats_s)
             for piece, size in self._pieces(message)
             if size <= self._budget_bytes  # anti-entropy delivers a run that is too large for a datagram
         ]
@@ -114,15 +114,15 @@ class Push:
         """
         if now < self.wake_at:
             return []
-        left = self._budget_bytes
+        remaining_bytes = self._budget_bytes
         messages: list[Ownership] = []
         if self.pause_s:
             self._items = [item for item in self._items if item.first is None]
         for item in self._items:
-            if item.due <= now and item.size <= left:
-                left -= item.size
+            if item.due <= now and item.size <= remaining_bytes:
+                remaining_bytes -= item.size
                 messages.append(item.message)
-                _sent(item, now)
+                _record_transmission(item, now)
         self._items = [item for item in self._items if item.due < math.inf]
         self._last_burst = now
         chosen = self._rng.sample(members, min(self._settings.fan_out, len(members)))
@@ -150,7 +150,7 @@ class Push:
         yield from self._pieces(Ownership(message.ring, message.runs[middle:]))
 
 
-def _sent(item: _PendingPush, now: float) -> None:
+def _record_transmission(item: _PendingPush, now: float) -> None:
     """Records a transmission and schedules the next one. After the last one, `due` is infinity."""
     if item.first is None:
         item.first = now

@@ -100,11 +100,11 @@ def answer(digest: TableDigest, table: SharedTable, rng: Random | None = None) -
         table: This daemon's copy of the same table.
         rng: Chooses which parts to follow if all of them differ. If it is None, all parts are followed.
     """
-    differing = list(_differing(digest, table))
+    differing = list(_differing_parts(digest, table))
     if rng is not None and len(differing) == len(digest.lengths) > FOLLOWED_MAX:
         differing = sorted(rng.sample(differing, FOLLOWED_MAX))
-    most = rng is None and 2 * len(differing) > len(digest.lengths) > 1
-    shared_max = BULK_MAX if most else SHARED_MAX
+    most_differ = rng is None and 2 * len(differing) > len(digest.lengths) > 1
+    shared_max = BULK_MAX if most_differ else SHARED_MAX
     digests: list[TableDigest | Share] = []
     parts: list[tuple[int, int]] = []
     for low, high in differing:
@@ -112,12 +112,12 @@ def answer(digest: TableDigest, table: SharedTable, rng: Random | None = None) -
             parts.append((low, high))
         else:
             digests.append(_digest(digest.ring, table, _bounds(table, low, high, PARTS)))
-    return [*digests, *(table.share(low, high) for low, high in _joined(parts))]
+    return [*digests, *(table.share(low, high) for low, high in _merge_adjacent(parts))]
 
 
 def shares(digest: TableDigest, table: SharedTable) -> list[Share]:
     """Returns all entries in the parts in which the table differs from a digest."""
-    return [table.share(low, high) for low, high in _joined(_differing(digest, table))]
+    return [table.share(low, high) for low, high in _merge_adjacent(_differing_parts(digest, table))]
 
 
 def _bounds(table: SharedTable, low: int, high: int, parts: int) -> tuple[int, ...]:
@@ -127,28 +127,30 @@ def _bounds(table: SharedTable, low: int, high: int, parts: int) -> tuple[int, .
 def _digest(name: Name, table: SharedTable, bounds: Sequence[int]) -> TableDigest:
     parts = tuple(pairwise(bounds))
     lengths = tuple(high - low for low, high in parts)
-    return TableDigest(name, bounds[0], lengths, b"".join(_print(table, low, high) for low, high in parts))
+    return TableDigest(
+        name, bounds[0], lengths, b"".join(_fingerprint(table, low, high) for low, high in parts)
+    )
 
 
-def _print(table: SharedTable, low: int, high: int) -> bytes:
+def _fingerprint(table: SharedTable, low: int, high: int) -> bytes:
     return table.total(low, high).to_bytes(8, "big")[-PRINT_BYTES:]
 
 
-def _differing(digest: TableDigest, table: SharedTable) -> Iterator[tuple[int, int]]:
+def _differing_parts(digest: TableDigest, table: SharedTable) -> Iterator[tuple[int, int]]:
     """Yields the parts of a digest in which the table differs, clipped to the table's places."""
     bounds = accumulate(digest.lengths, initial=digest.low)
     for index, (low, high) in enumerate(pairwise(bounds)):
-        theirs = digest.prints[index * PRINT_BYTES : (index + 1) * PRINT_BYTES]
-        if low < table.places and _print(table, low, min(high, table.places)) != theirs:
+        remote_fingerprint = digest.prints[index * PRINT_BYTES : (index + 1) * PRINT_BYTES]
+        if low < table.places and _fingerprint(table, low, min(high, table.places)) != remote_fingerprint:
             yield low, min(high, table.places)
 
 
-def _joined(parts: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+def _merge_adjacent(parts: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     """Merges adjacent intervals in a sorted sequence."""
-    joined: list[tuple[int, int]] = []
+    merged: list[tuple[int, int]] = []
     for low, high in parts:
-        if joined and joined[-1][1] == low:
-            joined[-1] = (joined[-1][0], high)
+        if merged and merged[-1][1] == low:
+            merged[-1] = (merged[-1][0], high)
         else:
-            joined.append((low, high))
-    return joined
+            merged.append((low, high))
+    return merged

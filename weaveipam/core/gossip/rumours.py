@@ -25,7 +25,7 @@ class Rumours:
 
     def __init__(self, size: Callable[[Message], int]) -> None:
         self._size = size
-        self._told: dict[str, int] = {}
+        self._send_counts: dict[str, int] = {}
         """How often the rumour about each name has been sent, which is its index in `_queues`."""
         self._queues: list[dict[str, tuple[Rumour, int]]] = [{}]
         """One queue per transmission count. Each maps names to a rumour and its size, oldest first."""
@@ -33,12 +33,12 @@ class Rumours:
         """The member name of the rumour that started the latest burst."""
 
     def __len__(self) -> int:
-        return len(self._told)
+        return len(self._send_counts)
 
     def add(self, rumour: Rumour) -> None:
         """Queues a rumour, replacing any older rumour about the same name."""
-        self._forget(rumour.peer.name)
-        self._place(rumour.peer.name, 0, (rumour, self._size(rumour)))
+        self._remove(rumour.peer.name)
+        self._enqueue(rumour.peer.name, 0, (rumour, self._size(rumour)))
         if self._leading == rumour.peer.name:
             self._leading = ""
 
@@ -53,11 +53,11 @@ class Rumours:
         if name is None:
             return None
         self._leading = name
-        times = self._told[name] + packets_count
-        entry = self._forget(name)
+        times = self._send_counts[name] + packets_count
+        entry = self._remove(name)
         assert entry is not None, "just found there"
         if times < times_max:
-            self._place(name, times, entry)
+            self._enqueue(name, times, entry)
         return entry[0]
 
     def fill(self, budget_bytes: int, times_max: int) -> tuple[Rumour, ...]:
@@ -84,38 +84,38 @@ class Rumours:
                 else:
                     misses += 1
                 if misses > MISSES_MAX:
-                    return self._tell(chosen, times_max)
-        return self._tell(chosen, times_max)
+                    return self._mark_sent(chosen, times_max)
+        return self._mark_sent(chosen, times_max)
 
     def _trim(self, times_max: int) -> None:
         """Drops the rumours that have been sent `times_max` times or more."""
         while len(self._queues) > max(1, times_max):
             for name in self._queues.pop():
-                del self._told[name]
+                del self._send_counts[name]
 
-    def _tell(self, names: list[str], times_max: int) -> tuple[Rumour, ...]:
+    def _mark_sent(self, names: list[str], times_max: int) -> tuple[Rumour, ...]:
         """Returns the rumours about `names`, and moves each to the next queue or drops it after the last."""
         rumours = []
         # Iterate backwards, so that the newest rumour is still the newest in its next queue.
         for name in reversed(names):
-            times = self._told[name] + 1
-            entry = self._forget(name)
+            times = self._send_counts[name] + 1
+            entry = self._remove(name)
             assert entry is not None, "chosen from the queues"
             rumours.append(entry[0])
             if times < times_max:
-                self._place(name, times, entry)
+                self._enqueue(name, times, entry)
         return tuple(reversed(rumours))
 
-    def _place(self, name: str, times: int, entry: tuple[Rumour, int]) -> None:
+    def _enqueue(self, name: str, times: int, entry: tuple[Rumour, int]) -> None:
         """Appends a rumour to the queue for its transmission count."""
         while len(self._queues) <= times:
             self._queues.append({})
         self._queues[times][name] = entry
-        self._told[name] = times
+        self._send_counts[name] = times
 
-    def _forget(self, name: str) -> tuple[Rumour, int] | None:
+    def _remove(self, name: str) -> tuple[Rumour, int] | None:
         """Removes and returns the entry for a name, if there is one."""
-        times = self._told.pop(name, None)
+        times = self._send_counts.pop(name, None)
         if times is None:
             return None
         entry = self._queues[times].pop(name)

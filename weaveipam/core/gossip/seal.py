@@ -62,9 +62,9 @@ BLOCKS_MAX: Final = 1 << 34
 CIPHERS_MAX: Final = 1 << 15
 """The number of session ciphers that the process caches."""
 
-_FIRST: Final = bytes((SEALED,))
+_SEALED_PREFIX: Final = bytes((SEALED,))
 _DERIVATION: Final = b"weaveipam seal 1"
-_NONCE_HEAD: Final = bytes(12 - COUNTER_BYTES)
+_NONCE_PADDING: Final = bytes(12 - COUNTER_BYTES)
 
 
 class UnopenedError(PeerError):
@@ -85,16 +85,16 @@ def _cipher(secret: bytes, session: bytes) -> AESGCM:
     return AESGCM(blake2b(session, key=secret, digest_size=len(secret), person=_DERIVATION).digest())
 
 
-_kept_cipher = lru_cache(CIPHERS_MAX)(_cipher)
+_cached_cipher = lru_cache(CIPHERS_MAX)(_cipher)
 """The cached `_cipher`, for authenticated sessions only. All daemons in a process share the cache."""
 
 
-def _another(session: bytes, purpose: bytes) -> bytes:
+def _derive_session(session: bytes, purpose: bytes) -> bytes:
     """Derives a new session ID from an existing one."""
     return blake2b(session, digest_size=SESSION_BYTES, person=purpose).digest()
 
 
-class _Lane:
+class _ChannelSession:
     """
     The sending session for one channel, UDP or TCP.
 
@@ -111,14 +111,14 @@ class _Lane:
 
     def seal(self, key: Key, content: bytes) -> bytes:
         if self._counter >= PACKETS_MAX or self._blocks >= BLOCKS_MAX:
-            self._session = _another(self._session, b"weaveipam next 1")
+            self._session = _derive_session(self._session, b"weaveipam next 1")
             self._counter = self._blocks = 0
         self._counter += 1
         self._blocks += len(content) // 16 + 2  # allow for a partial block and the tag's block
         counter = self._counter.to_bytes(COUNTER_BYTES, "big")
-        header = b"".join((_FIRST, key.tag, self._session, counter))
-        return header + _kept_cipher(key.secret, self._session).encrypt(
-            _NONCE_HEAD + counter, content, header
+        header = b"".join((_SEALED_PREFIX, key.tag, self._session, counter))
+        return header + _cached_cipher(key.secret, self._session).encrypt(
+            _NONCE_PADDING + counter, content, header
         )
 
 
@@ -133,8 +133,8 @@ class Seal:
     """
 
     def __init__(self, ring: KeyRing, session: bytes) -> None:
-        self._datagrams = _Lane(session)
-        self._streams = _Lane(_another(session, b"weaveipam stream"))
+        self._datagrams = _ChannelSession(session)
+        self._streams = _ChannelSession(_derive_session(session, b"weaveipam stream"))
         self._has_session = len(session) == SESSION_BYTES
         self._replay = ReplayWindows()
         self._keys: dict[bytes, Key] = {}
@@ -167,14 +167,14 @@ class Seal:
                 old.
             PeerError: The packet is unencrypted and corrupt.
         """
-        if packet[:1] != _FIRST:
+        if packet[:1] != _SEALED_PREFIX:
             return self._open_plain(packet), PLAIN
-        key, session, counter = self._header(packet)
+        key, session, counter = self._parse_header(packet)
         if refusal := self._replay.refusal(session, counter):
             raise UnopenedError("replayed-packet", refusal)
         # Cache only the ciphers of known sessions, so that forged sessions cannot evict those in use.
-        cipher = (_kept_cipher if session in self._replay else _cipher)(key.secret, session)
-        nonce = _NONCE_HEAD + packet[HEADER_BYTES - COUNTER_BYTES : HEADER_BYTES]
+        cipher = (_cached_cipher if session in self._replay else _cipher)(key.secret, session)
+        nonce = _NONCE_PADDING + packet[HEADER_BYTES - COUNTER_BYTES : HEADER_BYTES]
         try:
             # Avoid a copy, because the packet may be large and forged.
             content = cipher.decrypt(nonce, memoryview(packet)[HEADER_BYTES:], packet[:HEADER_BYTES])
@@ -187,7 +187,7 @@ class Seal:
 
     def _open_plain(self, packet: bytes) -> bytes:
         if packet[:1] == bytes((NOTICE,)) and len(packet) == NOTICE_BYTES:
-            raise UnopenedError("refused-by-peer", _meaning(packet, self.ring))
+            raise UnopenedError("refused-by-peer", _describe_notice(packet, self.ring))
         content = codec.plain_content(packet)
         if not self._plain:
             raise UnopenedError(
@@ -195,7 +195,7 @@ class Seal:
             )
         return content
 
-    def _header(self, packet: bytes) -> tuple[Key, bytes, int]:
+    def _parse_header(self, packet: bytes) -> tuple[Key, bytes, int]:
         """Parses a sealed packet's header into its key, session ID and counter."""
         if not OVERHEAD_BYTES <= len(packet) <= STREAM_BYTES_MAX:
             raise UnopenedError("forged-packet", f"sealed packet of {len(packet)} bytes")
@@ -214,9 +214,9 @@ def notice(ring: KeyRing) -> bytes:
     return bytes((NOTICE,)) + (ring.used.tag if ring.used.secret else bytes(KEY_ID_BYTES))
 
 
-def _meaning(packet: bytes, ring: KeyRing) -> str:
+def _describe_notice(packet: bytes, ring: KeyRing) -> str:
     """Describes a received notice for the operator."""
     tag = packet[1 : 1 + KEY_ID_BYTES]
-    theirs = f"key {tag.hex()}" if any(tag) else "no key"
-    ours = f"key {ring.used.id}" if ring.used.secret else "no key"
-    return f"it cannot decrypt this daemon's packets: it uses {theirs}, this daemon {ours}"
+    peer_key = f"key {tag.hex()}" if any(tag) else "no key"
+    own_key = f"key {ring.used.id}" if ring.used.secret else "no key"
+    return f"it cannot decrypt this daemon's packets: it uses {peer_key}, this daemon {own_key}"

@@ -234,12 +234,12 @@ class GossipSettings:
             confirmations: The number of accusers in addition to the first one.
         """
         decades = max(SUSPICION_DECADES_MIN, math.log10(max(1, members_count)))
-        least = self.suspicion_multiplier * decades * self.probe_interval_s
-        sought = self.confirmations(members_count)
-        if confirmations >= sought:
-            return least
-        most = self.suspicion_max_factor * least
-        return most - (most - least) * math.log(confirmations + 1) / math.log(sought + 1)
+        min_s = self.suspicion_multiplier * decades * self.probe_interval_s
+        needed = self.confirmations(members_count)
+        if confirmations >= needed:
+            return min_s
+        max_s = self.suspicion_max_factor * min_s
+        return max_s - (max_s - min_s) * math.log(confirmations + 1) / math.log(needed + 1)
 
     def retransmissions(self, members_count: int) -> int:
         """Returns how many times each rumour is transmitted. `members_count` includes this daemon."""

@@ -43,12 +43,12 @@ class Suspicions:
 
     def __init__(self, settings: GossipSettings) -> None:
         self._settings = settings
-        self._running: dict[str, _Suspicion] = {}
+        self._active: dict[str, _Suspicion] = {}
         self._deadlines: list[tuple[float, str]] = []
         """A heap of deadlines and names. An entry is stale if its suspicion has ended or was rescheduled."""
 
     def __len__(self) -> int:
-        return len(self._running)
+        return len(self._active)
 
     @property
     def wake_at(self) -> float:
@@ -69,8 +69,8 @@ class Suspicions:
         """
         deadline = now + self._settings.suspicion_s(members_count, 0)
         accusers: dict[str, None] = {accuser: None} if accuser else {}
-        self._running[name] = _Suspicion(members_count, now, deadline, accusers)
-        self._enter(name, deadline)
+        self._active[name] = _Suspicion(members_count, now, deadline, accusers)
+        self._schedule(name, deadline)
 
     def confirm(self, name: str, accuser: str, now: float) -> bool:
         """
@@ -80,7 +80,7 @@ class Suspicions:
         already. The new deadline is never earlier than `now`, because the daemon would mistake a missed
         deadline for a stall.
         """
-        suspicion = self._running.get(name)
+        suspicion = self._active.get(name)
         if suspicion is None or not accuser or accuser in suspicion.accusers:
             return False
         if len(suspicion.accusers) > self._settings.confirmations(suspicion.members_count):
@@ -91,13 +91,13 @@ class Suspicions:
 
     def expire_soon(self, name: str, now: float) -> None:
         """Shortens a suspicion to the minimum timeout, as if enough members had confirmed it."""
-        suspicion = self._running.get(name)
+        suspicion = self._active.get(name)
         if suspicion is not None:
             self._shorten(name, suspicion, self._settings.confirmations(suspicion.members_count), now)
 
     def end(self, name: str) -> None:
         """Ends the suspicion against a member, if there is one."""
-        self._running.pop(name, None)
+        self._active.pop(name, None)
 
     def due(self, now: float, *, ill: bool) -> list[str]:
         """
@@ -111,44 +111,44 @@ class Suspicions:
         names = []
         while self.wake_at <= now:
             _, name = heappop(self._deadlines)
-            suspicion = self._running[name]
-            most_s = self._settings.suspicion_s(suspicion.members_count, 0)
-            if ill and now < suspicion.since + most_s:
+            suspicion = self._active[name]
+            max_s = self._settings.suspicion_s(suspicion.members_count, 0)
+            if ill and now < suspicion.since + max_s:
                 suspicion.deadline = now + self._settings.probe_interval_s
-                self._enter(name, suspicion.deadline)
+                self._schedule(name, suspicion.deadline)
                 continue
-            del self._running[name]
+            del self._active[name]
             names.append(name)
         return names
 
     def postpone(self, seconds: float, now: float) -> None:
         """Extends each timeout by the length of a stall, or by the part of it since the suspicion began."""
-        for suspicion in self._running.values():
-            longer_s = min(seconds, now - suspicion.since)
-            suspicion.since += longer_s
-            suspicion.deadline += longer_s
-        self._sweep()
+        for suspicion in self._active.values():
+            extension_s = min(seconds, now - suspicion.since)
+            suspicion.since += extension_s
+            suspicion.deadline += extension_s
+        self._rebuild_heap()
 
     def _shorten(self, name: str, suspicion: _Suspicion, confirmations: int, now: float) -> None:
-        time_out_s = self._settings.suspicion_s(suspicion.members_count, confirmations)
-        deadline = max(now, suspicion.since + time_out_s)
+        timeout_s = self._settings.suspicion_s(suspicion.members_count, confirmations)
+        deadline = max(now, suspicion.since + timeout_s)
         if deadline < suspicion.deadline:
             suspicion.deadline = deadline
-            self._enter(name, deadline)
+            self._schedule(name, deadline)
 
-    def _enter(self, name: str, deadline: float) -> None:
+    def _schedule(self, name: str, deadline: float) -> None:
         heappush(self._deadlines, (deadline, name))
-        if len(self._deadlines) > 2 * len(self._running) + _STALE_MAX:
-            self._sweep()
+        if len(self._deadlines) > 2 * len(self._active) + _STALE_MAX:
+            self._rebuild_heap()
 
-    def _sweep(self) -> None:
-        self._deadlines = [(suspicion.deadline, name) for name, suspicion in self._running.items()]
+    def _rebuild_heap(self) -> None:
+        self._deadlines = [(suspicion.deadline, name) for name, suspicion in self._active.items()]
         heapify(self._deadlines)
 
     def _drop_outdated(self) -> None:
         while self._deadlines:
             deadline, name = self._deadlines[0]
-            suspicion = self._running.get(name)
+            suspicion = self._active.get(name)
             if suspicion is not None and suspicion.deadline == deadline:
                 return
             heappop(self._deadlines)

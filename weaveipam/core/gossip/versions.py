@@ -38,8 +38,8 @@ class Versions:
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
         self._dialects: dict[Endpoint, Dialect] = {}
-        self._may_answer = _quota(ANSWER_INTERVAL_S, ANSWERS_MAX)
-        self._may_report = _quota(REPORT_INTERVAL_S, REPORTS_MAX)
+        self._may_reply = _rate_limiter(ANSWER_INTERVAL_S, ANSWERS_MAX)
+        self._may_report = _rate_limiter(REPORT_INTERVAL_S, REPORTS_MAX)
 
     def dialect(self, target: Endpoint) -> Dialect:
         """Returns the dialect in which to encode packets for an endpoint."""
@@ -76,17 +76,17 @@ class Versions:
         """
         self.heard(header)
         lowest, highest = self._wire.common.version, self._wire.own.version
-        apart = highest < header.speaks - 1 or header.speaks < lowest or self.is_refused(header)
-        if not (self._may_report if apart else self._may_answer)(header.sender.name, now):
+        is_incompatible = highest < header.speaks - 1 or header.speaks < lowest or self.is_refused(header)
+        if not (self._may_report if is_incompatible else self._may_reply)(header.sender.name, now):
             return False, []
         fields = self._fields(header)
-        if not apart:
+        if not is_incompatible:
             return True, [Report.debug("version-shown", **fields)]
         detail = "upgrade all daemons to each release in between first"
         if header.speaks < min(highest, VERSION_OF_0_2):
-            detail = _install_first(header, "0.1.0", "0.2.0")
+            detail = _upgrade_advice(header, "0.1.0", "0.2.0")
         elif self.is_refused(header):
-            detail = _install_first(header, "0.2.0", "0.3.0")
+            detail = _upgrade_advice(header, "0.2.0", "0.3.0")
         return header.speaks < lowest, [Report.error("wire-version", **fields, detail=detail)]
 
     def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
@@ -101,7 +101,7 @@ class Versions:
         is_outdated = isinstance(candidacy, Candidacy) and not candidacy.obeys_absences
         if not is_outdated or not self._may_report(header.sender.name, now):
             return []
-        detail = _install_first(header, "0.3.0", "0.4.0")
+        detail = _upgrade_advice(header, "0.3.0", "0.4.0")
         return [Report.error("wire-version", **self._fields(header), detail=detail)]
 
     def _fields(self, header: Header) -> dict[str, str | int]:
@@ -113,7 +113,7 @@ class Versions:
         }
 
 
-def _install_first(header: Header, release: str, next_release: str) -> str:
+def _upgrade_advice(header: Header, release: str, next_release: str) -> str:
     """Returns the upgrade advice for a peer whose release is too old to share a cluster with this one."""
     return (
         f"{header.sender.name} runs {release}, and needs {next_release} in between: install {next_release} "
@@ -121,7 +121,7 @@ def _install_first(header: Header, release: str, next_release: str) -> str:
     )
 
 
-def _quota(interval_s: float, names_max: int) -> Callable[[str, float], bool]:
+def _rate_limiter(interval_s: float, names_max: int) -> Callable[[str, float], bool]:
     """Returns a rate limiter that allows each name once per interval, and at most `names_max` names."""
     granted: set[str] = set()
     began = -math.inf

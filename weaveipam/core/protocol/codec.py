@@ -210,15 +210,15 @@ set or removed from it.
 """
 
 
-def _tagged(classes: Mapping[int, type], style: Style) -> tuple[dict[type, int], dict[int, Codec]]:
+def _index_by_tag(classes: Mapping[int, type], style: Style) -> tuple[dict[type, int], dict[int, Codec]]:
     """Returns tags by class and codecs by tag, omitting the classes in `style.lacking`."""
-    known = {tag: of for tag, of in classes.items() if of.__name__ not in style.lacking}
-    return {of: tag for tag, of in known.items()}, {tag: codec_of(of, style) for tag, of in known.items()}
+    known = {tag: cls for tag, cls in classes.items() if cls.__name__ not in style.lacking}
+    return {cls: tag for tag, cls in known.items()}, {tag: codec_of(cls, style) for tag, cls in known.items()}
 
 
 assert set(_MESSAGES.values()) == set(get_args(Message)), "every message has a tag"
 assert set(_RECORDS.values()) == set(get_args(Record)), "every record has a tag"
-_RECORD_TAGS, _RECORD_CODECS = _tagged(_RECORDS, Style(terse=True))
+_RECORD_TAGS, _RECORD_CODECS = _index_by_tag(_RECORDS, Style(terse=True))
 _SHARED = (Rumour, Ownership)
 """The messages that are gossiped to many members, so that caching their encoding saves time."""
 _SHARED_TAGS = frozenset(bytes((tag,)) for tag, of in _MESSAGES.items() if of in _SHARED)
@@ -277,8 +277,8 @@ class Dialect:
         lacking = schema.lacks(version)
         style = Style(lacking, needed=lacking & schema.needed)
         self.version = version
-        self._first = bytes((version,))
-        self._tags, self._codecs = _tagged(schema.messages, style)
+        self._version_byte = bytes((version,))
+        self._tags, self._codecs = _index_by_tag(schema.messages, style)
         self._header = codec_of(Header, style)
         self._pool = codec_of(Pool, style)
         self._encode_shared = lru_cache(SHARED_MAX)(self._encode)
@@ -342,7 +342,7 @@ class Dialect:
     def join_content(self, entries: Sequence[bytes]) -> bytes:
         """Joins an encoded header and encoded messages into a packet's content, adding `FRAME_BYTES`."""
         # Always use msgpack's two-byte array length, so that a message adds the same size to every packet.
-        return b"".join((self._first, b"\xdc", len(entries).to_bytes(2, "big"), *entries))
+        return b"".join((self._version_byte, b"\xdc", len(entries).to_bytes(2, "big"), *entries))
 
     def decode_entries(self, entries: Sequence[bytes]) -> tuple[Header, tuple[Message, ...]]:
         """
@@ -417,7 +417,7 @@ class Wire:
         if not 1 < len(content) <= STREAM_BYTES_MAX:
             raise PeerError(f"packet of {len(content)} bytes")
         try:
-            entries = _entries(content[1:])
+            entries = _split_entries(content[1:])
             if content[0] in self._versions:
                 # Decode both versions with the current dialect. The checksum does not cover the version byte,
                 # so a flipped bit there must not cause fields to be dropped.
@@ -456,7 +456,7 @@ def _checksum(body: bytes | memoryview) -> bytes:
     return crc32(body).to_bytes(CHECKSUM_BYTES, "big")
 
 
-def _entries(body: bytes) -> list[bytes]:
+def _split_entries(body: bytes) -> list[bytes]:
     """
     Splits a packet's array into its entries, without decoding them. There is at least one entry.
 
@@ -526,12 +526,12 @@ def decode_record(stored: bytes) -> Record:
     if version != RECORD_VERSION:
         raise OtherReleaseError(f"record version {version}; this release reads {RECORD_VERSION}")
     try:
-        return _known_record(_unpack(body))
+        return _decode_known_record(_unpack(body))
     except (ValueError, msgpack.UnpackException) as error:
         raise OtherReleaseError(f"a record that this release cannot read: {error}") from error
 
 
-def _known_record(raw: tuple[Any, ...]) -> Record:
+def _decode_known_record(raw: tuple[Any, ...]) -> Record:
     tag = raw[0]
     if type(tag) is not int or tag not in _RECORD_CODECS:
         raise ValueError("its tag is not known")
@@ -582,8 +582,8 @@ def run_digests(ring_id: RingId, key: bytes) -> Callable[[Run], int]:
 
 def value_digest(value: object) -> int:
     """Returns a 64-bit digest of a pool or another protocol value, omitting fields that `==` ignores."""
-    of: type = type(value)
-    content = _pack(codec_of(of, _COMPARED).encode(value))
+    cls: type = type(value)
+    content = _pack(codec_of(cls, _COMPARED).encode(value))
     return int.from_bytes(blake2b(content, digest_size=8).digest(), "big")
 
 

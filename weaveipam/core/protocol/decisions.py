@@ -344,24 +344,24 @@ class ClusterConfig:
     def _statements_after(self, command: Command, pools: Sequence[Pool]) -> tuple[RingRuns, ...]:
         """Returns the newest statements after applying `command`, limited to the addresses in `pools`."""
         earlier = () if command.all_promised else self.statements
-        merged = _merged(earlier, command.statements)
+        merged = _merge_statements(earlier, command.statements)
         # A statement can lie outside the pools only if it is new or a pool has shrunk, so only the rings with
         # such changes need trimming.
         changed = filter(None, map(self.pool, (*command.drop, *map(_NAME, command.put))))
-        before, after = _ranges(changed if earlier else ()), _ranges(command.put)
+        before, after = _ranges_by_ring(changed if earlier else ()), _ranges_by_ring(command.put)
         for statement in command.statements:
             before.setdefault(statement.ring, []).extend(run.range for run in statement.runs)
-        doubtful = {ring for ring, ranges in before.items() if subtract(ranges, after.get(ring, ()))}
-        networks = {ring.network for ring in doubtful}
-        ranges = _ranges(pool for pool in pools if pool.network in networks) if networks else {}
-        for ring in doubtful.intersection(merged):
+        rings_to_trim = {ring for ring, ranges in before.items() if subtract(ranges, after.get(ring, ()))}
+        networks = {ring.network for ring in rings_to_trim}
+        ranges = _ranges_by_ring(pool for pool in pools if pool.network in networks) if networks else {}
+        for ring in rings_to_trim.intersection(merged):
             runs, parts = merged[ring], union(ranges.get(ring, ()))
             if runs and subtract([Range(runs[0].start, runs[-1].stop)], parts):
                 merged[ring] = tuple(chain.from_iterable(map(Ring.of(runs).within, parts)))
         return tuple(RingRuns(ring, merged[ring]) for ring in sorted(merged) if merged[ring])
 
 
-def _merged(earlier: Iterable[RingRuns], new: Iterable[RingRuns]) -> dict[RingId, tuple[Run, ...]]:
+def _merge_statements(earlier: Iterable[RingRuns], new: Iterable[RingRuns]) -> dict[RingId, tuple[Run, ...]]:
     """Merges statements by ring, keeping the newest. `earlier` must have at most one entry per ring."""
     merged = {statement.ring: statement.runs for statement in earlier}
     for statement in new:
@@ -370,7 +370,7 @@ def _merged(earlier: Iterable[RingRuns], new: Iterable[RingRuns]) -> dict[RingId
     return merged
 
 
-def _ranges(pools: Iterable[Pool]) -> dict[RingId, list[Range]]:
+def _ranges_by_ring(pools: Iterable[Pool]) -> dict[RingId, list[Range]]:
     return by_ring((RingId(pool.network, part.family), part.range) for pool in pools for part in pool.ranges)
 
 
@@ -404,10 +404,10 @@ def differences(before: Sequence[Pool], after: Sequence[Pool]) -> list[PoolDiffe
     """
     if before is after:
         return []
-    both = min(len(before), len(after))
-    head = next(compress(count(), map(is_not, before, after)), both)
-    tail = next(compress(count(), map(is_not, reversed(before), reversed(after))), both)
-    tail = min(tail, both - head)
+    shorter_length = min(len(before), len(after))
+    head = next(compress(count(), map(is_not, before, after)), shorter_length)
+    tail = next(compress(count(), map(is_not, reversed(before), reversed(after))), shorter_length)
+    tail = min(tail, shorter_length - head)
     old, new = ({pool.name: pool for pool in pools[head : len(pools) - tail]} for pools in (before, after))
     found = (PoolDifference(name, old.get(name), new.get(name)) for name in sorted(old.keys() | new.keys()))
     return [difference for difference in found if not _is_same(difference.before, difference.after)]

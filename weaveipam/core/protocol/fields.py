@@ -39,7 +39,7 @@ This allows seven times the 100,000 runs that a ring is designed for.
 U64_MAX = (1 << 64) - 1
 """The largest msgpack integer, and the default limit for integer fields."""
 
-_USUAL_LIMITS = {int: Between(0, U64_MAX), str: Between(0, TEXT_BYTES_MAX)}
+_DEFAULT_LIMITS = {int: Between(0, U64_MAX), str: Between(0, TEXT_BYTES_MAX)}
 
 _SHARED = frozenset((Peer, Token, Run, values.Endpoint, values.RingId, values.Attributes, membership.Rumour))
 """The classes whose values are decoded very often. Equal values share one object, to save memory and time."""
@@ -82,7 +82,7 @@ class Codec(NamedTuple):
 def _codec(hint: Any, where: str, style: Style) -> Codec:
     """Returns the codec for a type hint."""
     hint, *marks = get_args(hint) if get_origin(hint) is Annotated else (hint,)
-    limits = next((mark for mark in marks if isinstance(mark, Between)), _USUAL_LIMITS.get(hint))
+    limits = next((mark for mark in marks if isinstance(mark, Between)), _DEFAULT_LIMITS.get(hint))
     assert (limits is not None) == (hint in {int, str, bytes}), (
         f"{where}: bytes need `Between`, and only int and str can have it too"
     )
@@ -119,23 +119,23 @@ class _Bulky:
     All fields with the same entry type share one instance.
     """
 
-    def __init__(self, of: type) -> None:
-        self._plain = _tuple(codec_of(of, Style(terse=True)), f"a list of {of.__name__}")
+    def __init__(self, cls: type) -> None:
+        self._plain = _tuple(codec_of(cls, Style(terse=True)), f"a list of {cls.__name__}")
         self._last: tuple[Any, Any] = (), ()
         """The last tuple and its encoding. Methods read it once, because the store encodes in a thread."""
         self.codec = self._plain._replace(encode=self._encode, decode=self._decode)
 
     def _encode(self, value: Any) -> Any:
-        known = self._last
-        if known[0] is not value:
-            known = self._last = value, self._plain.encode(value)
-        return known[1]
+        cached = self._last
+        if cached[0] is not value:
+            cached = self._last = value, self._plain.encode(value)
+        return cached[1]
 
     def _decode(self, raw: Any) -> Any:
-        known = self._last
-        if known[1] != raw:  # a proposer retransmits its proposal until all members have accepted
-            known = self._last = self._plain.decode(raw), raw
-        return known[0]
+        cached = self._last
+        if cached[1] != raw:  # a proposer retransmits its proposal until all members have accepted
+            cached = self._last = self._plain.decode(raw), raw
+        return cached[0]
 
     def prepare(self, value: tuple[Any, ...], size: int) -> Iterator[None]:
         """Encodes `value` into the cache, yielding before each slice of `size` entries."""
@@ -160,50 +160,50 @@ def encode_ahead(value: tuple[Any, ...], size: int) -> Iterator[None]:
         yield from _bulky(kind).prepare(value, size)
 
 
-def _integer(least: int, greatest: int, where: str) -> Codec:
+def _integer(minimum: int, maximum: int, where: str) -> Codec:
     """Returns a codec for integers. Values too large for msgpack become minimal big-endian bytes."""
-    wrong = f"{where} is not an integer of {least} to {greatest}"
+    message = f"{where} is not an integer of {minimum} to {maximum}"
 
     def encode(value: Any) -> int | bytes:
-        if type(value) is not int or not least <= value <= greatest:
-            raise ValueError(wrong)
+        if type(value) is not int or not minimum <= value <= maximum:
+            raise ValueError(message)
         return value if value <= U64_MAX else value.to_bytes((value.bit_length() + 7) // 8, "big")
 
     def decode(raw: Any) -> int:
-        if type(raw) is int and least <= raw <= greatest:
+        if type(raw) is int and minimum <= raw <= maximum:
             return raw
         if type(raw) is bytes and 8 < len(raw) <= 17 and raw[0]:  # noqa: PLR2004  # 2^64 has 9 bytes, 2^128 has 17
             value = int.from_bytes(raw, "big")
-            if value <= greatest:
+            if value <= maximum:
                 return value
-        raise ValueError(wrong)
+        raise ValueError(message)
 
-    return Codec(encode, decode, f"type({{0}}) is int and {least} <= {{0}} <= {min(greatest, U64_MAX)}")
+    return Codec(encode, decode, f"type({{0}}) is int and {minimum} <= {{0}} <= {min(maximum, U64_MAX)}")
 
 
-def _text(least: int, greatest: int, where: str) -> Codec:
-    """Returns a codec for strings that are `least` to `greatest` bytes long in UTF-8."""
-    wrong = f"{where} is not text of {least} to {greatest} bytes"
+def _text(minimum: int, maximum: int, where: str) -> Codec:
+    """Returns a codec for strings that are `minimum` to `maximum` bytes long in UTF-8."""
+    message = f"{where} is not text of {minimum} to {maximum} bytes"
 
     def check(value: Any) -> str:
-        if type(value) is not str or not least <= len(value) <= greatest:
-            raise ValueError(wrong)
-        if not value.isascii() and len(value.encode()) > greatest:
-            raise ValueError(wrong)
+        if type(value) is not str or not minimum <= len(value) <= maximum:
+            raise ValueError(message)
+        if not value.isascii() and len(value.encode()) > maximum:
+            raise ValueError(message)
         return value
 
     return Codec(
-        check, check, f"type({{0}}) is str and {{0}}.isascii() and {least} <= len({{0}}) <= {greatest}"
+        check, check, f"type({{0}}) is str and {{0}}.isascii() and {minimum} <= len({{0}}) <= {maximum}"
     )
 
 
-def _binary(least: int, greatest: int, where: str) -> Codec:
-    """Returns a codec for byte strings whose length is `least` to `greatest`."""
-    wrong = f"{where} is not {least} to {greatest} bytes"
+def _binary(minimum: int, maximum: int, where: str) -> Codec:
+    """Returns a codec for byte strings whose length is `minimum` to `maximum`."""
+    message = f"{where} is not {minimum} to {maximum} bytes"
 
     def check(value: Any) -> bytes:
-        if type(value) is not bytes or not least <= len(value) <= greatest:
-            raise ValueError(wrong)
+        if type(value) is not bytes or not minimum <= len(value) <= maximum:
+            raise ValueError(message)
         return value
 
     return Codec(check, check)
@@ -258,13 +258,16 @@ def _runs(where: str) -> Codec:
         ):
             raise ValueError(f"{where} is not runs")
         try:
-            named, integers = runs.flattened(value)
+            peer_list, integers = runs.flattened(value)
         except ValueError as error:
             raise ValueError(f"{where}: {error}") from error
         if not _ONLY_INTEGERS.issuperset(map(type, integers)):
             raise ValueError(f"{where} has runs of something else than integers")
         wide = max(integers, default=0) > U64_MAX
-        return [peers.encode(named), [integer.encode(number) for number in integers] if wide else integers]
+        return [
+            peers.encode(peer_list),
+            [integer.encode(number) for number in integers] if wide else integers,
+        ]
 
     def decode(raw: Any) -> tuple[Run, ...]:
         if type(raw) is not tuple or len(raw) != 2 or type(raw[1]) is not tuple:  # noqa: PLR2004  # as encoded
@@ -276,9 +279,9 @@ def _runs(where: str) -> Codec:
     return Codec(encode, decode)
 
 
-def _optional(of: Codec) -> Codec:
+def _optional(inner: Codec) -> Codec:
     """Returns a codec that accepts None in addition to the values of the given codec."""
-    encode, decode, plain = of
+    encode, decode, plain = inner
     return Codec(
         lambda value: None if value is None else encode(value),
         lambda raw: None if raw is None else decode(raw),
@@ -286,19 +289,19 @@ def _optional(of: Codec) -> Codec:
     )
 
 
-def _tuple(of: Codec, where: str) -> Codec:
+def _tuple(inner: Codec, where: str) -> Codec:
     """Returns a codec for variable-length tuples, given the codec for their entries."""
-    wrong = f"{where} is not an array of at most {ENTRIES_MAX}"
+    message = f"{where} is not an array of at most {ENTRIES_MAX}"
 
-    def both(convert: Callable[[Any], Any]) -> Callable[[Any], tuple[Any, ...]]:
+    def for_tuples(convert: Callable[[Any], Any]) -> Callable[[Any], tuple[Any, ...]]:
         def check(value: Any) -> tuple[Any, ...]:
             if type(value) is not tuple or len(value) > ENTRIES_MAX:
-                raise ValueError(wrong)
+                raise ValueError(message)
             return tuple(map(convert, value))
 
         return check
 
-    return Codec(both(of.encode), both(of.decode), "{0} == ()")
+    return Codec(for_tuples(inner.encode), for_tuples(inner.decode), "{0} == ()")
 
 
 class UnsayableError(ValueError):
@@ -321,8 +324,8 @@ FULL = Style()
 
 
 @cache
-def _hints(of: type) -> dict[str, Any]:
-    return get_type_hints(of, include_extras=True)
+def _hints(cls: type) -> dict[str, Any]:
+    return get_type_hints(cls, include_extras=True)
 
 
 @cache
@@ -331,25 +334,25 @@ def _marks(hint: Any) -> frozenset[tuple[str, object]]:
     if not isinstance(hint, type) or not (is_dataclass(hint) or issubclass(hint, tuple)):
         return frozenset().union(*map(_marks, get_args(hint)))
     hints = _hints(hint)
-    own = [(name, mark) for name in hints for mark in _written_in(hints[name])]
+    own = [(name, mark) for name in hints for mark in _marks_in(hints[name])]
     if is_dataclass(hint):
         own += [(field.name, Mark.UNCOMPARED) for field in fields(hint) if not field.compare]
     named = frozenset((f"{hint.__name__}.{name}", mark) for name, mark in own)
     return named.union(*map(_marks, hints.values()))
 
 
-def _written_in(hint: Any) -> list[object]:
+def _marks_in(hint: Any) -> list[object]:
     """Returns the marks of a single field, wherever they appear in its type hint."""
     return (
         [hint]
         if isinstance(hint, Since | Mark)
-        else [mark for part in get_args(hint) for mark in _written_in(part)]
+        else [mark for part in get_args(hint) for mark in _marks_in(part)]
     )
 
 
 def marked(mark: Mark, *classes: type) -> frozenset[str]:
     """Returns the fields that have `mark` in these classes, at any depth, as `Class.field`."""
-    return frozenset(name for of in classes for name, found in _marks(of) if found is mark)
+    return frozenset(name for cls in classes for name, found in _marks(cls) if found is mark)
 
 
 def versions_of(*classes: type) -> dict[str, int]:
@@ -358,37 +361,37 @@ def versions_of(*classes: type) -> dict[str, int]:
 
     The keys are `Class` and `Class.field`. Fields are found at any depth.
     """
-    found = {name: mark.version for of in classes for name, mark in _marks(of) if isinstance(mark, Since)}
-    return found | {of.__name__: of.SINCE for of in classes if hasattr(of, "SINCE")}
+    found = {name: mark.version for cls in classes for name, mark in _marks(cls) if isinstance(mark, Since)}
+    return found | {cls.__name__: cls.SINCE for cls in classes if hasattr(cls, "SINCE")}
 
 
 @cache
-def codec_of(of: type, style: Style = FULL) -> Codec:
+def codec_of(cls: type, style: Style = FULL) -> Codec:
     """Returns the codec for a dataclass or named tuple."""
-    hints = _hints(of)
-    if is_dataclass(of):
-        names = [field.name for field in fields(of)]
-        defaults = {field.name: field.default for field in fields(of) if field.default is not MISSING}
+    hints = _hints(cls)
+    if is_dataclass(cls):
+        names = [field.name for field in fields(cls)]
+        defaults = {field.name: field.default for field in fields(cls) if field.default is not MISSING}
     else:
         names = list(hints)
-        defaults = getattr(of, "_field_defaults", {})
+        defaults = getattr(cls, "_field_defaults", {})
     required = len(names) - len(defaults)
-    kept = [name for name in names if f"{of.__name__}.{name}" not in style.lacking]
-    assert required <= len(kept) and kept == names[: len(kept)], f"{of.__name__}: new fields must be last"  # noqa: PT018  # one claim
-    parts = [_codec(hints[name], f"{of.__name__}.{name}", style) for name in kept]
-    codec = _array(of, parts, required, of.__name__, kept)
+    kept = [name for name in names if f"{cls.__name__}.{name}" not in style.lacking]
+    assert required <= len(kept) and kept == names[: len(kept)], f"{cls.__name__}: new fields must be last"  # noqa: PT018  # one claim
+    parts = [_codec(hints[name], f"{cls.__name__}.{name}", style) for name in kept]
+    codec = _array(cls, parts, required, cls.__name__, kept)
     if style.terse and required < len(kept):
-        usual = tuple(
+        default_values = tuple(
             part.encode(defaults[name]) for name, part in zip(kept, parts, strict=True) if name in defaults
         )
-        codec = _terse(codec, required, usual)
-    unsaid = [name for name in names[len(kept) :] if f"{of.__name__}.{name}" in style.needed]
-    if unsaid:
-        codec = _refusing(of, codec, {name: defaults[name] for name in unsaid})
-    return _cached(of, codec) if of in _SHARED else codec
+        codec = _terse(codec, required, default_values)
+    omitted_needed = [name for name in names[len(kept) :] if f"{cls.__name__}.{name}" in style.needed]
+    if omitted_needed:
+        codec = _requiring_defaults(cls, codec, {name: defaults[name] for name in omitted_needed})
+    return _cached(cls, codec) if cls in _SHARED else codec
 
 
-def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: Sequence[str] = ()) -> Codec:
+def _array(cls: type, parts: Sequence[Codec], required: int, where: str, names: Sequence[str] = ()) -> Codec:
     """
     Returns the codec for a class that is encoded as an array, given a codec for each field in `parts`.
 
@@ -396,12 +399,12 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
     those get the defaults of the class.
     """
     plain = [part.plain for part in parts]
-    encoders = cache(lambda: _entrywise([part.encode for part in parts], plain))
-    decoders = cache(lambda count: _entrywise([part.decode for part in parts[:count]], plain[:count]))
-    rule = getattr(of, "is_consistent", None)
-    build = _builder(of)
+    encoders = cache(lambda: _compile_converter([part.encode for part in parts], plain))
+    decoders = cache(lambda count: _compile_converter([part.decode for part in parts[:count]], plain[:count]))
+    is_consistent = getattr(cls, "is_consistent", None)
+    build = _builder(cls)
     entries_of: Callable[[Any], tuple[Any, ...]]
-    if issubclass(of, tuple) and len(getattr(of, "_fields", parts)) == len(parts):
+    if issubclass(cls, tuple) and len(getattr(cls, "_fields", parts)) == len(parts):
         entries_of = lambda value: value  # noqa: E731  # a def would hide the symmetry
     elif len(names) == 1:
         entries_of = lambda value: (getattr(value, names[0]),)  # noqa: E731  # one of three parallel cases
@@ -409,10 +412,10 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
         entries_of = operator.attrgetter(*names)
 
     def encode(value: Any) -> tuple[Any, ...]:
-        if type(value) is not of:
+        if type(value) is not cls:
             raise ValueError(f"{where} is something else")
         encoded = encoders()(*entries_of(value))
-        if rule is not None and not rule(value):
+        if is_consistent is not None and not is_consistent(value):
             raise ValueError(f"{where} contradicts itself")
         return encoded
 
@@ -424,39 +427,39 @@ def _array(of: type, parts: Sequence[Codec], required: int, where: str, names: S
             value = build(*entries)
         except AssertionError as error:  # the constructor of `Range` asserts that it is not empty
             raise ValueError(f"{where} contradicts itself") from error
-        if rule is not None and not rule(value):
+        if is_consistent is not None and not is_consistent(value):
             raise ValueError(f"{where} contradicts itself")
         return value
 
     return Codec(encode, decode)
 
 
-def _terse(codec: Codec, required: int, usual: tuple[Any, ...]) -> Codec:
+def _terse(codec: Codec, required: int, default_values: tuple[Any, ...]) -> Codec:
     """Wraps a codec so that it omits optional trailing entries that equal their encoded defaults."""
 
     def encode(value: Any) -> tuple[Any, ...]:
         entries: tuple[Any, ...] = codec.encode(value)
         stop = len(entries)
-        while stop > required and entries[stop - 1] == usual[stop - 1 - required]:
+        while stop > required and entries[stop - 1] == default_values[stop - 1 - required]:
             stop -= 1
         return entries[:stop]
 
     return Codec(encode, codec.decode)
 
 
-def _refusing(of: type, codec: Codec, usual: Mapping[str, Any]) -> Codec:
+def _requiring_defaults(cls: type, codec: Codec, default_values: Mapping[str, Any]) -> Codec:
     """Wraps a codec so that it raises `UnsayableError` if an omitted field does not have its default."""
 
     def encode(value: Any) -> Any:
-        for name, default in usual.items():
+        for name, default in default_values.items():
             if getattr(value, name, default) != default:
-                raise UnsayableError(f"{of.__name__}.{name} is not left out")
+                raise UnsayableError(f"{cls.__name__}.{name} is not left out")
         return codec.encode(value)
 
     return Codec(encode, codec.decode)
 
 
-def _entrywise(
+def _compile_converter(
     functions: Iterable[Callable[[Any], Any]], plain: Sequence[str]
 ) -> Callable[..., tuple[Any, ...]]:
     """
@@ -469,34 +472,34 @@ def _entrywise(
     of their encoding and decoding time here, and a loop takes 50% longer.
     """
     names = [f"x{index}" for index in range(len(plain))]
-    each = zip(names, plain, strict=True)
-    made = [f"{name} if {test.format(name)} else of_{name}({name})," for name, test in each]
-    known = {f"of_{name}": function for name, function in zip(names, functions, strict=True)}
-    text = f"lambda {', '.join([*names, '*_'])}: ({' '.join(made)})"
-    return cast("Callable[..., tuple[Any, ...]]", eval(text, known))  # noqa: S307  # the source is generated above
+    tests = zip(names, plain, strict=True)
+    expressions = [f"{name} if {test.format(name)} else of_{name}({name})," for name, test in tests]
+    namespace = {f"of_{name}": function for name, function in zip(names, functions, strict=True)}
+    source = f"lambda {', '.join([*names, '*_'])}: ({' '.join(expressions)})"
+    return cast("Callable[..., tuple[Any, ...]]", eval(source, namespace))  # noqa: S307  # the source is generated above
 
 
 @cache
-def _builder(of: type) -> Callable[..., Any]:
+def _builder(cls: type) -> Callable[..., Any]:
     """Returns a function that creates an instance of a class from validated entries."""
-    if of is tuple:
+    if cls is tuple:
         return lambda *entries: entries
-    return lru_cache(_SHARED_MAX)(of) if of in _SHARED else of
+    return lru_cache(_SHARED_MAX)(cls) if cls in _SHARED else cls
 
 
-def _cached(of: type, codec: Codec) -> Codec:
+def _cached(cls: type, codec: Codec) -> Codec:
     """Wraps a codec in a cache for encoding and, if the class is in `_FLAT`, another for decoding."""
     encode = lru_cache(_SHARED_MAX, typed=True)(codec.encode)
-    if of not in _FLAT:
+    if cls not in _FLAT:
         return Codec(encode, codec.decode)
-    known = lru_cache(_SHARED_MAX, typed=True)(lambda *entries: codec.decode(entries))
+    cached_decode = lru_cache(_SHARED_MAX, typed=True)(lambda *entries: codec.decode(entries))
 
     def decode(raw: Any) -> Any:
         if type(raw) is not tuple:
-            raise ValueError(f"{of.__name__} is not an array")
+            raise ValueError(f"{cls.__name__} is not an array")
         try:
-            return known(*raw)
+            return cached_decode(*raw)
         except TypeError as error:  # msgpack accepts empty maps, which are not hashable
-            raise ValueError(f"{of.__name__} has an entry of a wrong type") from error
+            raise ValueError(f"{cls.__name__} has an entry of a wrong type") from error
 
     return Codec(encode, decode)

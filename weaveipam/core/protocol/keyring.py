@@ -140,8 +140,8 @@ class KeyRing:
         for key in self.keys:
             if key.id == key_id:
                 return key
-        there_are = ", ".join(key.id for key in self.keys)
-        raise ConfigError(f"there is no key {key_id} in the key ring; there are {there_are}")
+        known_ids = ", ".join(key.id for key in self.keys)
+        raise ConfigError(f"there is no key {key_id} in the key ring; there are {known_ids}")
 
 
 UNSEALED = KeyRing((PLAIN,))

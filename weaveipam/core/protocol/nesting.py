@@ -57,7 +57,7 @@ ADDRESS_SOURCES: Mapping[PrefixKind, tuple[PrefixKind, ...]] = {
 }
 """For each kind of address, the kinds of prefixes to choose it from, in order of preference."""
 
-_A: Mapping[PrefixKind, str] = {
+_KIND_PHRASES: Mapping[PrefixKind, str] = {
     PrefixKind.AGGREGATE: "an aggregate",
     PrefixKind.NETWORK: "a network prefix",
     PrefixKind.POOL: "a pool prefix",
@@ -114,29 +114,31 @@ def clashes(prefixes: Collection[Prefix]) -> list[str]:
 
     The prefixes can be in any order, and must not include addresses.
     """
-    found: list[str] = []
-    above: list[Prefix] = []
+    problems: list[str] = []
+    ancestors: list[Prefix] = []
     ordered = sorted(
         prefixes,
         key=lambda prefix: (prefix.family, prefix.range.start, -prefix.range.size, prefix.name, prefix.kind),
     )
     for prefix in ordered:
-        while above and not (above[-1].family is prefix.family and above[-1].range.covers(prefix.range)):
-            above.pop()
-        if problem := _misplaced(prefix, above[-1] if above else None):
-            found.append(f"{prefix}: {problem}; {_way_out(ordered, prefix)}")
-        above.append(prefix)
-    return found
+        while ancestors and not (
+            ancestors[-1].family is prefix.family and ancestors[-1].range.covers(prefix.range)
+        ):
+            ancestors.pop()
+        if problem := _placement_problem(prefix, ancestors[-1] if ancestors else None):
+            problems.append(f"{prefix}: {problem}; {_placement_advice(ordered, prefix)}")
+        ancestors.append(prefix)
+    return problems
 
 
-def _misplaced(prefix: Prefix, parent: Prefix | None) -> str:
+def _placement_problem(prefix: Prefix, parent: Prefix | None) -> str:
     """Returns why `parent` is not a valid parent for `prefix`, or an empty string if it is."""
-    needed = f"{_A[prefix.kind]} must be directly in {_any_of(PARENTS[prefix.kind])}"
+    needed = f"{_KIND_PHRASES[prefix.kind]} must be directly in {_any_of(PARENTS[prefix.kind])}"
     if parent is None:
         return "" if prefix.kind is PrefixKind.AGGREGATE else f"{needed}, but this one is in no prefix"
     if parent.range == prefix.range:
-        return f"{_kinded(parent)} has the same addresses"
-    return "" if parent.kind in PARENTS[prefix.kind] else f"{needed}, but this one is in {_kinded(parent)}"
+        return f"{_with_kind(parent)} has the same addresses"
+    return "" if parent.kind in PARENTS[prefix.kind] else f"{needed}, but this one is in {_with_kind(parent)}"
 
 
 def address_problem(prefixes: Collection[Prefix], address: Prefix) -> str:
@@ -149,15 +151,15 @@ def address_problem(prefixes: Collection[Prefix], address: Prefix) -> str:
     """
     allowed = ADDRESS_PARENTS[address.kind]
     if not allowed:
-        return f"{_A[address.kind]} is never an address; request kind network, pool or loopback"
-    around = [prefix for prefix in prefixes if address.inside(prefix)]
-    parent = min(around, key=lambda prefix: prefix.range.size, default=None)
+        return f"{_KIND_PHRASES[address.kind]} is never an address; request kind network, pool or loopback"
+    enclosing = [prefix for prefix in prefixes if address.inside(prefix)]
+    parent = min(enclosing, key=lambda prefix: prefix.range.size, default=None)
     if parent is not None and parent.kind in allowed:
         return ""
     near = _nearest([prefix for prefix in prefixes if prefix.kind in allowed], address)
     return (
         f"an address of kind {address.kind} must be directly in {_any_of(allowed)}, but {address.cidr} is in"
-        f" {'no prefix' if parent is None else _kinded(parent)};"
+        f" {'no prefix' if parent is None else _with_kind(parent)};"
         f" {f'use {near[0]}' if near else f'add one for IPv{address.family} first'}"
     )
 
@@ -168,30 +170,30 @@ def removal_problem(prefixes: Collection[Prefix], gone: Prefix) -> str:
     for prefix in sorted(prefixes, key=lambda prefix: (prefix.range.start, -prefix.range.size)):
         if prefix.inside(gone) and not (outermost and outermost[-1].range.covers(prefix.range)):
             outermost.append(prefix)
-    inside = listed([_kinded(prefix) for prefix in outermost])
+    inside = listed([_with_kind(prefix) for prefix in outermost])
     return f"{gone} contains {inside}; remove these first" if outermost else ""
 
 
-def _way_out(prefixes: Collection[Prefix], new: Prefix) -> str:
+def _placement_advice(prefixes: Collection[Prefix], new: Prefix) -> str:
     """Returns advice for a misplaced prefix: the nearest valid free CIDR, or which parent to add."""
-    hosts = [
+    parents = [
         prefix
         for prefix in prefixes
         if prefix.kind in PARENTS[new.kind] and prefix.range.size > new.range.size
     ]
-    for host in _nearest(hosts, new)[:_TRIED_MAX]:
-        holes = [prefix.range for prefix in prefixes if prefix.inside(host)]
-        free = _free(host.range, holes, new.range)
+    for parent in _nearest(parents, new)[:_TRIED_MAX]:
+        occupied = [prefix.range for prefix in prefixes if prefix.inside(parent)]
+        free = _nearest_free_block(parent.range, occupied, new.range)
         if free is not None:
-            return f"{format_range(new.family, free)} in {host} is free"
+            return f"{format_range(new.family, free)} in {parent} is free"
     length = new.family.prefix_length(new.range.size)
     return f"add {_any_of(PARENTS[new.kind])} with room for a /{length} first"
 
 
-def _free(space: Range, holes: Sequence[Range], like: Range) -> Range | None:
+def _nearest_free_block(space: Range, occupied: Sequence[Range], like: Range) -> Range | None:
     """Returns the free aligned block in `space` that is nearest to `like` and has its size, or None."""
     starts: list[int] = []
-    for gap in subtract((space,), holes):
+    for gap in subtract((space,), occupied):
         first, last = -(-gap.start // like.size) * like.size, (gap.stop // like.size - 1) * like.size
         if first <= last:
             starts.append(min(max(like.start, first), last))
@@ -199,22 +201,22 @@ def _free(space: Range, holes: Sequence[Range], like: Range) -> Range | None:
     return None if start is None else Range(start, start + like.size)
 
 
-def _nearest(some: Sequence[Prefix], new: Prefix) -> list[Prefix]:
+def _nearest(candidates: Sequence[Prefix], new: Prefix) -> list[Prefix]:
     """Returns the prefixes in the family of `new`, nearest first. Ties go to the smaller prefix."""
-    at = new.range
+    target = new.range
     return sorted(
-        (prefix for prefix in some if prefix.family is new.family),
+        (prefix for prefix in candidates if prefix.family is new.family),
         key=lambda prefix: (
-            max(0, prefix.range.start - at.stop, at.start - prefix.range.stop),
+            max(0, prefix.range.start - target.stop, target.start - prefix.range.stop),
             prefix.range.size,
             prefix.range,
         ),
     )
 
 
-def _kinded(prefix: Prefix) -> str:
+def _with_kind(prefix: Prefix) -> str:
     return f"{prefix} ({prefix.kind})"
 
 
 def _any_of(kinds: Sequence[PrefixKind]) -> str:
-    return " or ".join(_A[kind] for kind in kinds)
+    return " or ".join(_KIND_PHRASES[kind] for kind in kinds)

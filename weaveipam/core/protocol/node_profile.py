@@ -112,18 +112,18 @@ class NodeProfile(NamedTuple):
     """Whether the node holds addresses in `local` mode and may be shut down soon."""
 
 
-def _flat(profile: NodeProfile) -> dict[str, Any]:
+def _flatten(profile: NodeProfile) -> dict[str, Any]:
     values = profile._asdict() | profile.probe_results._asdict()
     del values["probe_results"]
     return values
 
 
-_DEFAULTS = _flat(NodeProfile())
+_DEFAULTS = _flatten(NodeProfile())
 
 
 def document_of(profile: NodeProfile) -> dict[str, Any]:
     """Converts a profile to a JSON document, omitting the keys that have their default values."""
-    values = _flat(profile)
+    values = _flatten(profile)
     document = values | {
         **{key: list(map(str, values[key])) for key in ("gateways", "silent", "quiet", "deaf")},
         "held": sorted(map(str, profile.held)),
@@ -146,24 +146,28 @@ def profile_from_document(document: Any) -> NodeProfile:
         values = _DEFAULTS | document
         switches = ("ignores_label", "needs_endpoints", "is_running", "is_excluded", "is_ready", "is_holding")
         return NodeProfile(
-            links=tuple(_link(*entry[: len(Link._fields)]) for entry in values["links"]),
-            gateways=tuple(map(_address, values["gateways"])),
+            links=tuple(_parse_link(*entry[: len(Link._fields)]) for entry in values["links"]),
+            gateways=tuple(map(_parse_address, values["gateways"])),
             conflicts={
-                _address(address): _typed(str, entry[0]) for address, entry in values["conflicts"].items()
+                _parse_address(address): _require_type(str, entry[0])
+                for address, entry in values["conflicts"].items()
             },
-            failures={_address(address): _typed(str, why) for address, why in values["failures"].items()},
-            selectors=tuple(_typed(int, number) for number in values["selectors"]),
-            held=frozenset(map(_address, values["held"])),
-            terms=_terms(values["terms"]),
-            is_cordoned=_typed(bool, values["is_cordoned"]),
+            failures={
+                _parse_address(address): _require_type(str, why)
+                for address, why in values["failures"].items()
+            },
+            selectors=tuple(_require_type(int, number) for number in values["selectors"]),
+            held=frozenset(map(_parse_address, values["held"])),
+            terms=_parse_terms(values["terms"]),
+            is_cordoned=_require_type(bool, values["is_cordoned"]),
             probe_results=ProbeResults(
-                has_lost_gateway=_typed(bool, values["has_lost_gateway"]),
-                silences=_typed(int, values["silences"]),
-                isolated=tuple(_typed(str, name) for name in values["isolated"]),
-                is_deaf=_typed(bool, values["is_deaf"]),
-                **{key: tuple(map(_address, values[key])) for key in ("silent", "quiet", "deaf")},
+                has_lost_gateway=_require_type(bool, values["has_lost_gateway"]),
+                silences=_require_type(int, values["silences"]),
+                isolated=tuple(_require_type(str, name) for name in values["isolated"]),
+                is_deaf=_require_type(bool, values["is_deaf"]),
+                **{key: tuple(map(_parse_address, values[key])) for key in ("silent", "quiet", "deaf")},
             ),
-            **{key: _typed(bool, values[key]) for key in switches},
+            **{key: _require_type(bool, values[key]) for key in switches},
         )
     except (TypeError, LookupError, AttributeError) as error:
         raise ValueError(f"{type(error).__name__}: {error}") from None
@@ -182,21 +186,23 @@ def decode_profile(profile: bytes) -> NodeProfile | None:
         return NodeProfile(is_running=False)
 
 
-def _link(name: Any, addresses: Any, hardware: Any, state: Any, is_default: Any) -> Link:
-    own = tuple(ip_interface(_typed(str, text)) for text in addresses)
+def _parse_link(name: Any, addresses: Any, hardware: Any, state: Any, is_default: Any) -> Link:
+    own = tuple(ip_interface(_require_type(str, text)) for text in addresses)
     known: LinkState = state if state in get_args(LinkState) else "unused"
-    return Link(_typed(str, name), own, _typed(str, hardware), known, _typed(bool, is_default))
+    return Link(
+        _require_type(str, name), own, _require_type(str, hardware), known, _require_type(bool, is_default)
+    )
 
 
-def _terms(terms: Any) -> dict[str, int] | None:
-    return None if terms is None else {address: _typed(int, term) for address, term in terms.items()}
+def _parse_terms(terms: Any) -> dict[str, int] | None:
+    return None if terms is None else {address: _require_type(int, term) for address, term in terms.items()}
 
 
-def _address(text: Any) -> Address:
-    return ip_address(_typed(str, text))
+def _parse_address(text: Any) -> Address:
+    return ip_address(_require_type(str, text))
 
 
-def _typed(kind: type[T], value: Any) -> T:
+def _require_type(kind: type[T], value: Any) -> T:
     if not isinstance(value, kind):
         raise TypeError(f"expected {kind.__name__}, not {value!r}")
     return value
@@ -208,27 +214,31 @@ def content_of(profile: NodeProfile, bytes_max: int) -> bytes:
 
     If the profile is too large, it first loses redundant interface addresses, then its terms, and then links.
     """
-    short = profile._replace(
+    published = profile._replace(
         held=frozenset(),
         probe_results=profile.probe_results._replace(isolated=(), is_deaf=False, has_lost_gateway=False),
         conflicts=dict(islice(profile.conflicts.items(), TROUBLES_MAX)),
         failures=dict(islice(profile.failures.items(), TROUBLES_MAX)),
     )
-    if len(_encoded(short)) > bytes_max:
-        links = sorted(map(_shortened, short.links), key=lambda link: not link.is_default)
-        short = short._replace(links=tuple(links))
-    if short.terms and len(_encoded(short)) > bytes_max:
-        short = short._replace(terms=None)
-    while len(content := _encoded(short)) > bytes_max:
-        short = short._replace(links=short.links[: len(short.links) // 2]) if short.links else NodeProfile()
+    if len(_encode(published)) > bytes_max:
+        links = sorted(map(_shorten_link, published.links), key=lambda link: not link.is_default)
+        published = published._replace(links=tuple(links))
+    if published.terms and len(_encode(published)) > bytes_max:
+        published = published._replace(terms=None)
+    while len(content := _encode(published)) > bytes_max:
+        published = (
+            published._replace(links=published.links[: len(published.links) // 2])
+            if published.links
+            else NodeProfile()
+        )
     return content
 
 
-def _shortened(link: Link) -> Link:
+def _shorten_link(link: Link) -> Link:
     """Returns the link with only the first address of each subnet, and its first /32 or /128."""
     kept = {own.network if own.network.num_addresses > 1 else None: own for own in reversed(link.addresses)}
     return link._replace(addresses=tuple(kept.values()))
 
 
-def _encoded(profile: NodeProfile) -> bytes:
+def _encode(profile: NodeProfile) -> bytes:
     return json.dumps(document_of(profile), separators=(",", ":")).encode()

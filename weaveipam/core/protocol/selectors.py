@@ -58,7 +58,7 @@ _BINARY = {
     ">": Operator.GREATER,
     "<": Operator.LESS,
 }
-_ORDER = (Operator.GREATER, Operator.LESS)
+_NUMERIC_OPERATORS = (Operator.GREATER, Operator.LESS)
 
 
 class Requirement(NamedTuple):
@@ -78,7 +78,7 @@ class Requirement(NamedTuple):
             return self.key
         if self.operator is Operator.ABSENT:
             return f"!{self.key}"
-        if self.operator in _ORDER:
+        if self.operator in _NUMERIC_OPERATORS:
             return f"{self.key}{'>' if self.operator is Operator.GREATER else '<'}{self.values[0]}"
         inside = self.operator is Operator.IN
         if len(self.values) == 1:
@@ -96,7 +96,7 @@ class Requirement(NamedTuple):
             return value in self.values
         if self.operator is Operator.NOT_IN:
             return value not in self.values
-        number, bound = _integer(value or ""), int(self.values[0])
+        number, bound = _parse_integer(value or ""), int(self.values[0])
         if number is None:
             return False
         return number > bound if self.operator is Operator.GREATER else number < bound
@@ -146,10 +146,10 @@ def labels_problems(labels: Mapping[Any, Any]) -> list[str]:
     """Returns an error message for each invalid key or value in `labels`."""
     problems: list[str] = []
     for key, value in labels.items():
-        key_wrong = key_problem(key) if isinstance(key, str) else _no_text(key)
-        wrong = value_problem(value) if isinstance(value, str) else _no_text(value)
-        problems += [key_wrong] if key_wrong else []
-        problems += [f"{key}: {wrong}"] if wrong else []
+        key_error = key_problem(key) if isinstance(key, str) else _not_a_string(key)
+        value_error = value_problem(value) if isinstance(value, str) else _not_a_string(value)
+        problems += [key_error] if key_error else []
+        problems += [f"{key}: {value_error}"] if value_error else []
     return problems
 
 
@@ -203,8 +203,8 @@ class _Parser:
         at = self.index
         values = self.members() if sign in ("in", "notin") else [self.value(sign)]
         operator = _BINARY[sign]
-        if operator in _ORDER:
-            number = _integer(values[0])
+        if operator in _NUMERIC_OPERATORS:
+            number = _parse_integer(values[0])
             if number is None:
                 raise self.error(f"{values[0]!r} is no integer of 64 bits", at)
             values = [str(number)]
@@ -256,11 +256,11 @@ class _Parser:
         return ValueError(f"character {at + 1} of selector {self.text!r}: {problem}")
 
 
-def _no_text(value: object) -> str:
+def _not_a_string(value: object) -> str:
     return f"expected a text, not {value!r}"
 
 
-def _integer(text: str) -> int | None:
+def _parse_integer(text: str) -> int | None:
     """Parses a 64-bit integer like Go's `strconv.ParseInt`. Returns None if the text is not one."""
     if not _INTEGER.fullmatch(text):
         return None

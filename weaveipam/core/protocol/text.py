@@ -26,14 +26,14 @@ def decode_text(content: bytes, *, lenient: bool = False) -> str:
     """
     if content.startswith(_UTF16_MARKS):
         try:
-            return _lines(content.decode("utf-16"))
+            return _normalize_newlines(content.decode("utf-16"))
         except UnicodeDecodeError:
             raise ValueError("the file is damaged UTF-16: save it as UTF-8") from None
     body = content.removeprefix(codecs.BOM_UTF8)
     try:
-        return _lines(body.decode("utf-8", "surrogateescape" if lenient else "strict"))
+        return _normalize_newlines(body.decode("utf-8", "surrogateescape" if lenient else "strict"))
     except UnicodeDecodeError as error:
-        line = _lines(body[: error.start].decode("utf-8")).count("\n") + 1
+        line = _normalize_newlines(body[: error.start].decode("utf-8")).count("\n") + 1
         # Do not quote the invalid byte, because it may be part of a secret key.
         raise ValueError(f"line {line}: not UTF-8; save the file as UTF-8") from None
 
@@ -50,5 +50,5 @@ def decode_utf8(content: bytes) -> str:
     return decode_text(content)
 
 
-def _lines(text: str) -> str:
+def _normalize_newlines(text: str) -> str:
     return text.replace("\r\n", "\n").replace("\r", "\n") if "\r" in text else text

@@ -200,7 +200,7 @@ A virtual label that every Service has when it requests a pool explicitly.
 
 A pool whose selector requires this label is therefore never assigned automatically.
 """
-_DIGITS = 62
+_DIGITS_PER_LABEL = 62
 """The number of hexadecimal digits that `text_labels` stores in each label."""
 
 
@@ -220,7 +220,10 @@ def text_labels(key: str, text: str) -> dict[str, str]:
     {'k.0': '613d62'}
     """
     digits = text.encode().hex()
-    return {f"{key}.{at // _DIGITS}": digits[at : at + _DIGITS] for at in range(0, len(digits), _DIGITS)}
+    return {
+        f"{key}.{at // _DIGITS_PER_LABEL}": digits[at : at + _DIGITS_PER_LABEL]
+        for at in range(0, len(digits), _DIGITS_PER_LABEL)
+    }
 
 
 class Order(IntEnum):

@@ -13,9 +13,9 @@ ROUNDED_FROM = 10**11
 """The smallest count that is shown rounded. It is high enough that IPv4 address counts are always exact."""
 _COMPARED_MAX = 50
 """The most names to compare in detail. Comparing thousands would make a rejection slower than a success."""
-_LENGTHS_APART_MAX = 2
+_LENGTH_DIFFERENCE_MAX = 2
 """The largest difference in length between a name and its misspelling. A typo adds or drops few letters."""
-_ALIKE = 0.8
+_SIMILARITY_MIN = 0.8
 """The minimum similarity, from 0 to 1, at which a name counts as a misspelling of another."""
 _SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "Removing a node whose pods are still running causes duplicate IPs"
@@ -46,25 +46,25 @@ def did_you_mean(name: str, names: Iterable[str]) -> str:
     ' Did you mean node-2.example.com?'
     """
     names = tuple(names)
-    begun = f"{name.casefold()}."
-    meant = next((other for other in names if f"{other.casefold()}.".startswith(begun)), None)
+    prefix = f"{name.casefold()}."
+    meant = next((other for other in names if f"{other.casefold()}.".startswith(prefix)), None)
     if meant is not None:
         return f" Did you mean {meant}?"
     # A typo rarely changes both the first and the last letter.
-    alike = (
+    candidates = (
         other
         for other in names
-        if abs(len(other) - len(name)) <= _LENGTHS_APART_MAX
+        if abs(len(other) - len(name)) <= _LENGTH_DIFFERENCE_MAX
         and (other[:1] == name[:1] or other[-1:] == name[-1:])
     )
-    found = get_close_matches(name, list(islice(alike, _COMPARED_MAX)), n=1)
+    found = get_close_matches(name, list(islice(candidates, _COMPARED_MAX)), n=1)
     return f" Did you mean {found[0]}?" if found else ""
 
 
 def nearest(name: str, known: Collection[str]) -> str | None:
     """Returns the known name that is most similar to `name`, ignoring case, or None if none is close."""
     by_lower = {other.lower(): other for other in known}
-    found = get_close_matches(name.lower(), by_lower, n=1, cutoff=_ALIKE)
+    found = get_close_matches(name.lower(), by_lower, n=1, cutoff=_SIMILARITY_MIN)
     return by_lower[found[0]] if found else None
 
 

@@ -49,7 +49,7 @@ class PacketSecurity(Seal):
     @property
     def sealed(self) -> bool:
         """Whether all packets must be encrypted, in both directions."""
-        return not any(not key.secret for key in self.ring.keys)
+        return all(key.secret for key in self.ring.keys)
 
     def refused(self, error: PeerError, source: Endpoint, now: float) -> tuple[Effect, ...]:
         """

@@ -343,11 +343,9 @@ def _marks(hint: Any) -> frozenset[tuple[str, object]]:
 
 def _marks_in(hint: Any) -> list[object]:
     """Returns the marks of a single field, wherever they appear in its type hint."""
-    return (
-        [hint]
-        if isinstance(hint, Since | Mark)
-        else [mark for part in get_args(hint) for mark in _marks_in(part)]
-    )
+    if isinstance(hint, Since | Mark):
+        return [hint]
+    return [mark for part in get_args(hint) for mark in _marks_in(part)]
 
 
 def marked(mark: Mark, *classes: type) -> frozenset[str]:

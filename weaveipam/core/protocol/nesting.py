@@ -125,7 +125,8 @@ def clashes(prefixes: Collection[Prefix]) -> list[str]:
             ancestors[-1].family is prefix.family and ancestors[-1].range.covers(prefix.range)
         ):
             ancestors.pop()
-        if problem := _placement_problem(prefix, ancestors[-1] if ancestors else None):
+        parent = ancestors[-1] if ancestors else None
+        if problem := _placement_problem(prefix, parent):
             problems.append(f"{prefix}: {problem}; {_placement_advice(ordered, prefix)}")
         ancestors.append(prefix)
     return problems
@@ -157,10 +158,11 @@ def address_problem(prefixes: Collection[Prefix], address: Prefix) -> str:
     if parent is not None and parent.kind in allowed:
         return ""
     near = _nearest([prefix for prefix in prefixes if prefix.kind in allowed], address)
+    location = "no prefix" if parent is None else _with_kind(parent)
+    advice = f"use {near[0]}" if near else f"add one for IPv{address.family} first"
     return (
         f"an address of kind {address.kind} must be directly in {_any_of(allowed)}, but {address.cidr} is in"
-        f" {'no prefix' if parent is None else _with_kind(parent)};"
-        f" {f'use {near[0]}' if near else f'add one for IPv{address.family} first'}"
+        f" {location}; {advice}"
     )
 
 

@@ -148,8 +148,10 @@ def labels_problems(labels: Mapping[Any, Any]) -> list[str]:
     for key, value in labels.items():
         key_error = key_problem(key) if isinstance(key, str) else _not_a_string(key)
         value_error = value_problem(value) if isinstance(value, str) else _not_a_string(value)
-        problems += [key_error] if key_error else []
-        problems += [f"{key}: {value_error}"] if value_error else []
+        if key_error:
+            problems.append(key_error)
+        if value_error:
+            problems.append(f"{key}: {value_error}")
     return problems
 
 

@@ -27,7 +27,7 @@ from weaveipam.core.protocol.messages import membership
 # Limits are checked when encoding as well as decoding, so that whatever is sent or stored can be read back.
 
 TEXT_BYTES_MAX = 4096
-"""The default limit for strings, in UTF-8 bytes. It is twice the longest key (512 four-byte characters)."""
+"""The default limit for strings, in UTF-8 bytes. It is well above the longest key (512 bytes)."""
 
 ENTRIES_MAX = 1 << 22
 """

@@ -144,7 +144,7 @@ class Allocate:
     """
 
     key: str
-    """The ID of the allocation, which has 1 to 512 characters."""
+    """The ID of the allocation, which has 1 to 512 bytes in UTF-8."""
     network: str = DEFAULT_NETWORK
     wants: tuple[Want, ...] = ()
     """Up to 16 addresses or blocks. By default, one address of each of the network's default families."""

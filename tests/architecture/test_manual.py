@@ -10,7 +10,7 @@ import pytest
 from tools.cli_reference import MARKER
 
 DOCS = Path(__file__).resolve().parents[2] / "docs"
-OWN_RELEASE = re.compile(r"(?<![\w.])(?<!CNI )(?<!weaveipam[:/-])0\.\d+\.\d+(?!\.?\d)")
+OWN_RELEASE = re.compile(r"(?<![\w.])(?<!CNI )(?<!\), version )(?<!weaveipam[:/-])0\.\d+\.\d+(?!\.?\d)")
 """A version in a sentence. Those in the name of an image or file are kept current by `make generate`."""
 CNI_VERSION = "0.4.0"
 """The default of `cni_version`, which tables name without the word CNI."""

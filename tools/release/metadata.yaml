@@ -11,3 +11,6 @@ releaseSeries:
   - major: 0
     minor: 4
     contract: v1beta2
+  - major: 0
+    minor: 5
+    contract: v1beta2

@@ -22,6 +22,7 @@ _FILES = ("README.md", "CONTRIBUTING.md", "docs/**/*.md", "deploy/**/*")
 _BEFORE_THE_VERSION = (
     r"\bweaveipam[:/-]v?",  # an image, a clusterctl provider or its directory, or a release artifact
     r"\bnewName: weaveipam\n +newTag: ",  # a kustomization
+    r"\(ready\), version ",  # sample output of `status`
     r'^(?:version|appVersion): "?',  # the chart
 )
 _VERSION = re.compile(rf"({'|'.join(_BEFORE_THE_VERSION)})\d+\.\d+\.\d+(?!\.?\d)", re.MULTILINE)

@@ -1,6 +1,7 @@
 """
-A deterministic simulator that runs daemons in virtual time, and injects faults.
+A deterministic simulator that runs daemons in virtual time and injects faults.
 
-It simulates their network, disks, clocks and clients. Start with `run`, which executes one run. `machine`
-performs the effects of one node, and `stage` is the interface that scenarios use.
+It simulates the daemons' network, disks, clocks and clients. Start reading at `run`, which executes one run.
+`world` holds the machines, `machine` performs the effects of one node, and `facts` defines what the checkers
+get to see. `stage` is the interface that scenarios use.
 """

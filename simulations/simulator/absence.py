@@ -1,7 +1,8 @@
 """
-Machines that are off for good, and that nobody removes.
+The `off` fault: machines are permanently powered off, and no operator removes their daemons.
 
-The others must go on without them while most electors run. If they cannot, an operator removes them at last.
+The remaining daemons must continue to work as long as a quorum of the electors is running. If there is still
+no quorum once the faults have ended, a simulated operator removes the lost daemons after all.
 """
 
 from __future__ import annotations
@@ -16,13 +17,13 @@ from simulations.simulator.world import World
 from weaveipam.core.protocol.records import ConfigRecord, Voted
 
 LEFT_MIN = 2
-"""Machines that are never lost."""
+"""The minimum number of machines that survive the faults."""
 PATIENCE_S = 5
-"""Seconds after the faults for which the others may lack a majority, before an operator helps."""
+"""Seconds without a quorum, after the faults have ended, before an operator intervenes."""
 
 
 def switch_off(state: FaultState, rng: Random) -> str:
-    """The fault `off`, as `Fault.begin`."""
+    """Starts the `off` fault, and returns a description of its intensity."""
     mean_s, most = rng.choice((2.0, 8.0)), rng.choice((1, 1, 2, 3))
 
     def lose(machine: Machine) -> None:
@@ -40,9 +41,9 @@ def switch_off(state: FaultState, rng: Random) -> str:
 
 def has_majority(world: World) -> bool:
     """
-    Whether a majority of the electors decides, and runs.
+    Returns whether the cluster makes decisions by majority, and a quorum of its electors is running.
 
-    The electors of an accepted proposal count too, because that proposal may be decided already.
+    The electors of each accepted proposal need a quorum too, because that proposal may already be decided.
     """
     running = world.running()
     disks = [machine.disk.read() for machine in running]
@@ -62,7 +63,7 @@ def has_majority(world: World) -> bool:
 
 
 def has_all_electors(world: World) -> bool:
-    """Whether all electors run."""
+    """Returns whether all electors are running."""
     running = world.running()
     shown = [progress_of(machine) for machine in running if machine.idle]
     electors = {elector for progress in shown if progress is not None for elector in progress.electors}
@@ -70,7 +71,7 @@ def has_all_electors(world: World) -> bool:
 
 
 def help_without_majority(state: FaultState, remove_all: Callable[[], None], waited_s: int = 0) -> None:
-    """Look every second, and have the machines that are off removed if the others cannot decide."""
+    """Polls every second, and calls `remove_all` once the cluster has had no quorum for `PATIENCE_S`."""
     if waited_s >= PATIENCE_S:
         state.off.clear()
         remove_all()

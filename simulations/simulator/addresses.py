@@ -1,4 +1,4 @@
-"""Change the addresses of machines while their daemons run."""
+"""Changes the IP address of a machine while its daemon is running."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from weaveipam.core.protocol.requests.settings import SetEndpoint, SetJoin
 from weaveipam.core.protocol.values import Endpoint
 
 FIRST_SPARE = int(IPv4Address("172.20.0.1"))
-"""Machines get addresses below this one when they are added."""
+"""The first address for readdressed machines. New machines get lower addresses."""
 
 
 def readdress(world: World, machine: Machine, number: int) -> None:
     """
-    Give a machine the spare address with this number, which must not have been used before.
+    Moves a machine to the spare address at index `number`, which must not have been used before.
 
-    Peers join the machine by name, so they find it at the new address.
+    Real peers join by host name, so the join lists of the other machines are updated with the new address.
     """
     before = machine.settings.endpoint
     after = Endpoint(str(IPv4Address(FIRST_SPARE + number)), before.port)

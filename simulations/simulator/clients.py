@@ -1,9 +1,12 @@
 """
-Simulated clients: they request addresses, hold them and release them.
+Simulated clients that request addresses, hold them for a while, and release them.
 
-They also repeat requests, disconnect, release too early, and retry. A client stands for a pod and its
-container runtime. Whatever happens to a request, the runtime finally releases what the pod may hold, and
-after a reboot of the host it reports which pods are left.
+A client represents a pod and its container runtime. Clients also misbehave: they send duplicate requests,
+disconnect, and release addresses before they have received them. Whatever happens to a request, the runtime
+eventually releases the pod's key, and after a reboot it tells the daemon which pods still exist.
+
+A durable allocation moves to another daemon when its own daemon leaves or is removed. The client then
+*follows* the allocation: it finds the daemon that has its key, and sends all further requests there.
 """
 
 from __future__ import annotations
@@ -33,60 +36,66 @@ from weaveipam.core.protocol.requests.allocation import (
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, KEPT_FROM_LABEL, Pool
 
 BLOCK_BITS_MAX = 6
-"""Exponent of two: size of the largest blocks that clients request; the smallest have two addresses."""
+"""
+The base-2 logarithm of the largest block size that clients request. The smallest block has two addresses.
+"""
 HANDED = "handed"
-"""Tag of a client that was told that another daemon has its key."""
+"""The tag of a client whose allocation appears to have been transferred to another daemon."""
 RETRY_S = 0.5
-"""Seconds until a runtime retries a request that got no answer."""
+"""Seconds until a runtime retries a failed request."""
 NAMES_COUNT = 5
-"""Number of names that clients with sticky addresses use."""
+"""The number of distinct sticky names that clients use."""
 RENEWALS = 3
-"""How often a client renews a temporary allocation within its TTL."""
+"""The number of times per TTL that a client renews a temporary allocation."""
 OVER = 1.1
-"""In TTLs: after this, an allocation that was not renewed has expired by any clock that does not jump."""
+"""The number of TTLs after which an unrenewed allocation has certainly expired, unless a clock has jumped."""
 OVER_REASONS = {Reason.CONFLICT, Reason.EXHAUSTED, Reason.IN_USE, Reason.NO_SUCH_POOL}
-"""Why a daemon may refuse to renew an expired allocation, as after a clock jump; its pool may be disabled."""
+"""
+The reasons for which a daemon may reject the renewal of an allocation that has already expired.
+
+An allocation can expire early after a clock jump, and its pool may have been disabled in the meantime.
+"""
 LOST = 3.0
-"""In TTLs: after this, clients stop looking for a transferred allocation."""
+"""The number of TTLs after which a client stops searching for its transferred allocation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Habits:
-    """How clients behave; chances are per client."""
+    """The behaviour of a population of clients. Probabilities apply to each client independently."""
 
     adds_per_s: float = 0.0
-    """New clients per second in the whole cluster; arrivals are independent (Poisson)."""
+    """The rate at which clients arrive in the whole cluster, as a Poisson process."""
     hold_s: float = 10.0
-    """Mean time for which clients hold an address; exponential."""
+    """The mean time for which a client holds its addresses. It is exponentially distributed."""
     repeat: float = 0.0
-    """Sends its request twice, at once or later."""
+    """The probability of sending the request twice, either immediately or after a delay."""
     vanish: float = 0.0
-    """Disconnects without waiting for the answer."""
+    """The probability of disconnecting without waiting for the response."""
     cross: float = 0.0
-    """Releases before it has received the answer to its request."""
+    """The probability of sending a release before the response to the allocation has arrived."""
     durable: float = 0.0
-    """Requests an allocation that survives a reboot of the host."""
+    """The probability of requesting a durable allocation, which survives a reboot of the host."""
     block: float = 0.0
-    """Requests an aligned block of random size."""
+    """The probability of requesting an aligned block of random size."""
     pair: float = 0.0
-    """Requests an address of every pool, all or nothing."""
+    """The probability of requesting one address from every pool of a network, all or nothing."""
     wait_s: float = 8.0
-    """How long requests may wait at the daemon."""
+    """Seconds for which a request may wait at the daemon."""
     ttl: float = 0.0
-    """Requests a temporary allocation, and renews it."""
+    """The probability of requesting a temporary allocation, which the client renews periodically."""
     ttl_s: int = 6
     """The TTL of temporary allocations."""
     lapse: float = 0.5
-    """Share of these clients that stop renewing in the end, and release nothing."""
+    """The probability that a client lets its temporary allocation expire instead of releasing it."""
     choosy: float = 0.0
-    """Requests what `policies.drawn_wish` returns, instead of any address of one pool."""
+    """The probability of sending a request from `policies.drawn_wish` instead of a plain one."""
     sticky: float = 0.0
-    """Uses one of a few names, and requests the address that the name had before."""
+    """The probability of using one of a few sticky names, which keep their addresses between clients."""
 
 
 @dataclass(slots=True, eq=False)
 class Client:
-    """One pod and what it may hold."""
+    """One pod, and the state of its allocation."""
 
     machine: Machine
     key: str
@@ -94,50 +103,51 @@ class Client:
     pool: str
     network: str
     life: object = None
-    """Identity of the daemon that allocated something to it."""
+    """The identity of the daemon that has its allocation, or None if it has not received one."""
     size: int = 0
-    """Number of addresses that it holds."""
+    """The number of addresses that it holds."""
     leaving: bool = False
     ttl_s: int | None = None
-    """TTL of its requests; None: no limit."""
+    """The TTL that it requests, or None for an allocation that does not expire."""
     lapses: bool = False
-    """Whether it stops renewing in the end, instead of releasing."""
+    """Whether it will let its allocation expire instead of releasing it."""
     heard_at: float = 0.0
-    """When it last got an allocation, in virtual seconds."""
+    """The virtual time of its latest successful allocation or renewal."""
     tags: set[str] = field(default_factory=set)
 
 
 class Clients:
-    """All clients of a world."""
+    """Creates and drives all the clients of a world."""
 
     def __init__(self, world: World, rng: Random) -> None:
         self.world = world
         self.counters: Counter[str] = Counter()
-        """What clients did: `repeated`, `vanished`, `crossed`, `retried`, `renewed`, `lapsed`."""
+        """The counts of client events, such as `repeated`, `vanished`, `crossed`, `retried` and `renewed`."""
         self.here: dict[str, Client] = {}
-        """Clients that hold something, or may, by key; in order of arrival."""
+        """The clients that hold or may hold an allocation, by key, in order of arrival."""
         self.ttl_s_max = 0
-        """The longest TTL that any client has requested; allocations without a limit do not count."""
+        """The longest TTL that any client has requested, or 0 if none has requested a TTL."""
         self.cordoned: set[str] = set()
-        """Machines that get no new clients."""
+        """The names of the machines that get no new clients."""
         self.other_keys: list[str] = []
-        """Keys that belong to no pod of these clients. Runtimes do not collect them."""
+        """The keys that belong to other kinds of clients, which garbage collection must keep."""
         self._rng = rng
         self._habits = Habits()
         self._at: tuple[str, ...] = ()
         self._generation = 0
+        """Incremented by each call to `load`, which invalidates the arrival that was already scheduled."""
         self._staying = False
         self._numbers = count(1)
 
     def load(self, habits: Habits, at: Sequence[str] = ()) -> None:
-        """Let new clients arrive with these habits, at these machines or at any; a rate of 0 stops them."""
+        """Starts a stream of new clients on the machines in `at`, or on all. A rate of 0 stops arrivals."""
         self._habits, self._at = habits, tuple(at)
         self._generation += 1
         if habits.adds_per_s > 0:
             self._next(self._generation)
 
     def add(self, machine: Machine, habits: Habits, pool: str = "") -> Client:
-        """Add a client at a machine whose daemon runs; it stays until it is told to leave."""
+        """Adds a client on a machine with a running daemon. The client stays until `leave` is called."""
         rng = self._rng
         key = f"k{next(self._numbers)}"
         durable = rng.random() < habits.durable
@@ -167,25 +177,25 @@ class Clients:
         return self._first(client, wish, habits)
 
     def _in_subnet(self, machine: Machine, pool: Pool) -> Want:
-        """Any address of a machine's own subnet; the first machine has the last subnet of the pool."""
+        """Returns a `Want` for a machine's own subnet. Subnets are assigned downwards from the pool's end."""
         one = pool.ranges[0]
         size = 1 << (one.family.bits - self.world.layout.subnet_length)
         stop = one.range.stop - size * list(self.world.machines).index(machine.name)
         return Want(one.family, (pool.name,), within=(Range(stop - size, stop),))
 
     def _in_a_name(self, number: int) -> RequestOptions:
-        """The request of a client that returns again and again; always the same for one number."""
+        """Returns the request for a sticky name. The same number always gives the same name."""
         pools = self.open_pools()
         pool = pools[number % len(pools)]
         wants = (Want(pools=(pool.name,), kind=kind_for(pool)),)
         return RequestOptions(pool.network, wants, f"s{number}", sticky=True)
 
     def open_pools(self) -> list[Pool]:
-        """Pools from which clients request addresses."""
+        """Returns the pools from which clients can request addresses, which excludes the pools for names."""
         return [pool for pool in self.world.pools if not is_for_names(pool)]
 
     def forget_names(self) -> None:
-        """Let an operator release the unused addresses that are kept for names."""
+        """Releases all idle sticky names, as an operator would."""
         for machine in self.world.running():
             shown = machine.show(GetAllocations())
             for allocation in shown.allocations if isinstance(shown, Allocations) else ():
@@ -197,10 +207,10 @@ class Clients:
 
     def release_inherited(self) -> bool:
         """
-        Release the inherited allocations that no client has followed. Returns whether there were any.
+        Releases the inherited allocations that no client has followed, and returns whether there were any.
 
-        This hides nothing, because the checker `records` reports a release that finds a key which its client
-        had released before.
+        This cannot hide a bug, because the `records` checker reports a release that finds a key which its
+        client had already released.
         """
         self.follow()
         before = self.counters["inherited-released"]
@@ -216,7 +226,7 @@ class Clients:
         return self.counters["inherited-released"] > before
 
     def wish(self, machine: Machine, wish: RequestOptions) -> Client:
-        """Add a client, as `add` does, with exactly this request."""
+        """Adds a client like `add`, but with the given request instead of a random one."""
         client = Client(machine, f"k{next(self._numbers)}", durable=False, pool="", network=wish.network)
         self.here[client.key] = client
         return self._first(client, wish, Habits())
@@ -240,12 +250,12 @@ class Clients:
         return client
 
     def stay(self) -> None:
-        """Stop arrivals; clients that hold something keep it until they are told to leave."""
+        """Stops arrivals, and makes clients keep their allocations until `leave` is called."""
         self.load(Habits())
         self._staying = True
 
     def hold(self, client: Client, seconds: float) -> None:
-        """Let a client leave after some time, unless all clients are to `stay` by then."""
+        """Schedules a client to leave after a delay, unless `stay` has been called by then."""
         self.world.timeline.after(seconds, self._expire, client)
 
     def _expire(self, client: Client) -> None:
@@ -257,7 +267,7 @@ class Clients:
             self.leave(client)
 
     def follow(self) -> None:
-        """Move every client to the daemon that has its key, as far as that can be seen now."""
+        """Moves each client whose allocation was transferred to its new daemon, if that can be found now."""
         for client in self.here.values():
             is_missing = (client.size or client.durable) and not self._shows(client.machine, client.key)
             if is_missing and not self._may_have_expired(client):
@@ -265,12 +275,16 @@ class Clients:
             self._follow(client)
 
     def _may_have_expired(self, client: Client) -> bool:
-        """Whether only an expiry explains a missing key, as after a clock jump. Its client renews it."""
+        """
+        Returns whether only an expiry, as after a clock jump, can explain a missing key.
+
+        Such a key was not transferred, and its client will renew it.
+        """
         reports = client.machine.reports
         return bool(client.ttl_s and reports["lease-expired"] and not reports["space-bequeathed"])
 
     def _shows(self, machine: Machine, key: str) -> bool:
-        """Whether a daemon shows an allocation for a key."""
+        """Returns whether a daemon can be queried and lists an allocation for a key."""
         if machine.paused or not self.world.serving(machine):
             return False
         shown = machine.show(GetAllocations())
@@ -279,7 +293,7 @@ class Clients:
         )
 
     def _lapse(self, client: Client, ttl_s: int) -> None:
-        """Stop renewing the client's allocation, and forget the client once the allocation has expired."""
+        """Stops renewing a client's allocation, and forgets the client once the allocation has expired."""
         if not client.leaving:
             client.leaving = True
             self.counters["lapsed"] += 1
@@ -289,22 +303,22 @@ class Clients:
         self.here.pop(client.key, None)
 
     def leave(self, client: Client) -> None:
-        """Release what the client may hold, and retry until that succeeds."""
+        """Releases a client's key, and retries until the release succeeds."""
         if client.leaving:
             return
         client.leaving = True
         self._release(client)
 
     def emptied(self, machine: Machine, *, for_good: bool = False) -> None:
-        """The host lost power: its pods end; durable allocations end only if the host is lost for good."""
+        """Forgets the pods of a host that lost power. Durable clients survive, unless `for_good` is set."""
         for client in [client for client in self.here.values() if client.machine is machine]:
-            handed = client.durable and HANDED in client.tags  # so it is at another machine now
+            handed = client.durable and HANDED in client.tags  # its allocation is on another machine
             if not handed and (for_good or not client.durable):
                 client.leaving = True
                 del self.here[client.key]
 
     def rebooted(self, machine: Machine) -> None:
-        """The host is up again and its daemon runs: the runtime reports which pods are left."""
+        """Garbage-collects the allocations of vanished pods once a rebooted host's daemon is running."""
         if not machine.running:
             self.world.timeline.after(RETRY_S, self.rebooted, machine)
             return
@@ -315,8 +329,8 @@ class Clients:
         if not machine.running:
             self.world.timeline.after(RETRY_S, self._collect, machine, network)
             return
-        # A runtime collects the allocations of its own pods. Durable ones are claims, and may have been
-        # transferred.
+        # A runtime collects only the allocations of its own pods. Durable allocations are claims that may
+        # have been transferred to this machine, so all of them are kept.
         pods = (client.key for client in self.here.values() if client.machine is machine or client.durable)
         keep = (*pods, *self.other_keys)
         number = self.world.next_request()
@@ -369,7 +383,7 @@ class Clients:
             self._put(client, request)
 
     def _vanish(self, client: Client, number: int) -> None:
-        """The runtime kills its plugin; later it releases whatever the pod may hold."""
+        """Simulates a runtime that kills the CNI plugin, and releases the pod's key a little later."""
         if client.leaving or client.size or not client.machine.running:
             return
         self.counters["vanished"] += 1
@@ -389,7 +403,7 @@ class Clients:
             client.heard_at = self.world.now
             client.size = sum(assigned.range.size for assigned in response.allocation.given)
             client.life = client.machine.life
-            if client.key not in self.here:  # the client had left, but gets an allocation all the same
+            if client.key not in self.here:  # the client has already left, but still got an allocation
                 self.here[client.key] = client
                 self._release(client)
         elif client.leaving or client.size:
@@ -401,12 +415,12 @@ class Clients:
             self.leave(client)
 
     def _answered_late(self, client: Client, response: Response | None) -> None:
-        """A client that renews may learn that its allocation was transferred, or that none is left for it."""
+        """Handles a failed renewal, which can mean that the allocation was transferred or has expired."""
         if client.leaving or client.ttl_s is None or not isinstance(response, Refusal):
             return
         if response.reason is Reason.NOT_OWNER:
             client.tags.add(HANDED)
-        elif response.reason in OVER_REASONS:  # also the expired allocation of a name
+        elif response.reason in OVER_REASONS:  # this includes the expired allocation of a sticky name
             self.leave(client)
 
     def _worth_another(self, response: Response) -> bool:
@@ -421,7 +435,7 @@ class Clients:
             self.world.timeline.after(RETRY_S, self._retry, client, request)
 
     def _renew(self, client: Client, request: Allocate, ttl_s: int) -> None:
-        """Renew in time; a client that cannot find its transferred allocation gives up."""
+        """Renews an allocation periodically. The client gives up if it cannot find a transferred one."""
         if client.leaving or client.key not in self.here:
             return
         if self._follow(client) and client.machine.running:
@@ -434,7 +448,7 @@ class Clients:
         self.world.timeline.after(ttl_s / RENEWALS, self._renew, client, request, ttl_s)
 
     def _is_lost(self, client: Client) -> bool:
-        """Whether the client's temporary allocation has expired, wherever it was."""
+        """Returns whether a client's temporary allocation must have expired, on whichever daemon it was."""
         return client.ttl_s is not None and self.world.now > client.heard_at + LOST * client.ttl_s
 
     # Departures
@@ -466,7 +480,7 @@ class Clients:
     # Transferred allocations
 
     def drain(self, machine: Machine) -> None:
-        """Remove the pods of a machine, and send no new ones there."""
+        """Evicts the pods of a machine, except durable clients, and sends no new clients there."""
         self.cordoned.add(machine.name)
         for client in [
             client for client in self.here.values() if client.machine is machine and not client.durable
@@ -474,7 +488,11 @@ class Clients:
             self.leave(client)
 
     def _follow(self, client: Client) -> bool:
-        """Whether the client is at the machine with its key; moves it there after a transfer, once it can."""
+        """
+        Moves a client to the daemon that has its key, if the allocation was transferred.
+
+        Returns False if the allocation was transferred but cannot be found yet, so that the client must wait.
+        """
         departed = self.world.departed
         handed = client.life in departed or HANDED in client.tags
         if client.life is None:
@@ -484,7 +502,7 @@ class Clients:
         if not client.durable or not (handed or ended):
             return True
         for machine in self.world.running():
-            if self._shows(machine, client.key):  # perhaps the same one, with a new identity
+            if self._shows(machine, client.key):  # this may be the same machine with a new identity
                 self.counters["followed"] += 1
                 self.world.moved(client.machine, client.key, machine)
                 client.machine, client.life = machine, machine.life

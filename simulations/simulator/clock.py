@@ -1,15 +1,15 @@
-"""A machine's clocks: a monotonic one, which runs a little too fast or too slow, and a wall clock."""
+"""The clocks of a simulated machine: a monotonic clock that can drift or jump, and a wall clock."""
 
 from __future__ import annotations
 
 from simulations.simulator.timeline import Timeline
 
 WALL_EPOCH_S = 1_700_000_000.0
-"""What every wall clock shows at the beginning, in seconds since 1970."""
+"""The Unix time at the start of a run, before each machine's offset is added."""
 
 
 class Clock:
-    """The monotonic and the wall clock of one machine."""
+    """The monotonic clock and the wall clock of one machine."""
 
     def __init__(self, timeline: Timeline, offset_s: float = 0.0) -> None:
         self._timeline = timeline
@@ -19,26 +19,26 @@ class Clock:
         self._wall_offset_s = 0.0
 
     def read(self) -> float:
-        """Seconds on the monotonic clock."""
+        """Returns the time on the monotonic clock, in seconds."""
         return self._then + (self._timeline.now - self._since) * self._rate
 
     def when(self, local: float) -> float:
-        """The virtual time at which the monotonic clock will show `local`, unless it is changed."""
+        """Returns the virtual time at which the monotonic clock will read `local`, unless it is adjusted."""
         return self._since + (local - self._then) / self._rate
 
     def wall(self) -> float:
-        """Seconds since 1970 by this machine's wall clock."""
+        """Returns the Unix time according to this machine's wall clock."""
         return WALL_EPOCH_S + self.read() + self._wall_offset_s
 
     def drift(self, rate: float) -> None:
-        """From now on, let the clocks advance by this many seconds per virtual second."""
+        """Makes both clocks advance by `rate` seconds per virtual second from now on."""
         self._then, self._since = self.read(), self._timeline.now
         self._rate = rate
 
     def jump(self, seconds: float) -> None:
-        """Let the monotonic clock jump forward, as after the suspension of a virtual machine."""
+        """Moves both clocks forward, as when a suspended virtual machine resumes."""
         self._then += max(0.0, seconds)
 
     def set_wall(self, seconds: float) -> None:
-        """Set the wall clock forward or back."""
+        """Shifts only the wall clock, forward or backward, by a number of seconds."""
         self._wall_offset_s += seconds

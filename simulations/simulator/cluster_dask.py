@@ -1,7 +1,8 @@
 """
-Distribute runs over an existing Dask cluster.
+Distributes runs over an existing Dask cluster.
 
-All workers must have the same sources as this process: otherwise a seed that fails there might pass here.
+All workers must have the same source code as this process. Otherwise a seed that fails on a worker might pass
+when it is replayed locally.
 """
 
 from __future__ import annotations
@@ -20,11 +21,11 @@ from simulations.simulator.plan import Plan
 from simulations.sources import commit, identity
 
 REQUIREMENT = "distributed>=2024.8"
-"""As in pyproject.toml."""
+"""The requirement for the optional dependency. It must match pyproject.toml."""
 
 CONNECT_TIMEOUT_S = 5
 PATIENCE_S = 60.0
-"""How long a cluster may have no worker at all; an autoscaling cluster starts without any."""
+"""Seconds to wait while the cluster has no workers, because an autoscaling cluster starts without any."""
 
 _POLL_S = 1.0
 
@@ -32,26 +33,26 @@ _one_at_a_time = threading.Lock()
 
 
 class ClusterError(Exception):
-    """The cluster cannot be used; the message is a sentence that says why."""
+    """The Dask cluster cannot be used. The message explains why."""
 
 
 def run_on(
     scheduler: str, plans: Sequence[Plan], run: Runner, *, draw: bool = False, patience_s: float = PATIENCE_S
 ) -> Generator[Outcome]:
     """
-    Yield the outcomes of all plans, each as soon as it is known.
+    Runs plans on a Dask cluster, and yields each outcome as soon as it is available.
 
-    If the iteration ends early, runs that have not begun are cancelled.
+    If the caller stops iterating, the runs that have not started are cancelled.
 
     Args:
-        scheduler: Its address, as in `tcp://10.0.0.1:8786`.
-        plans: In the order in which they are submitted.
-        run: A function at the top of a module that workers can import.
-        draw: As for `attempt`.
-        patience_s: As `PATIENCE_S`; runs that are not done by then become failed outcomes.
+        scheduler: The scheduler's address, such as `tcp://10.0.0.1:8786`.
+        plans: The plans, in order of submission.
+        run: A module-level function that the workers can import.
+        draw: Whether to keep the chart data in the outcomes.
+        patience_s: Seconds to wait while there are no workers. The remaining runs then count as failed.
 
     Raises:
-        ClusterError: no scheduler answers, it never has a worker, or a worker has other sources.
+        ClusterError: the scheduler is unreachable, no worker ever appears, or the source code differs.
     """
     client = _connect(scheduler)
     try:
@@ -62,7 +63,7 @@ def run_on(
 
 
 def _connect(scheduler: str) -> Any:
-    """A `distributed.Client`."""
+    """Returns a `distributed.Client` that is connected to the scheduler."""
     try:
         from distributed import Client  # noqa: PLC0415 - an optional dependency, and slow to import
     except ImportError:
@@ -77,7 +78,7 @@ def _connect(scheduler: str) -> Any:
 
 
 def _check(client: Any) -> None:
-    """Reject a cluster whose sources differ from ours; the scheduler, too, unpickles what it passes on."""
+    """Rejects a cluster whose source code differs from ours, even on the scheduler, which unpickles tasks."""
     responses: dict[str, object] = client.run(identity, on_error="return")
     try:
         scheduler = client.run_on_scheduler(identity)
@@ -93,7 +94,7 @@ def _check(client: Any) -> None:
 def _results(client: Any, plans: Sequence[Plan], job: Runner, patience_s: float) -> Generator[Outcome]:
     ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
     left = {client.submit(_run_there, plan, job, identity(), pure=False): plan for plan in plans}
-    with_killers: list[Plan] = []  # runs whose workers died, perhaps because of another run
+    with_killers: list[Plan] = []  # runs whose worker died, possibly because of another run
     try:
         for future in list(left):
             future.add_done_callback(ended.put)
@@ -115,12 +116,13 @@ def _results(client: Any, plans: Sequence[Plan], job: Runner, patience_s: float)
             yield failed(plan, f"the Dask cluster had no worker for {patience_s:g} s")
     finally:
         client.cancel(list(left))
+    # Retry each of these runs alone, so that only a run that kills its own worker is reported as failed.
     for plan in with_killers:
         yield from _results(client, (plan,), job, patience_s)
 
 
 def _lost_its_worker(future: Any) -> bool:
-    """Whether the worker died that had the run, or its outcome."""
+    """Returns whether the worker that was executing the run, or holding its outcome, has died."""
     from distributed import KilledWorker  # noqa: PLC0415 - as above
 
     return future.status == "lost" or (
@@ -139,7 +141,7 @@ def _outcome(future: Any, plan: Plan) -> Outcome:
     if future.status == "finished":
         outcome = future.result()
         assert isinstance(outcome, Outcome)
-        return replace(outcome, commit=commit())  # the sources are the same, whatever commit it reports
+        return replace(outcome, commit=commit())  # the source code is identical, even if the commit differs
     reason = (
         future.exception()
         if future.status == "error"
@@ -149,8 +151,8 @@ def _outcome(future: Any, plan: Plan) -> Outcome:
 
 
 def _run_there(plan: Plan, job: Runner, sources: str) -> Outcome:
-    """Run one plan on a worker, which may have joined after the others were checked."""
+    """Runs one plan on a worker. It checks the source code again, because the worker may have joined late."""
     if sources != identity():
         return failed(plan, f"the Dask worker had {identity()}; asked for were {sources}")
-    with _one_at_a_time:  # a worker may have several threads; runs share values between nodes
+    with _one_at_a_time:  # a worker may have several threads, but runs in one process share cached values
         return job(plan)

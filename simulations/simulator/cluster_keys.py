@@ -1,9 +1,12 @@
 """
-Simulated clients of names that several daemons answer for: cluster-wide keys and shared addresses.
+Simulated clients of cluster-wide keys and shared addresses, which any daemon can serve.
 
-Controllers ask any daemon for a cluster-wide key, also two at once, and release it through any daemon.
-Containers of a virtual machine share its addresses on several hosts. Other clients ask for exactly the
-addresses that these had, so that a wrong answer soon names an address that is in use.
+Controllers request a cluster-wide key from any daemon, sometimes from two concurrently, and release it
+through any daemon. The containers of a virtual machine share its addresses across several hosts. Ordinary
+clients request exactly the addresses that the keys last had, so that a stale response soon causes a duplicate
+IP, which the checkers detect.
+
+Each of the `KEYS_COUNT` *slots* holds one key, which is replaced with a new key from time to time.
 """
 
 from __future__ import annotations
@@ -33,20 +36,20 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation
 from weaveipam.core.state.sticky_names import sticky_name_of
 
 KEYS_COUNT = 3
-"""Cluster-wide keys that are in use at one time."""
+"""The number of cluster-wide keys that are in active use at any time."""
 VIRTUAL_MACHINES = ("vm-a", "vm-b")
-"""Names whose containers share addresses."""
+"""The sticky names of the virtual machines whose containers share addresses."""
 ACTIONS_PER_S = 8.0
 WAITS_S = (0.05, 1.0, 8.0)
-"""How long requests wait. With the first, the client is often gone before the answer of a member is there."""
+"""The possible timeouts of a request. The shortest often expires before another member has replied."""
 STAY_S = 3.0
-"""Mean time for which containers, and clients that ask for an exact address, hold their addresses."""
+"""The mean time for which containers, and clients that request a specific address, hold their addresses."""
 IDLE_S = 6.0
-"""Mean time for which nobody asks for a key that is left alone."""
+"""The mean time for which an idle key gets no requests."""
 DURABLE = 1 / 2
-"""Chance that a request for a key asks for a durable one."""
+"""The probability that a request for a key is durable."""
 RETIRED = 0.2
-"""Chance that a released key is not used again."""
+"""The probability that a released key is never used again."""
 
 
 class NameClients:
@@ -59,11 +62,11 @@ class NameClients:
         self._numbers = count(1)
         self._keys = [self._new_key() for _ in range(KEYS_COUNT)]
         self._had: dict[str, Allocation] = {}
-        """The last answer for each key."""
+        """The latest allocation that each key received."""
         self._stopped = False
 
     def start(self) -> None:
-        """Send requests until `stop`."""
+        """Sends random requests until `stop` is called."""
         actions = (self._ask, self._ask_twice, self._release, self._leave_alone, self._share)
 
         def act() -> None:
@@ -76,7 +79,7 @@ class NameClients:
         act()
 
     def stop(self) -> None:
-        """Send no more requests. From now on an operator releases what daemons show of these names."""
+        """Stops the requests, and keeps releasing all cluster-wide keys and shared addresses."""
         self._stopped = True
         for machine in self._world.running():
             shown = machine.show(GetAllocations()) if self._world.serving(machine) else None
@@ -89,12 +92,12 @@ class NameClients:
     # Cluster-wide keys
 
     def ask_for(self, key: str, machine: Machine) -> None:
-        """Ask one daemon for a key that is not durable, and so ends when its daemon is removed."""
+        """Requests a key that is not durable, and therefore disappears when its daemon is removed."""
         self._clients.other_keys.append(key)
         self._allocate(machine, Allocate(key, wants=self._wants(0), cluster_wide=True))
 
     def ask_for_durable(self, key: str, machine: Machine, pool: str) -> Callable[[], bool]:
-        """Ask one daemon for a durable key. The result tells whether the key has its address."""
+        """Requests a durable key, and returns a function that tells whether the key has got its address."""
         self._clients.other_keys.append(key)
         self._allocate(machine, Allocate(key, wants=(Want(pools=(pool,)),), durable=True, cluster_wide=True))
         return lambda: key in self._had
@@ -105,13 +108,13 @@ class NameClients:
         return key
 
     def _wants(self, number: int) -> tuple[Want, ...]:
-        """One address of a pool that depends only on a number. Empty: there is no pool."""
+        """Returns a `Want` for the pool that `number` selects, or nothing if there are no pools."""
         pools = [pool for pool in self._clients.open_pools() if pool.network == DEFAULT_NETWORK]
         chosen = [pools[number % len(pools)]] if pools else []
         return tuple(Want(pools=(pool.name,), kind=kind_for(pool)) for pool in chosen)
 
     def _ask(self, slot: int, key: str = "") -> None:
-        """Ask any daemon for the present key of a slot, or for an earlier one."""
+        """Requests `key`, or else the slot's current key, from a random daemon."""
         durable, wait_s = self._rng.random() < DURABLE, self._rng.choice(WAITS_S)
         key, wants = key or self._keys[slot], self._wants(slot)
         if wants and self._world.running() and not self._stopped:
@@ -123,7 +126,11 @@ class NameClients:
         self._ask(slot, key)
 
     def _leave_alone(self, slot: int) -> None:
-        """Ask for a key only much later. Meanwhile its daemon may be lost, and others want its address."""
+        """
+        Leaves a slot's key unused for a while, and then requests it again and releases it.
+
+        In the meantime, the key's daemon may be lost, and other clients try to get its address.
+        """
         key, idle_s = self._keys[slot], self._rng.expovariate(1 / IDLE_S)
         self._keys[slot] = self._new_key()
         for second in range(1, int(idle_s) + 1):
@@ -132,7 +139,7 @@ class NameClients:
         self._world.timeline.after(idle_s + STAY_S, self._release, slot, key)
 
     def _release(self, slot: int, key: str = "") -> None:
-        """Release a key at all members, through one. Then another client wants its address."""
+        """Releases a key on all members through a random daemon. Another client then requests its address."""
         if self._stopped or not self._world.running():
             return
         key, machine = key or self._keys[slot], self._any_machine()
@@ -146,14 +153,14 @@ class NameClients:
                 self._clients.counters["released-elsewhere"] += 1
                 self._world.hear(NameAnswered(self._world.now, number))
                 self._world.timeline.after(0.0, self._take, key)
-            # A member that has not answered may still get the request, at any time.
+            # Retire the key if a member has not responded, as the release could still reach it at any time.
             if self._keys[slot] == key and (not complete or self._rng.random() < RETIRED):
                 self._keys[slot] = self._new_key()
 
         self._send(machine, AskMembers(Release(key)), heard)
 
     def _take(self, key: str) -> None:
-        """Let an ordinary client ask for exactly the address that a key had."""
+        """Adds an ordinary client that requests exactly the address that a key last had."""
         had = self._had.get(key)
         pools = {pool.name: pool for pool in self._clients.open_pools()}
         machines = [host for host in self._world.running() if host.name not in self._clients.cordoned]
@@ -167,7 +174,7 @@ class NameClients:
     # Shared addresses
 
     def _share(self, number: int) -> None:
-        """Start a container of a virtual machine, and delete it later."""
+        """Starts a container of a virtual machine, and deletes the container later."""
         machine, name = self._any_machine(), VIRTUAL_MACHINES[number % len(VIRTUAL_MACHINES)]
         wants = self._wants(VIRTUAL_MACHINES.index(name))
         request = Allocate(f"s{next(self._numbers)}", wants=wants, sticky=True, sticky_name=name, shared=True)

@@ -1,10 +1,10 @@
 """
-One simulated connection: packets go one way, in order, whole or not at all, and sometimes very late.
+A simulated TCP connection that carries whole packets in one direction and in order.
 
-Packets held up by a cut or by loss are retransmitted at growing intervals until they arrive or the connection
-breaks; then all waiting packets are lost. If the process at the other end is gone, its machine resets the
-connection at once, unless it has no power or a cut is in the way. Each attempt to deliver a packet is one
-event.
+If a partition or packet loss holds up a packet, it is retransmitted with exponential backoff until it arrives
+or the connection times out. When the connection breaks, all pending packets are lost. If the receiving
+process has exited, its machine resets the connection immediately, unless the machine is powered off or
+partitioned. Each delivery attempt is one event on the timeline.
 """
 
 from __future__ import annotations
@@ -31,45 +31,51 @@ COUNTERS = (
     "stream.lost",
 )
 """
-Names of counters.
+The names of the counters that connections update.
 
-Connections by why they ended: `unreachable`: no answer; `crowded`: the other side had no room; `reset`: a
-fault, or the other side, ended them while packets were in flight; `broken`: no progress for too long.
-`half-open` counts packets that arrive for an unknown connection, `queue-full` packets dropped for newer ones,
-`lost` packets that were lost with their connection.
+Four of them count connections by the reason why they ended:
+
+- `unreachable`: the connection could not be established.
+- `crowded`: the receiver had reached its connection limit.
+- `reset`: a fault or the receiver reset the connection while packets were in flight.
+- `broken`: the connection made no progress for too long.
+
+`repeated` counts retransmissions, `half-open` counts packets that arrived for an unknown connection,
+`queue-full` counts packets that were dropped for newer ones, and `lost` counts packets that were lost with
+their connection.
 """
 
 REPEAT_S = 0.2
-"""Delay before the first retransmission of a segment; doubles each time.  This is Linux's minimum."""
+"""The initial retransmission timeout, which is the minimum on Linux. It doubles after each attempt."""
 REDIAL_S = 1.0
-"""Delay before the second attempt to connect; doubles each time."""
+"""Seconds until the second attempt to connect. The delay doubles after each attempt."""
 SEGMENT_BYTES = DATAGRAM_BYTES_MAX
 WINDOW_BYTES = 1 << 16
-"""Bytes that may be sent before they are acknowledged; the packet that crosses the limit is still sent."""
+"""The most unacknowledged bytes in flight. The packet that crosses this limit is still sent."""
 EPHEMERAL_PORTS = range(32768, 61000)
-"""Source ports of connections, used in turn."""
+"""The source ports for connections, which are used in turn."""
 
 
 class _Flight(NamedTuple):
     """A packet that the kernel has accepted for sending."""
 
     arrives_at: float
-    """It arrives later if an earlier packet holds it up."""
+    """The earliest time of arrival. An earlier packet can delay it further."""
     left_at: float
-    """When its last byte has left the machine."""
+    """The time at which its last byte leaves the machine."""
     deadline: float
-    """When the connection breaks if the packet has not arrived."""
+    """The time at which the connection breaks if the packet has not arrived."""
     packet: bytes
 
 
 class Connection:
-    """A connection from one process to one endpoint; creating the object opens it."""
+    """A connection from one process to one endpoint. It starts to connect as soon as it is created."""
 
     def __init__(self, medium: Medium, source: Listener, target: Endpoint, limits: StreamLimits) -> None:
         self.over = False
-        """Whether the connection has ended; packets offered after that are lost."""
+        """Whether the connection has ended. Any packets that are offered afterwards are lost."""
         self.used_at = medium.timeline.now
-        """When the last packet was offered."""
+        """The time at which the latest packet was offered."""
         self._medium = medium
         self._here = source.machine
         self._there = medium.machines[target]
@@ -83,7 +89,9 @@ class Connection:
         self._flying: deque[_Flight] = deque()
         self._unconfirmed_bytes = 0
         self._confirm_by = inf
+        """The deadline for an overdue acknowledgement, or infinity if none is overdue."""
         self._free_at = 0.0
+        """The time at which the link will have transmitted all packets that the kernel has accepted."""
         self._last = False
         self._powerless = False
         medium.timeline.after(limits.connect_s, self._give_up)
@@ -91,11 +99,11 @@ class Connection:
 
     @property
     def idle(self) -> bool:
-        """Whether no packet is waiting or in flight."""
+        """Whether no packet is queued, in flight or unacknowledged."""
         return not self._queue and not self._flying and self._confirm_by == inf
 
     def offer(self, packet: bytes) -> None:
-        """Send a packet after all earlier ones; drops the oldest waiting packet if there are too many."""
+        """Queues a packet for sending. If the queue overflows, the oldest queued packets are dropped."""
         limits = self._limits
         self.used_at = self._medium.timeline.now
         self._queue.append(packet)
@@ -109,7 +117,12 @@ class Connection:
             self._medium.counters["stream.queue-full"] += 1
 
     def finish(self) -> None:
-        """Send the waiting packets for at most `close_s`, then close; the kernel still sends its own."""
+        """
+        Closes the connection gracefully.
+
+        Queued packets have `close_s` to be passed to the kernel, which continues to send what it has
+        accepted.
+        """
         self._last = True
         if self.idle:
             self._end()
@@ -118,10 +131,10 @@ class Connection:
 
     def abandon(self, *, powerless: bool = False) -> None:
         """
-        End the connection because the process is gone; waiting and partly sent packets are lost.
+        Closes the connection because its process has exited. Queued and partly sent packets are lost.
 
         Args:
-            powerless: Whether the machine lost power, so that its kernel retransmits nothing either.
+            powerless: Whether the machine has lost power, so that its kernel cannot retransmit either.
         """
         self._last = True
         self._powerless = powerless
@@ -132,7 +145,7 @@ class Connection:
         self._drop_queue()
 
     def refuse(self) -> None:
-        """Reset the connection; the process that opened it learns of this if the reset gets through."""
+        """Resets the connection. The process that opened it notices only if the reset reaches it."""
         medium = self._medium
         if medium.links.reaches(self._there, self._here):
             medium.timeline.after(medium.delay_s(self._back()), self._refused)
@@ -178,21 +191,21 @@ class Connection:
         return self._medium.links.reaches(self._here, self._there)
 
     def _reaches_back(self) -> bool:
-        """Whether answers of the other machine arrive; a machine without power sends none."""
+        """Returns whether the receiver's replies arrive. A machine that is powered off sends none."""
         medium = self._medium
         return medium.links.reaches(self._there, self._here) and self._there not in medium.dark
 
     # Opening
 
     def _dial(self, wait_s: float) -> None:
-        """Try to connect; the answer takes a round trip."""
+        """Starts an attempt to connect, which takes one round trip."""
         medium = self._medium
         if not self.over:
             round_trip_s = medium.delay_s(self._forth()) + medium.delay_s(self._back())
             medium.timeline.after(round_trip_s, self._dialled, medium.timeline.now + wait_s, wait_s)
 
     def _dialled(self, redial_at: float, wait_s: float) -> None:
-        """Handle the result of an attempt to connect."""
+        """Completes an attempt to connect, or schedules another attempt if the handshake was lost."""
         medium = self._medium
         if self.over:
             return
@@ -215,7 +228,7 @@ class Connection:
         return any(link.loss and random() < link.loss for link in (self._forth(), self._back()))
 
     def _admitted(self, peer: Listener) -> bool:
-        """Whether the other side has room, or can make room by closing its longest idle connection."""
+        """Returns whether the receiver has room, after closing an idle connection if necessary."""
         if len(peer.incoming) < self._limits.incoming_max:
             return True
         longest_idle = next((incoming for incoming in peer.incoming if incoming.idle), None)
@@ -228,7 +241,7 @@ class Connection:
     # Sending
 
     def _write(self) -> None:
-        """Pass waiting packets to the kernel, as many as it accepts."""
+        """Passes queued packets to the kernel until the window is full."""
         medium = self._medium
         while self._queue and self._unconfirmed_bytes < WINDOW_BYTES:
             packet = self._queue.popleft()
@@ -246,7 +259,7 @@ class Connection:
                 self._await_arrival()
 
     def _repeats_s(self, size_bytes: int, link: Quality) -> float:
-        """How long lost segments delay a packet; no more random numbers are drawn after its deadline."""
+        """Returns the delay that lost segments add to a packet. Sampling stops at the packet's deadline."""
         total_s = 0.0
         if link.loss:
             random = self._medium.rng.random
@@ -265,7 +278,7 @@ class Connection:
         self._medium.timeline.at(min(first.arrives_at, first.deadline), self._arrive, REPEAT_S)
 
     def _arrive(self, wait_s: float) -> None:
-        """Deliver the first packet in flight, which is due."""
+        """Tries to deliver the oldest packet in flight, which is now due."""
         if self.over or not self._flying:
             return
         medium, peer, first = self._medium, self._peer, self._flying[0]
@@ -284,7 +297,7 @@ class Connection:
             if self._flying:
                 self._await_arrival()
             self._confirm(first)
-            peer.deliver(first.packet, self._source)  # last: it may send on this connection
+            peer.deliver(first.packet, self._source)  # must come last, as it may send on this connection
         else:
             medium.counters["stream.half-open"] += 1
             if self._reaches_back():
@@ -303,7 +316,7 @@ class Connection:
     # Acknowledging
 
     def _confirm(self, arrived: _Flight) -> None:
-        """Acknowledge to the sender; without acknowledgements it soon stops sending, and finally breaks."""
+        """Acknowledges a packet. Without acknowledgements, the sender stalls and eventually times out."""
         if self._reaches_back():
             self._confirmed()
         elif self._confirm_by == inf:
@@ -319,14 +332,14 @@ class Connection:
             return
         if self._medium.timeline.now >= deadline:
             self._end("stream.broken")
-        elif self._reaches_there() and self._reaches_back():  # the unacknowledged packet is sent once more
+        elif self._reaches_there() and self._reaches_back():  # the retransmission gets through
             self._confirmed()
         else:
             self._medium.counters["stream.repeated"] += 1
             self._await_confirmation(wait_s)
 
     def _confirmed(self) -> None:
-        """Everything that has arrived is acknowledged."""
+        """Marks all delivered packets as acknowledged, which reopens the window."""
         self._confirm_by = inf
         self._unconfirmed_bytes = sum(len(flight.packet) for flight in self._flying)
         self._write()

@@ -1,8 +1,8 @@
 """
-The processor time that a batch costs a daemon, by what it contains.
+Estimates the CPU time that a daemon needs to process a batch.
 
-The figures are rough, from profiles of the real daemon on one core of a server. They decide how long a slow
-machine is busy, so that a daemon that sends more keeps itself and others busy for longer.
+The costs are rough figures from profiling the real daemon on one server core. They determine how long a slow
+machine stays busy, so that a daemon that sends more traffic slows down both itself and its peers.
 """
 
 from __future__ import annotations
@@ -12,37 +12,39 @@ from collections.abc import Sequence
 from weaveipam.core.protocol.effects import Effect, Persist, Send
 
 BATCH_S = 500e-6
-"""To wake the process and run its event loop once."""
+"""The cost of waking the process and running one iteration of its event loop."""
 REQUEST_S = 150e-6
 PACKET_S = 120e-6
-"""To receive and decrypt one packet, or to encrypt and send it."""
+"""The cost of receiving and decrypting one packet, or of encrypting and sending it."""
 RECEIVED_BYTE_S = 0.5e-6
-"""To decode messages, and compare them with what the daemon knows."""
+"""The cost per byte of decoding messages and comparing them with the daemon's state."""
 SENT_BYTE_S = 0.2e-6
 RECORD_S = 100e-6
-"""To apply one change, and write or delete its record."""
+"""The cost of applying one change, and of writing or deleting its record."""
 
 
 class Processor:
-    """The processor of one machine."""
+    """The CPU of one machine."""
 
     def __init__(self) -> None:
         self.slowness = 0.0
-        """Seconds that one second of work keeps the daemon busy. 0: work takes no time."""
+        """
+        The virtual seconds for which one second of work keeps the daemon busy. If 0, work takes no time.
+        """
         self.worked_s = 0.0
-        """Seconds of work while the machine was slow."""
+        """The total seconds of work that were done while `slowness` was not 0."""
         self._inputs_s = 0.0
 
     def take_request(self) -> None:
-        """Add a request to the current batch."""
+        """Adds the cost of a request to the current batch."""
         self._inputs_s += REQUEST_S
 
     def take_packet(self, packet: bytes) -> None:
-        """Add a packet to the current batch."""
+        """Adds the cost of a received packet to the current batch."""
         self._inputs_s += PACKET_S + RECEIVED_BYTE_S * len(packet)
 
     def finish(self, effects: Sequence[Effect]) -> float:
-        """End the batch that has these effects. Returns how long it keeps the daemon busy, in seconds."""
+        """Ends the batch with these effects, and returns for how many seconds the daemon is busy."""
         seconds, self._inputs_s = BATCH_S + self._inputs_s, 0.0
         if not self.slowness:
             return 0.0

@@ -1,7 +1,8 @@
 """
-Simulated datagrams: lost, duplicated, late, reordered, corrupted or replayed; one event per arrival.
+Simulated UDP datagrams, which can be lost, duplicated, delayed, reordered, corrupted or replayed.
 
-Replaces `weaveipam.daemon.udp` and the network below it.
+This module replaces `weaveipam.daemon.udp` and the network below it. Each arrival is one event on the
+timeline.
 """
 
 from __future__ import annotations
@@ -24,33 +25,39 @@ COUNTERS = (
     "datagram.queue-full",
     "datagram.nobody",
 )
-"""Names of counters; `oversize` includes empty datagrams, `nobody` means that no process listened."""
+"""
+The counter names. `oversize` includes empty datagrams, and `nobody` means that no process was listening.
+"""
 
 QUEUE_BYTES_MAX = 1 << 18
-"""Bytes that may wait for bandwidth on one link; a datagram that would exceed this is dropped."""
+"""The most bytes that can be queued on a link with limited bandwidth. Further datagrams are dropped."""
 CORRUPT_BYTES_MAX = 4
-"""Maximum number of bytes that one corruption changes."""
+"""The most bytes that are changed in a corrupted datagram."""
 REPLAY_S = 20.0
-"""A replayed datagram arrives within this time; daemons may restart meanwhile."""
+"""The longest delay before a datagram is replayed. Daemons may restart in the meantime."""
 
 
 class Datagrams:
-    """All datagrams of a network."""
+    """Carries all the datagrams of one network."""
 
     def __init__(self, medium: Medium) -> None:
         self._medium = medium
         self._counters = medium.counters
         self._random = medium.rng.random
-        # By machines: when a link of limited bandwidth will have sent everything that waits for it.
+        # The time at which each slow link's queue will be empty, by source and target.
         self._free_at: dict[tuple[str, str], float] = {}
 
     @property
     def drained_at(self) -> float:
-        """When everything that waits now on links of limited bandwidth will be sent, in virtual seconds."""
+        """The virtual time at which all datagrams that are now queued on slow links will have been sent."""
         return max(self._free_at.values(), default=0.0)
 
     def send(self, source: Listener, target: Endpoint, packet: bytes) -> None:
-        """Send a datagram, or lose it; the cost of this and `_launch` limits the size of simulations."""
+        """
+        Sends a datagram, subject to the faults of its link.
+
+        This method and `_launch` are the hot path that limits the size of a simulation.
+        """
         medium, counters = self._medium, self._counters
         size_bytes = len(packet)
         if not 0 < size_bytes <= DATAGRAM_BYTES_MAX:
@@ -86,7 +93,7 @@ class Datagrams:
     def _launch(
         self, source: Endpoint, target: Endpoint, packet: bytes, link: Quality, wait_s: float
     ) -> None:
-        """Let a datagram arrive, perhaps late or corrupted."""
+        """Schedules the arrival of a datagram, and may delay or corrupt it."""
         medium = self._medium
         delay_s = wait_s + medium.delay_s(link)
         if link.late and self._random() < link.late:
@@ -105,14 +112,14 @@ class Datagrams:
             listener.deliver(packet, source)
 
     def _replay(self, source: Endpoint, packet: bytes) -> None:
-        """Replay a datagram, which may never have arrived; replays stop once links are good."""
+        """Replays a datagram, which may have been lost, to a random machine, unless the fault has ended."""
         medium = self._medium
         if medium.links.quality.replay:
             self._counters["datagram.replayed"] += 1
             self._arrive(source, medium.rng.choice(list(medium.machines)), packet)
 
     def _wait_s(self, here: str, there: str, link: Quality, size_bytes: int) -> float:
-        """How long until a datagram is sent, after those that wait already; infinity if there is no room."""
+        """Queues a datagram on a slow link. Returns its delay, or infinity if the queue is full."""
         now = self._medium.timeline.now
         free_at = max(now, self._free_at.get((here, there), 0.0)) + size_bytes / link.bytes_per_s
         if (free_at - now) * link.bytes_per_s > QUEUE_BYTES_MAX:
@@ -121,7 +128,7 @@ class Datagrams:
         return free_at - now
 
     def _corrupted(self, packet: bytes) -> bytes:
-        """The packet cut short, or with some bytes changed."""
+        """Returns the packet either truncated or with a few bytes changed."""
         rng = self._medium.rng
         size_bytes = len(packet)
         if rng.random() < 1 / 2:

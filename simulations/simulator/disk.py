@@ -1,8 +1,9 @@
 """
-A simulated disk with one store on it: what `weaveipam.daemon.store` promises, and every way a disk can fail.
+A simulated disk with one store, which offers the guarantees of `weaveipam.daemon.store`, and can fail.
 
-The store is a write-ahead log of commits on top of stable storage, so a power loss always leaves a prefix of
-the commits.  Records are kept as encoded bytes. The caller lets the time pass that a commit takes.
+The store is a write-ahead log of commits on top of stable storage, so a power failure always preserves a
+prefix of the commits. Records are stored as encoded bytes. The disk has no clock: `begin` returns the
+duration of a commit, and the caller calls `finish` when that time has passed.
 """
 
 from __future__ import annotations
@@ -22,27 +23,31 @@ from weaveipam.core.protocol.records import Record, RecordKey
 from weaveipam.errors import StorageError
 
 _PROCESS_S = (20e-6, 80e-6)
-"""Shortest and longest commit with PROCESS: a few pages into the kernel's cache."""
+"""The shortest and longest duration of a `PROCESS` commit, which writes a few pages to the page cache."""
 
 _HOST_S = 0.001
-"""Shortest commit with HOST: one sync of a good disk."""
+"""The shortest duration of a `HOST` commit, which is one fsync on a good disk."""
 
 _HOST_SHAPE = 1.5
-"""Shape of their Pareto distribution: half take under 1.6 ms, 1 in 100 over 20 ms, 1 in 1000 over 100 ms."""
+"""
+The shape of the Pareto distribution of `HOST` commit times.
+
+Half of the commits take less than 1.6 ms, 1 in 100 takes over 20 ms, and 1 in 1000 takes over 100 ms.
+"""
 
 _HOST_S_MAX = 10.0
-"""Longest such commit."""
+"""The longest duration of a `HOST` commit."""
 
 _UNSYNCED_COMMITS_MAX = 200
-"""Commits that may stay in the kernel's cache; the kernel writes back older ones by itself."""
+"""The most commits that stay in the page cache. The kernel automatically writes back older ones."""
 
 _SHARED_MAX = 1 << 16
-"""Number of distinct records, over all disks, that are kept in memory only once."""
+"""The number of distinct records that are interned, so that all disks share one copy in memory."""
 
 _PAGES_LOST = "quick_check is b'Tree 2: a page is never used' and should be b'ok'"
 
 _Commit: TypeAlias = tuple[tuple[RecordKey, bytes | None], ...]
-"""What a commit writes under some keys, each at most once; None deletes the record."""
+"""The changes of one commit: distinct keys with their encoded values. None deletes the record."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,9 +55,9 @@ class Opened:
     """The contents of the store when it was opened."""
 
     records: tuple[Record, ...]
-    """Sorted by key."""
+    """All records, sorted by key."""
     damage: str
-    """One sentence on what was wrong with a damaged store, which was replaced by an empty one; else empty."""
+    """A description of the damage if the store had to be replaced with an empty one. Otherwise empty."""
     torn: bool
     """Whether an incomplete commit was found at the end of the log, and discarded."""
 
@@ -67,37 +72,38 @@ class Snapshot:
 
 class Disk:
     """
-    One host's disk, and the store on it, which one process at a time may have open.
+    The disk of one host, and the store on it.
 
-    Invariant: only the process that has the store open begins and finishes commits, one at a time.
+    Only one process at a time can have the store open, and it can have only one commit in progress.
     """
 
     def __init__(self, rng: Random) -> None:
         self.slowness = 1.0
-        """How many times as long as usual a sync takes."""
+        """The factor by which an fsync is slower than usual."""
         self.longest_s = math.inf
-        """A limit for the time of a commit."""
+        """The upper limit for the duration of a commit."""
         self.counters: Counter[str] = Counter()
         """
-        Events so far.
+        The counts of disk events.
 
-        `torn`: incomplete commits found on opening; `damaged`: damaged stores found on opening; `full`:
-        commits refused for lack of room; `lost-commits`: finished ones lost with the power; `unfinished-kept`
-        and `unfinished-lost`: those in progress when the process ended; `rolled-back`: to a snapshot;
-        `wiped`.
+        - `torn`, `damaged`: an incomplete commit or a damaged store was found when the store was opened.
+        - `full`: a commit was rejected because the disk was full.
+        - `lost-commits`: a finished commit was lost in a power failure.
+        - `unfinished-kept`, `unfinished-lost`: a commit was in progress when the process died.
+        - `rolled-back`, `wiped`: the disk was restored from a snapshot, or replaced.
         """
         self._rng = rng
         self._stable: dict[RecordKey, bytes] = {}
         self._unsynced: deque[_Commit] = deque()
-        """Finished commits, in order; newer than everything in `_stable`."""
+        """The finished commits that are still only in the page cache, oldest first."""
         self._begun: tuple[_Commit, Durability] | None = None
         self._open = self._failed = self._full = self._damaged = self._torn = False
 
     def open(self) -> Opened:
-        """Open the store for one process; a damaged store is replaced by an empty one."""
+        """Opens the store for one process. A damaged store is replaced with an empty one."""
         assert not self._open, "one process at a time has it open"
         self._open, self._failed = True, False
-        self._sync(0)  # as in the real store: a process acts only on records that are on stable storage
+        self._sync(0)  # like the real store, return only records that are on stable storage
         torn, self._torn = self._torn, False
         try:
             records = self._read()
@@ -110,23 +116,23 @@ class Disk:
         return Opened(records, "", torn)
 
     def read(self) -> tuple[Record, ...]:
-        """All records, for the process that has the store open."""
+        """Returns all records. The store must be open."""
         assert self._open, "a process reads what it has open"
         return self._read()
 
     def begin(self, persists: Sequence[Persist]) -> float:
         """
-        Begin to write all of these in one commit, in order, with the strongest durability among them.
+        Starts one commit that applies the changes in order, with the strongest durability among them.
 
-        The deletions of one `Persist` come before its writes.
+        Within each `Persist`, the deletions are applied before the writes.
 
         Returns:
-            Seconds until the commit is done; call `finish` then.
+            The duration of the commit in seconds. Call `finish` when that time has passed.
 
         Raises:
-            StorageError: the disk is full, or an earlier commit failed; nothing was written, and the store
-                refuses everything until it is opened again.
-            ValueError: a record exceeds the codec's limits; nothing has changed.
+            StorageError: the disk is full, or an earlier commit has failed. Nothing was written, and the
+                store rejects all commits until it is reopened.
+            ValueError: a record exceeds the codec's limits. Nothing has changed.
         """
         assert self._open, "the process that commits has it open"
         assert self._begun is None, "one commit at a time"
@@ -142,7 +148,7 @@ class Disk:
         return min(commit_s(durability, self._rng, self.slowness), self.longest_s)
 
     def finish(self) -> None:
-        """Finish the commit; with HOST, it and all earlier ones are on stable storage."""
+        """Finishes the current commit. A `HOST` commit also moves all earlier commits to stable storage."""
         assert self._begun is not None, "there is a commit to finish"
         commit, durability = self._begun
         self._begun = None
@@ -150,23 +156,23 @@ class Disk:
         self._sync(0 if durability is Durability.HOST else _UNSYNCED_COMMITS_MAX)
 
     def write(self, persists: Sequence[Persist]) -> None:
-        """Write a whole commit at once; raises the same errors as `begin`."""
+        """Performs a whole commit instantly. It raises the same errors as `begin`."""
         self.begin(persists)
         self.finish()
 
     def close(self) -> None:
-        """The process exits cleanly, with everything on stable storage."""
+        """Closes the store cleanly, which moves all commits to stable storage."""
         assert self._begun is None, "nobody closes a store below a commit"
         self._end_process()
         self._sync(0)
 
     def die(self) -> None:
-        """The process is killed: finished commits stay; a commit in progress is kept whole or not at all."""
+        """Simulates a killed process. Finished commits survive, and the current one is kept whole or lost."""
         begun = self._end_process()
         if begun is None:
             return
         if self._rng.getrandbits(1):
-            # In the kernel's cache and no further, whatever durability was requested.
+            # The commit reached only the page cache, regardless of the requested durability.
             self._unsynced.append(begun)
             self.counters["unfinished-kept"] += 1
         else:
@@ -174,14 +180,13 @@ class Disk:
             self.counters["unfinished-lost"] += 1
 
     def lose_power(self) -> None:
-        """The host loses power: a prefix of the commits that are not on stable storage survives."""
+        """Simulates a power failure, which only a random prefix of the unsynced commits survives."""
         begun = self._end_process() if self._open else None
         finished_count = len(self._unsynced)
         if begun is not None:
             self._unsynced.append(begun)
         count = len(self._unsynced)
-        # Losing none and losing all are as likely as all other cases together, however many commits there
-        # are.
+        # Favour the two extremes, so that losing none and losing all stay likely even with many commits.
         kept_count = self._rng.choice((0, self._rng.randint(0, count), count))
         if kept_count < count:
             self._tear()
@@ -194,36 +199,36 @@ class Disk:
         self._sync(0)
 
     def fill(self) -> None:
-        """Fill the file system: from now on commits that write anything fail."""
+        """Fills the file system, so that commits fail unless they only delete records."""
         self._full = True
 
     def free(self) -> None:
-        """Make room again."""
+        """Frees up space, which undoes `fill`."""
         self._full = False
 
     def damage(self) -> None:
-        """Flip bits or lose pages: the next process that opens the store finds it damaged."""
+        """Corrupts the store, so that the next process to open it finds flipped bits or lost pages."""
         self._damaged = True
 
     def wipe(self) -> None:
-        """Replace the disk by an empty one."""
+        """Replaces the disk with an empty one."""
         assert not self._open, "no process has it open"
         self._forget()
         self._full = False
         self.counters["wiped"] += 1
 
     def replace_store(self, records: Sequence[Record]) -> None:
-        """Replace the store with one that has these records, as the recovery of a damaged store does."""
+        """Replaces the contents of the store with these records, as the recovery of a damaged store does."""
         assert not self._open, "no process has it open"
         self._forget()
         _apply(_commit_of([Persist(tuple(records), (), Durability.HOST)]), self._stable)
 
     def snapshot(self) -> Snapshot:
-        """What the disk would hold if the host lost power now, and no finished commit were lost."""
+        """Returns a snapshot of all finished commits, including those that are not synced yet."""
         return Snapshot(MappingProxyType(self._image()), self._damaged)
 
     def roll_back(self, snapshot: Snapshot) -> None:
-        """Return to the contents of a snapshot, as the disk of a restored virtual machine does."""
+        """Restores the contents of a snapshot, as when a virtual machine is rolled back."""
         assert not self._open, "no process has it open"
         self._forget()
         self._stable.update(snapshot.records)
@@ -231,47 +236,47 @@ class Disk:
         self.counters["rolled-back"] += 1
 
     def copy(self, rng: Random) -> Disk:
-        """Another disk with the contents of a snapshot of this one; its random numbers come from `rng`."""
+        """Returns a new disk with the same contents, which takes its random numbers from `rng`."""
         other = Disk(rng)
         other._stable.update(self._image())
         other._damaged = self._damaged
         return other
 
     def _end_process(self) -> _Commit | None:
-        """Close the store for its process; returns the commit that was in progress."""
+        """Marks the store as closed, and returns the commit that was in progress, if any."""
         assert self._open, "a process has it open"
         self._open = False
         begun, self._begun = self._begun, None
         return None if begun is None else begun[0]
 
     def _tear(self) -> None:
-        """Leave, or not, an incomplete commit after the last whole one."""
+        """Decides at random whether an incomplete commit remains at the end of the log."""
         self._torn = bool(self._rng.getrandbits(1))
 
     def _sync(self, unsynced_max: int) -> None:
-        """Move the oldest commits to stable storage until only this many are left."""
+        """Moves the oldest commits to stable storage, until at most `unsynced_max` remain."""
         while len(self._unsynced) > unsynced_max:
             _apply(self._unsynced.popleft(), self._stable)
 
     def _image(self) -> dict[RecordKey, bytes]:
-        """What a process reads: all finished commits, on stable storage or not."""
+        """Returns the contents that a process sees: the result of all finished commits, synced or not."""
         image = dict(self._stable)
         for commit in self._unsynced:
             _apply(commit, image)
         return image
 
     def _forget(self) -> None:
-        """Become an empty store."""
+        """Empties the store."""
         self._stable.clear()
         self._unsynced.clear()
         self._damaged = self._torn = False
 
     def _read(self) -> tuple[Record, ...]:
         """
-        All records.
+        Returns all records, sorted by key.
 
         Raises:
-            StorageError: the store is damaged; the message says how.
+            StorageError: the store is damaged. The message describes the damage.
         """
         image = self._image()
         if self._damaged:
@@ -283,14 +288,14 @@ class Disk:
 
 
 def commit_s(durability: Durability, rng: Random, slowness: float) -> float:
-    """Seconds that a commit takes on a disk that is this many times slower than usual."""
+    """Returns a random commit duration in seconds, for a disk whose fsync is `slowness` times slower."""
     if durability is Durability.PROCESS:
         return rng.uniform(*_PROCESS_S)
     return min(_HOST_S * rng.paretovariate(_HOST_SHAPE) * slowness, _HOST_S_MAX)
 
 
 def _commit_of(persists: Sequence[Persist]) -> _Commit:
-    """The last value of each key, encoded."""
+    """Merges the changes into one commit, which has the last value of each key in encoded form."""
     last: dict[RecordKey, Record | None] = {}
     for persist in persists:
         last.update(dict.fromkeys(persist.delete))
@@ -301,7 +306,6 @@ def _commit_of(persists: Sequence[Persist]) -> _Commit:
 
 
 def _apply(commit: _Commit, image: dict[RecordKey, bytes]) -> None:
-    """Apply a commit to an image."""
     for key, value in commit:
         if value is None:
             image.pop(key, None)
@@ -310,7 +314,7 @@ def _apply(commit: _Commit, image: dict[RecordKey, bytes]) -> None:
 
 
 def _flipped(value: bytes, rng: Random) -> bytes:
-    """The bytes with one bit flipped."""
+    """Returns a copy of the value with one random bit flipped."""
     damaged = bytearray(value)
     bit = rng.randrange(8 * len(value))
     damaged[bit // 8] ^= 1 << bit % 8
@@ -319,11 +323,11 @@ def _flipped(value: bytes, rng: Random) -> bytes:
 
 @lru_cache(_SHARED_MAX)
 def _shared(key: RecordKey, value: bytes) -> tuple[RecordKey, bytes]:
-    """The same key and value as shared objects: many disks hold equal records, and this saves most memory."""
+    """Interns a key and its value. This saves most of the memory, because many disks hold equal records."""
     return key, value
 
 
 @lru_cache(_SHARED_MAX)
 def _decoded(value: bytes) -> Record:
-    """As `decode_record`; a record that many disks hold is decoded once."""
+    """Decodes a record. The result is cached, because many disks hold equal records."""
     return decode_record(value)

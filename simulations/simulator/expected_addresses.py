@@ -1,4 +1,4 @@
-"""How many addresses a scenario may expect from daemons, for any number of daemons and any pool size."""
+"""Helps scenarios to request only as many addresses as any cluster size and pool size can provide."""
 
 from __future__ import annotations
 
@@ -7,21 +7,25 @@ from collections.abc import Sequence
 from simulations.simulator.stage import Stage
 
 CAUTION = 5
-"""Scenarios ask for at most one in this many addresses at a time: clients hold some, and some are cooling."""
+"""The divisor that limits a burst to a fraction of the pool, because some addresses are in use or cooling."""
 UNEVEN = 16
 """
-The daemon that owns the fewest addresses owns at least an even share divided by this.
+The greatest factor by which a daemon's addresses can fall short of an even share.
 
-A new daemon gets half of the largest aligned block that is free at another daemon.
+Shares are uneven because a new daemon gets half of the largest aligned block that another daemon has free.
 """
 
 
 def share(stage: Stage) -> int:
-    """Addresses that each daemon has free while clients hold few, even if it is cut off; may be 0."""
+    """Returns how many addresses even an isolated daemon has free in a nearly empty pool. This can be 0."""
     return stage.pool_size // (UNEVEN * len(stage.names))
 
 
 def serve(stage: Stage, at: Sequence[str]) -> bool:
-    """Whether each of these daemons allocates an address, or as many of them as the pool has room for."""
+    """
+    Requests an address from each daemon in `at`, and returns whether all requests succeeded.
+
+    If the pool is small, only some of the daemons get a request.
+    """
     count = min(len(at), stage.pool_size // CAUTION)
     return stage.burst(count, at) == count

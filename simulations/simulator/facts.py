@@ -1,8 +1,11 @@
 """
-What an observer can know of a cluster: the requests of clients, the answers, and what daemons show.
+The facts that can be observed from outside a cluster: requests, responses, and the daemons' reported state.
 
-Checkers judge these facts and nothing else; simulated clusters and clusters of real daemons state the same
-ones.
+Checkers evaluate a run by these facts alone. Simulated clusters and clusters of real daemons produce the same
+kinds of facts, so the same checkers work for both.
+
+In every fact, `when` is the time in seconds since the start of the run. A field called `life` holds a
+daemon's identity, which is its name and its incarnation.
 """
 
 from __future__ import annotations
@@ -19,46 +22,47 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
 
 @dataclass(frozen=True, slots=True)
 class Asked:
-    """A client asked a daemon to allocate something to a key, or to release what the key holds."""
+    """A client asked a daemon to allocate addresses to a key, or to release the key."""
 
     when: float
-    """Seconds since the beginning, as in every fact."""
     request: int
-    """Number of the request, unique in the run."""
+    """The request number, which is unique in the run."""
     machine: str
     life: Peer
-    """The daemon's identity at that machine."""
+    """The identity of the daemon on that machine."""
     key: str
     give: bool
-    """False: release."""
+    """True for an allocation, and False for a release."""
     durable: bool = False
     size: int = 1
-    """Size of the aligned block that was requested."""
+    """The number of addresses in the requested aligned block."""
     wish: Allocate | None = None
-    """The whole request; None: a release, or unknown."""
+    """The complete request, or None if this is a release or the request is unknown."""
     node_labels: tuple[tuple[str, str], ...] = ()
-    """Labels of the daemon's node; sorted."""
+    """The labels of the daemon's node, sorted."""
     network: str = DEFAULT_NETWORK
 
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """The answer to an `Asked` that allocates: what the key holds from now on."""
+    """The response to a successful allocation (`Asked`), with the addresses that the key now holds."""
 
     when: float
     request: int
     addresses: tuple[tuple[RingId, Range], ...]
     immediate: bool = True
-    """Whether the daemon answered without waiting for anything but its disk."""
+    """Whether the daemon responded without waiting for anything but its disk."""
     free_before: int | None = None
-    """Free addresses that the daemon showed for the request when it arrived; None: unknown."""
+    """
+    The number of suitable free addresses that the daemon had when the request arrived, or None if unknown.
+    """
     held_s: float | None = None
-    """Seconds since the request for which the key surely holds it without renewal; None: no limit."""
+    """Seconds from the request for which the allocation is guaranteed without renewal, or None for no TTL."""
 
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """The answer to an `Asked` that releases: what the key held; may be nothing."""
+    """The response to a successful release (`Asked`), with the addresses that the key held, if any."""
 
     when: float
     request: int
@@ -67,20 +71,22 @@ class Taken:
 
 @dataclass(frozen=True, slots=True)
 class Refused:
-    """The answer to an `Asked` that changed nothing."""
+    """The response to an `Asked` or a `Changing` that the daemon rejected."""
 
     when: float
     request: int
     reason: str
-    """As `weaveipam.core.protocol.requests.Reason`."""
+    """A value of `weaveipam.core.protocol.requests.Reason`."""
     detail: str
     free_before: int | None = None
-    """As in `Given`."""
+    """
+    The number of suitable free addresses that the daemon had when the request arrived, or None if unknown.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Vanished:
-    """The client of a request is gone, or the daemon that it asked: there will be no answer."""
+    """A request will get no response, because its client disconnected or its daemon exited."""
 
     when: float
     request: int
@@ -88,47 +94,53 @@ class Vanished:
 
 @dataclass(frozen=True, slots=True)
 class Emptied:
-    """A machine lost power: its pods are gone, and the keys of allocations that were not durable."""
+    """A machine lost power, which ended its pods and those of its allocations that were not durable."""
 
     when: float
     machine: str
     for_good: bool = False
-    """Whether the machine is lost for good, so that the keys of durable allocations are gone too."""
+    """Whether the users of its durable allocations are permanently gone too."""
     lost: bool = True
-    """With `for_good`: whether its daemon is lost too. If not, only the pods are."""
+    """If `for_good` is set: whether the daemon is also permanently lost, rather than only the pods."""
 
 
 @dataclass(frozen=True, slots=True)
 class Forgot:
-    """A machine's disk was lost or replaced: its daemon lost some or all records, but its pods still run."""
+    """A daemon lost some or all of its records through a disk failure, but its pods are still running."""
 
     when: float
     machine: str
     older: bool = False
-    """Whether a snapshot was restored, so that the daemon has old records."""
+    """Whether a snapshot was restored, so that the daemon has outdated records."""
     apart: bool = False
-    """Whether no up-to-date member could be reached: the daemon may treat its old ranges as its own."""
+    """
+    Whether no up-to-date member was reachable, so that the daemon may claim ranges that it no longer owns.
+    """
     cause: str = ""
-    """`damaged` for a salvaged store, `restored` for a snapshot that is marked as restored, or else empty."""
+    """
+    `damaged` for a salvaged store, `restored` for a snapshot that is marked as restored, otherwise empty.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Owns:
-    """The ranges that a serving daemon shows as its own, stated whenever they change."""
+    """The ranges that a serving daemon claims to own. This fact is reported whenever they change."""
 
     when: float
     machine: str
     life: Peer
     ranges: Mapping[RingId, tuple[Range, ...]]
     decisions: int = 0
-    """The number of the last decision that it knows."""
+    """The number of the latest decision that the daemon knows."""
     generations: Mapping[tuple[RingId, Range], int] = field(default_factory=dict)
-    """For each of the ranges, the number of the last decision that named an owner for it. Default: 0."""
+    """
+    For each range, the number of the latest decision that assigned it an owner. A missing entry means 0.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class Elected:
-    """The electors that a daemon shows, stated whenever it learns a decision."""
+    """The electors according to one daemon. This fact is reported whenever it learns of a decision."""
 
     when: float
     machine: str
@@ -139,7 +151,7 @@ class Elected:
 
 @dataclass(frozen=True, slots=True)
 class Down:
-    """A daemon no longer runs, for whatever reason."""
+    """A daemon's process has exited, for any reason."""
 
     when: float
     machine: str
@@ -147,7 +159,11 @@ class Down:
 
 @dataclass(frozen=True, slots=True)
 class Condemned:
-    """An operator declares identities removed: their records no longer count, their allocations do."""
+    """
+    An operator requested the removal of some identities.
+
+    From now on their stored records no longer count, but the allocations of their clients still do.
+    """
 
     when: float
     lives: tuple[Peer, ...]
@@ -155,7 +171,7 @@ class Condemned:
 
 @dataclass(frozen=True, slots=True)
 class Removed:
-    """An operator was told that identities are removed: their ranges have other owners."""
+    """An operator was told that some identities have been removed, so their ranges have new owners."""
 
     when: float
     lives: tuple[Peer, ...]
@@ -163,7 +179,7 @@ class Removed:
 
 @dataclass(frozen=True, slots=True)
 class Departed:
-    """A daemon has left its cluster for good, and exited by itself."""
+    """A daemon has permanently left its cluster, and exited voluntarily."""
 
     when: float
     machine: str
@@ -172,7 +188,7 @@ class Departed:
 
 @dataclass(frozen=True, slots=True)
 class Moved:
-    """A key's allocation moved to another machine: its daemon transferred it."""
+    """A daemon transferred a key's allocation to the daemon on another machine."""
 
     when: float
     machine: str
@@ -182,35 +198,35 @@ class Moved:
 
 @dataclass(frozen=True, slots=True)
 class NameAsked:
-    """A client asked a daemon to allocate or release a cluster-wide key, or a shared address."""
+    """A client asked a daemon to allocate or release a cluster-wide key or a shared address."""
 
     when: float
     request: int
-    """Number of the request, unique in the run. 0: no fact answers it."""
+    """The request number, which is unique in the run, or 0 if no `NameAnswered` will follow."""
     machine: str
     name: str
     """The sticky name."""
     key: str | None
-    """The cluster-wide key, or the key of one container. None: all keys of the name."""
+    """The cluster-wide key or the key of one container, or None for all keys of the name."""
     wish: Allocate | None = None
-    """None: a release."""
+    """The allocation request, or None for a release."""
     remote: bool = False
-    """Whether the daemon passes the release on to all members."""
+    """Whether the daemon forwards the release to all members."""
 
 
 @dataclass(frozen=True, slots=True)
 class NameAnswered:
-    """The end of a `NameAsked`. A release has none while a member may still get it."""
+    """The result of a `NameAsked`. It is not reported for a release that could still reach a member."""
 
     when: float
     request: int
     addresses: tuple[tuple[RingId, Range], ...] = ()
-    """Empty: a release, a refusal, or no answer."""
+    """The allocated addresses. Empty after a release, a rejection or a missing response."""
     durable: bool = False
 
 
 RecordKind: TypeAlias = Literal["ordinary", "cluster", "sticky"]
-"""A durable key of one node, a durable cluster-wide key, or a sticky name."""
+"""The kind of a durable record: a durable key of one node, a durable cluster-wide key, or a sticky name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -223,17 +239,17 @@ class RecordAsked:
     kind: RecordKind
     machine: str
     give: bool
-    """False: release."""
+    """True for an allocation, and False for a release."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordAnswered:
-    """The end of a `RecordAsked`."""
+    """The result of a `RecordAsked`."""
 
     when: float
     key: str
     addresses: tuple[tuple[RingId, Range], ...] | None
-    """Empty: the release succeeded. None: the request failed, or got no response."""
+    """The allocated addresses. Empty after a successful release, and None after a failure or no response."""
     holders: frozenset[str] = frozenset()
     """The machines whose daemons allocated or released the record, according to the response."""
     is_healthy: bool = False
@@ -254,96 +270,101 @@ class Holding(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class Replicated:
     """
-    The cluster has been healthy for long enough to replicate everything that happened until `since`.
+    The cluster has been healthy for long enough to replicate every change up to the time `since`.
 
-    Healthy means that two or more daemons serve, all members run and are connected, and every identity that
-    was lost has been removed.
+    A cluster is healthy if at least two daemons are serving, all members are running and connected, and every
+    lost identity has been removed.
     """
 
     when: float
     since: float
     holdings: tuple[Holding, ...]
-    """What all daemons list now."""
+    """The durable allocations and sticky names that the daemons currently list."""
 
 
 class Configuration(NamedTuple):
-    """The result of all decisions, as a daemon shows it."""
+    """The cluster configuration that results from all decisions, according to one daemon."""
 
     decisions: int
-    """The number of the last one."""
+    """The number of the latest decision."""
     electors: tuple[Peer, ...] = ()
     pools: tuple[Pool, ...] = ()
     networks: tuple[str, ...] = ()
     removed: tuple[Peer, ...] = ()
     closed: tuple[Peer, ...] = ()
+    """The identities whose removal is decided, but whose addresses have not been freed yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """What one running daemon shows when it is asked."""
+    """The state that one running daemon reports when it is queried."""
 
     life: Peer
     serving: bool
     rings: Mapping[RingId, tuple[Run, ...]]
     free: Mapping[str, int]
-    """Addresses by pool that it owns and that are neither used nor cooling."""
+    """The number of addresses that the daemon owns and that are neither in use nor cooling, by pool."""
     used: Mapping[str, int]
-    """Addresses by pool that it owns and has allocated."""
+    """The number of addresses that the daemon owns and has allocated, by pool."""
     size: int
-    """Allocatable addresses in all pools of the whole cluster."""
+    """The number of allocatable addresses in all pools of the cluster."""
     unreachable: int
-    """Of those, addresses whose owner it considers unreachable."""
+    """The number of allocatable addresses whose owner the daemon considers unreachable."""
     keys: frozenset[str]
-    """Keys that hold something there."""
+    """The keys that have an allocation on this daemon."""
     alive: frozenset[str]
-    """Names of the members that it considers alive, itself included."""
+    """The names of the members that the daemon considers alive, including itself."""
     outgoing: int
-    """Grants that are not acknowledged yet."""
+    """The number of its grants that have not been acknowledged yet."""
     conflicts: tuple[str, ...]
-    """Sentences that describe the conflicts counted below."""
+    """Descriptions of the conflicts that the following fields count."""
     twice: int = 0
-    """Addresses that two keys hold, as far as it knows."""
+    """The number of duplicate IPs that the daemon knows about."""
     foreign: int = 0
-    """Addresses in use there that other daemons own."""
+    """The number of addresses that are in use on this daemon, but owned by other daemons."""
     unadopted: int = 0
-    """Of those, addresses whose owners have not confirmed that they reserve them."""
+    """The number of `foreign` addresses whose owners have not yet confirmed that they protect them."""
     lent: int = 0
-    """Its own addresses that it reserves for users at other daemons."""
+    """The number of its own addresses that it protects because they are in use on other daemons."""
     withheld: int = 0
-    """Its own addresses that are neither free, nor cooling, nor in use there."""
+    """The number of its own addresses that are not free, not cooling, and not in use locally."""
     reserved: int = 0
-    """Its own free addresses that are reserved for requests for exactly that address."""
+    """The number of its own free addresses that are allocated only when a request specifies them."""
     pools: tuple[Pool, ...] | None = None
-    """All pools, by name; None: it was not asked, and they are those of the beginning."""
+    """All pools, sorted by name. None means that they were not queried, and the initial pools apply."""
     cooling: frozenset[str] = frozenset()
-    """Names of pools of which it has cooling addresses."""
+    """The names of the pools in which the daemon has cooling addresses."""
     profiles: Mapping[str, bytes] | None = None
-    """Those of the members that it considers alive, unless they are empty. None: its release has none."""
+    """The non-empty node profiles of the live members, by name. None if the release has no profiles."""
     configuration: Configuration | None = None
-    """None: it was not asked, or belongs to no cluster."""
+    """The cluster configuration, or None if it was not queried or the daemon belongs to no cluster."""
     names: frozenset[tuple[str, str]] = frozenset()
-    """The sticky names for which it has addresses, each after its network."""
+    """The sticky names for which the daemon has addresses, as pairs of network and name."""
     durable: frozenset[tuple[tuple[tuple[RingId, Range], ...], str]] = frozenset()
-    """The addresses and keys of its durable allocations without a TTL, except those of sticky names."""
+    """The addresses and key of each durable allocation that has no TTL, excluding sticky names."""
 
 
 @dataclass(frozen=True, slots=True)
 class Observed:
-    """What every running daemon shows at one moment."""
+    """The state of all running daemons at one moment."""
 
     when: float
     views: Mapping[str, View]
-    """By machine."""
+    """The state of each daemon, by machine name."""
     settled: bool = False
-    """Whether all faults are over, all remaining daemons run, and they have had time to agree."""
+    """Whether all faults have ended, and all remaining daemons are running and have had time to converge."""
     gone: frozenset[str] = frozenset()
-    """Machines that will not come back."""
+    """The machines that are permanently lost."""
     reach: Mapping[str, frozenset[str]] = field(default_factory=dict)
-    """By machine: those with which it could exchange packets both ways since the previous observation."""
+    """
+    For each machine, the machines that it could reach in both directions since the previous observation.
+    """
     paused: frozenset[str] = frozenset()
-    """Machines whose daemon is stopped for a while."""
+    """The machines whose daemons are paused."""
     replicated: bool = False
-    """Whether two or more daemons run, are connected, and have had time to replicate their records."""
+    """
+    Whether at least two daemons are running and connected, and have had time to replicate their records.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -354,6 +375,7 @@ class Quiet:
     electors: tuple[Peer, ...]
     live: frozenset[Peer]
     new_electors: int
+    """The identities of the running daemons."""
     """The number of electors that a new cluster of the live members would have."""
     unmarked: frozenset[Peer]
     """The members that are down, and neither removed nor marked as absent."""
@@ -364,58 +386,58 @@ class Changing:
     """
     An operator asked a daemon to change a pool.
 
-    `Changed` or `Refused` answers it; after `Vanished` the change may still be made.
+    The result is `Changed`, `Refused` or `Vanished`. After `Vanished`, the change can still take effect.
     """
 
     when: float
     request: int
-    """Number of the request, unique in the run."""
+    """The request number, which is unique in the run."""
     name: str
     wanted: Pool | None
-    """The new definition of the pool; None: delete the pool of that name."""
+    """The new definition of the pool, or None to delete the pool."""
     only_adds: bool = False
-    """Whether it creates a pool that is not nested, or only adds ranges to one."""
+    """Whether the request only creates a pool that is not nested, or only adds ranges to such a pool."""
     is_repeat: bool = False
-    """Whether the operator believes that the pool is `wanted` already. Such a request changes nothing."""
+    """Whether the operator believes that the pool already equals `wanted`. Such a request changes nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Changed:
-    """The answer to a `Changing`: the change is decided."""
+    """The response to a `Changing` whose change has been decided."""
 
     when: float
     request: int
     pool: Pool | None
-    """The pool's definition now; None: it was deleted."""
+    """The pool's new definition, or None if the pool was deleted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Connected:
     """
-    From now on most electors are connected, and nothing fails but nodes that are away.
+    From now on a quorum of the electors is connected, and the only fault is that some nodes are down.
 
-    Pools have room, and clients and operators ask only for what is possible.
+    In addition, the pools have free addresses, and clients and operators make only valid requests.
     """
 
     when: float
     holds: bool = True
-    """False: this ends now."""
+    """True at the start of such a period, and False at its end."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reachable:
-    """From now on most electors run, and no packet is lost. Operators ask only for what is possible."""
+    """From now on a quorum of the electors is running, no packet is lost, and all pool changes are valid."""
 
     when: float
     round_trip_s: float = 0.0
-    """The longest round trip, if it is more than that of a local network."""
+    """The longest round-trip time, or 0 on a local network."""
     holds: bool = True
-    """False: this ends now."""
+    """True at the start of such a period, and False at its end."""
 
 
 @dataclass(frozen=True, slots=True)
 class Began:
-    """The first fact: the pools with which the cluster was configured."""
+    """The first fact of every run, with the pools that the cluster was configured with."""
 
     when: float
     pools: tuple[Pool, ...]

@@ -1,8 +1,9 @@
 """
-Every kind of fault, by name; a seed draws which faults a run has and how strong they are.
+The catalogue of random faults, and the implementation of the simpler ones.
 
-Each fault draws from its own random generator, seeded with the seed and its name, so leaving one out does not
-change the others.
+The seed determines which faults a run has, and how intense they are. Each fault has its own random generator,
+derived from the seed and the fault's name, so omitting one fault does not change the others.
+docs/simulator.md describes all faults.
 """
 
 from __future__ import annotations
@@ -30,20 +31,20 @@ from weaveipam.core.protocol.keyring import Key, KeyRing
 from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetProfile
 
 WITNESSES_MIN = 2
-"""Daemons that must know what another one allocated before a snapshot of its disk may be restored."""
+"""The number of peers that must know of all of a daemon's allocations before its disk may be rolled back."""
 CALM_S = 10.0
-"""Seconds without a partition after that."""
+"""Seconds after a rollback during which no partition starts."""
 AGAIN_S = 0.2
-"""Seconds until a fault is tried again if its conditions are not met."""
+"""Seconds until a rollback is retried if its preconditions are not met."""
 
 
 class Fault(NamedTuple):
-    """One kind of trouble."""
+    """One kind of fault."""
 
     chance: float
-    """The chance that a run has it."""
+    """The probability that a run has this fault."""
     begin: Callable[[FaultState, Random], str]
-    """Starts the fault, which lasts until the trouble is over; returns its strength as text."""
+    """Starts the fault, which lasts until `FaultState.over`, and returns a description of its intensity."""
 
 
 # The network
@@ -193,8 +194,8 @@ def _clock_jump(state: FaultState, rng: Random) -> str:
 
     def jump(machine: Machine) -> None:
         machine.clock.jump(rng.uniform(0.0, most_s))
-        # Forward only: a clock set back before a disk is lost locks out the next identity until an operator
-        # helps.
+        # Only move the wall clock forward. If it were set back and the disk were then lost, the daemon's next
+        # identity would be locked out until an operator intervenes.
         machine.clock.set_wall(rng.uniform(0.0, most_s))
         state.count("clock-jump")
         state.observer.mark("clock", f"the clock of {machine.name} jumps", [machine.name])
@@ -319,7 +320,7 @@ def _cordon(state: FaultState, rng: Random) -> str:
     world = state.world
 
     def cordon(machine: Machine) -> None:
-        """Clients still come, as the pods of DaemonSets do."""
+        """Cordons daemons for a while. Clients still arrive there, as DaemonSet pods do."""
         seconds = rng.expovariate(1 / long_s)
         others = [other for other in world.running() if other is not machine]
         for victim in {"one": [machine], "all": [machine, *others], "all but one": others}[whom]:
@@ -330,7 +331,7 @@ def _cordon(state: FaultState, rng: Random) -> str:
             world.timeline.after(seconds * rng.random(), fail, machine)
 
     def fail(machine: Machine) -> None:
-        """The only node that is not cordoned loses power, as in a node pool upgrade that goes wrong."""
+        """Powers off the only node that is not cordoned, as in a node pool upgrade that goes wrong."""
         if not state.over and machine.name not in state.gone:
             state.observer.mark("power-cut", "no power", [machine.name])
             state.keep_off([machine], long_s)
@@ -377,9 +378,10 @@ def _rekey(state: FaultState, rng: Random) -> str:
     steps: list[KeyRing] = []
 
     def step() -> None:
-        """Another daemon follows the current step; the next step begins once all do."""
+        """Gives one more daemon the current key ring, or starts the next phase once all daemons use it."""
         if not steps:
             old, new = world.keyring.used, Key(rng.randbytes(16))
+            # The three phases of a key rotation: accept the new key, encrypt with it, and drop the old key.
             steps.extend((KeyRing((old, new)), KeyRing((new, old)), KeyRing((new,))))
         late = [machine for machine in world.machines.values() if machine.settings.keyring != steps[0]]
         if late:
@@ -408,7 +410,7 @@ def _readdress(state: FaultState, rng: Random) -> str:
 
 
 def _uses(world: World, machine: Machine, ring: KeyRing) -> bool:
-    """Whether a daemon shows these keys."""
+    """Returns whether a daemon reports that it uses exactly this key ring."""
     if not world.serving(machine):
         return False
     shown = machine.show(GetKeyring())
@@ -428,7 +430,7 @@ def _disk_loss(state: FaultState, rng: Random) -> str:
         state.clients.follow()  # allocations transferred to this machine are lost with its disk
         machine.kill()
         if damaged:
-            # A generator of its own, so that the damage does not change when and where disks are lost.
+            # Use a separate generator, so that the damage does not change when and where disks are lost.
             salvage(machine, Random(f"{machine.seed}/damage/{state.world.now}"))
         else:
             machine.disk.wipe()
@@ -461,7 +463,7 @@ def _slow_disk(state: FaultState, rng: Random) -> str:
 def _roll_back(state: FaultState, rng: Random) -> str:
     mean_s, old_s = rng.choice((5.0, 15.0)), rng.choice((1.0, 5.0))
     world = state.world
-    # Allocations that no other daemon knows of cannot be recovered: see `weaveipam.core.forming.rollback`.
+    # Allocations that no other daemon knows about cannot be recovered. See `weaveipam.core.forming.rollback`.
     state.wait_for_members()
 
     def remember(machine: Machine) -> None:
@@ -527,22 +529,22 @@ FAULTS: dict[str, Fault] = {
     "parked": Fault(0.2, park_node),
     "restore": Fault(0.15, restore_elector),
 }
-"""Every kind of fault, in the order in which they are started."""
+"""All faults by name, in the order in which they are started."""
 
 
 def draw(seed: str, only: Sequence[str] | None) -> list[str]:
-    """The names of the faults of a run, limited to `only` if given."""
+    """Returns the names of the faults that a seed selects, restricted to `only` unless that is None."""
     drawn = [name for name, fault in FAULTS.items() if Random(f"{seed}/draw/{name}").random() < fault.chance]
     return [name for name in drawn if only is None or name in only]
 
 
 def begin(names: Sequence[str], state: FaultState, seed: str) -> dict[str, str]:
-    """Start these faults; returns their strengths by name."""
+    """Starts the named faults, and returns the description of each one's intensity, by name."""
     return {name: FAULTS[name].begin(state, Random(f"{seed}/fault/{name}")) for name in names}
 
 
 def end(state: FaultState) -> None:
-    """Repair links, clocks and disks; daemons that are down stay down."""
+    """Repairs links, clocks and disks, and ends pauses, leaves and cordons. It restarts no daemons."""
     world = state.world
     state.kept_off.clear()
     world.network.heal()

@@ -1,7 +1,8 @@
 """
-What a random run asks of its cluster after the faults: things that must succeed within a time.
+The trials at the end of a random run: operations that the cluster must complete within a deadline.
 
-Each of these trials belongs to a fault, and has the cluster to itself. So nothing excuses a failure.
+A trial runs only if the run had the corresponding fault. By then the random faults and the clients have
+stopped, so nothing can excuse a failure.
 """
 
 from __future__ import annotations
@@ -27,26 +28,26 @@ from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
 from weaveipam.core.state.settings import AllocationSettings
 
 LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
-"""The ranges of the pool that is created and widened at the end."""
+"""The ranges of the pool that `grow` creates and then widens."""
 SPREAD_S = 0.5
-"""Seconds in which a decision reaches all members that are connected."""
+"""Seconds within which a decision reaches all connected members."""
 REPLICATION_S = 10.0
 """Seconds within which a connected daemon replicates its records."""
 REMOVAL_S = 120.0
-"""Seconds within which the last removal is done."""
+"""Seconds within which a removal must complete."""
 ROUND_TRIPS_S = {"test": (0.1, 0.4), "lan": (0.4, 1.0, 2.0)}
-"""By preset. With longer ones, daemons rightly take each other for dead."""
+"""The round-trip times to try, by preset. With longer ones, daemons would rightly declare each other dead."""
 BUSY_S = 1.5
-"""Seconds for which a daemon is too busy to hear of a new pool."""
+"""Seconds for which a daemon is paused, so that it misses the creation of a pool."""
 NOTICE_CHECKS = 3
-"""Times `member_check_s`: how long a scale-down is announced, and how long electors take to spread."""
+"""The wait for the electors to adapt to zones or to an announced scale-down, in units of `member_check_s`."""
 
 
 def grow(stage: SimulatedStage, rng: Random) -> None:
     """
-    Ask for all that most members can do without the others: a new pool, a new member, and a new name.
+    Checks that a quorum can create a pool, admit a member and serve a name while other members are down.
 
-    Then remove that member with all that are away, and ask for its name again.
+    The trial then removes the new member together with all lost members, and requests the name again.
     """
     world = stage.world
     names = [machine.name for machine in world.running()]
@@ -69,7 +70,7 @@ def grow(stage: SimulatedStage, rng: Random) -> None:
 
 
 def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
-    """Create a pool at one daemon while another is busy, and use it there at once."""
+    """Creates a pool on one daemon while another is paused, and immediately uses it on the paused daemon."""
     world = stage.world
     if len(world.running()) < len(ZONES):
         return
@@ -92,11 +93,11 @@ def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
 
 
 def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
-    """Create a pool while one daemon is partitioned, and ask that daemon to delete the pool."""
+    """Creates a pool while one daemon is isolated, and then asks the isolated daemon to delete the pool."""
     world, state = stage.world, stage.fault_state
     if len(world.running()) < len(ZONES):
         return
-    stage.run(BUSY_S)  # requests of the settled cluster must not meet the partition
+    stage.run(BUSY_S)  # let the cluster's pending requests finish before the partition starts
     outdated, *others = rng.sample(world.running(), len(world.running()))
     names, waiting = [machine.name for machine in others], state.changing
     world.network.cut([outdated.name], names)
@@ -111,7 +112,7 @@ def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
 
 
 def compete(stage: SimulatedStage, rng: Random) -> None:
-    """Have all daemons propose at once, with long round trips."""
+    """Makes all daemons propose a decision concurrently, on a network with long round trips."""
     round_trip_s = rng.choice(ROUND_TRIPS_S[stage.world.layout.preset])
     stage.world.network.quality = Quality(delay_s=round_trip_s / 2)
     _propose(stage, "rival", 62, round_trip_s)
@@ -121,7 +122,7 @@ def compete(stage: SimulatedStage, rng: Random) -> None:
 
 
 def lose_zone(stage: SimulatedStage, rng: Random) -> None:
-    """Switch one zone off if all have about the same size, and have the others decide."""
+    """Powers off one zone and checks that the others can make decisions, if the zones are of similar size."""
     world = stage.world
     zones = [[host for host in world.running() if world.zones.get(host.name) == zone] for zone in ZONES]
     sizes = [len(zone) for zone in zones]
@@ -136,7 +137,7 @@ def lose_zone(stage: SimulatedStage, rng: Random) -> None:
 
 
 def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
-    """Announce a scale-down to any size. Afterwards the rest must decide, and admit a new member."""
+    """Announces a scale-down to a random size. The survivors must then make decisions and admit a member."""
     world = stage.world
     running = world.running()
     if len(running) < 2:  # noqa: PLR2004 - one goes, and one stays
@@ -146,7 +147,8 @@ def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
     stage.run(NOTICE_CHECKS * world.allocation.member_check_s)
     stage.lose(*(machine.name for machine in going))
     _propose(stage, "small", 64, 0.0)
-    # With the long wait for restored disks, the new daemon would wait until gossip has noticed the loss.
+    # Restore the default `sync_wait`. With the long one for restored disks, the new daemon would wait until
+    # gossip has detected the lost members.
     usual_s = AllocationSettings.preset(world.layout.preset).sync_wait_s
     world.allocation = replace(world.allocation, sync_wait_s=usual_s)
     (new,) = stage.join(1)
@@ -156,7 +158,7 @@ def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
 
 
 def lose_disk(stage: SimulatedStage, rng: Random) -> None:
-    """Give one daemon each kind of durable record, and lose it right after its last response."""
+    """Creates each kind of durable record on one daemon, and loses it right after its last response."""
     world, state = stage.world, stage.fault_state
     if len(world.running()) < 2 or state.gone - state.removed or world.forgetful:  # noqa: PLR2004 - one stays
         return
@@ -184,7 +186,7 @@ def _reachable(stage: SimulatedStage, round_trip_s: float) -> None:
 
 
 def _propose(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:
-    """Ask each running daemon for a new pool, and wait for all answers."""
+    """Asks each running daemon to create a pool, and waits for all responses."""
     world, waiting = stage.world, stage.fault_state.changing
     machines: Sequence[Machine] = world.running()
     wait_s = len(machines) * decision_s(round_trip_s)
@@ -204,4 +206,4 @@ TRIALS: dict[str, Callable[[SimulatedStage, Random], None]] = {
     "scale-down": shrink_and_grow,
     "remove": lose_disk,
 }
-"""By the fault that a run must have, in their order."""
+"""The trials in the order in which they run, by the name of the fault that enables each one."""

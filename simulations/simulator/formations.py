@@ -1,8 +1,9 @@
 """
-How clusters form on Kubernetes, in virtual time, with real nodes and a model of the API server.
+Simulates how daemons form a cluster on Kubernetes, using the real `Node` and a model of the API server.
 
-The model has one object with versions, and a list of daemons that may be outdated.  The server may be down,
-and the object may be lost or restored from a backup.  Hosts crash, lose their disks, and are cut off.
+The daemons agree on a founder through one ConfigMap, and find each other through a list of pods that can be
+stale. The API server can be down, and the ConfigMap can be lost or restored from a backup. Hosts crash, lose
+their disks, and are partitioned. Despite these faults, there must never be two clusters.
 """
 
 from __future__ import annotations
@@ -40,15 +41,15 @@ from weaveipam.daemon.kubernetes.formation import (
 from weaveipam.kube.discovery import Agent, Entry
 
 FAULTS_S = 60.0
-"""Seconds with faults."""
+"""The duration of the phase with faults."""
 QUIET_S = 150.0
-"""Seconds without faults after them: longer than a first cluster waits for daemons without an address."""
+"""Seconds allowed for recovery. This exceeds the time that the founder waits for pods without an address."""
 FAULTS = ("crash", "lost-disk", "replacement", "hibernation", "partition", "outage", "restore")
-"""Names of the faults."""
+"""The names of the available faults."""
 
 
 class Bootstrap:
-    """As `weaveipam.daemon.kubernetes.bootstrap.Bootstrap`, for one process of a simulated machine."""
+    """A model of `weaveipam.daemon.kubernetes.bootstrap.Bootstrap`, for one daemon process."""
 
     def __init__(self, machine: Machine, server: ApiServer, timeline: Timeline, rng: Random) -> None:
         self.formation = FormationPlanner(rng)
@@ -67,7 +68,7 @@ class Bootstrap:
             self._machine.ask(next(self._numbers), request, then)
 
     def _decide(self, answered: Answered | None) -> None:
-        if answered is None:  # the daemon takes a new identity
+        if answered is None:  # the daemon is taking a new identity
             self._timeline.after(0.1, self._turn)
             return
         node = answered.response
@@ -116,29 +117,30 @@ class KubernetesFormation:
         self.network = Network(self.timeline, Random(f"{seed}/network"), quality)
         self.server = ApiServer(self.timeline, Random(f"{seed}/server"))
         self.machines: dict[str, Machine] = {}
-        """The machines whose Nodes are not deleted."""
+        """The machines whose Nodes exist, by name."""
         self.stored: dict[str, str] = {}
-        """The cluster identifier on each disk."""
+        """The cluster ID on each machine's disk, by machine name."""
         self.problems: list[str] = []
         self._seed = seed
-        # Few kinds in one run, so that failures that need three faults of one kind in a row are found sooner.
+        # Use only some kinds of fault per run, so that failures which need the same kind three times in a
+        # row are found sooner.
         self._faults = self.rng.sample(faults, self.rng.randint(1, len(faults))) if faults else []
         self._bootstraps: dict[str, Bootstrap] = {}
         self._numbers = count(1)
         self.was_reset = False
-        """Whether an operator had to empty the object."""
+        """Whether an operator had to empty the ConfigMap."""
         for _ in range(self.rng.choice((1, 2, 3, 5))):
             self._add()
         Controller(self.server, self.machines, self.timeline, Random(f"{seed}/controller"))
 
     @property
     def settled(self) -> bool:
-        """Whether all daemons run, and belong to one cluster."""
+        """Whether all daemons are running and belong to the same cluster."""
         runs = all(machine.running for machine in self.machines.values())
         return runs and self.stored.keys() == self.machines.keys() and len({*self.stored.values()}) == 1
 
     def run(self) -> None:
-        """Run with faults, then do what the status tells operators to do."""
+        """Injects faults, repairs them, and then follows the advice of `weaveipam status` if needed."""
         while self.timeline.now < FAULTS_S and not self.problems:
             self.timeline.run(self.timeline.now + self.rng.expovariate(0.5))
             if self._faults:
@@ -146,15 +148,14 @@ class KubernetesFormation:
         self.network.heal()
         self.server.is_up = True
         self._settle()
-        if (
-            not self.stored
-        ):  # the founder's disk was lost: the status names the command that empties the object
+        if not self.stored:
+            # The founder's disk was lost, so the status tells the operator to empty the ConfigMap.
             self.was_reset = True
             self.server.store(Entry(""))
             self._settle()
 
     def hibernate(self) -> None:
-        """Replace all nodes at once."""
+        """Replaces all nodes at the same time."""
         for name in sorted(self.machines):
             self._replace(name)
 
@@ -166,7 +167,7 @@ class KubernetesFormation:
             self.timeline.run(self.timeline.now + 5.0)
 
     def _add(self) -> None:
-        """Add a Node; its pod gets an address after a while, and runs later."""
+        """Adds a Node. Its daemon's pod gets an address after a delay, and starts after another delay."""
         number = next(self._numbers)
         name, endpoint = f"node-{number}", Endpoint(f"192.0.2.{number}", 6783)
         settings = NodeSettings(
@@ -211,7 +212,7 @@ class KubernetesFormation:
             self.stored.pop(name, None)
 
     def _replace(self, name: str) -> None:
-        """Delete a Node with its host, and add another one."""
+        """Deletes a Node together with its host, and adds a new one."""
         self._stop(name, wipe=True)
         del self.machines[name]
         self.server.agents = tuple(agent for agent in self.server.agents if agent.name != name)
@@ -222,7 +223,7 @@ class KubernetesFormation:
         self.server.register()
 
     def _go_wrong(self, fault: str) -> None:
-        # Mostly the first one, which begins clusters.
+        # Prefer the first node by name, because it is the one that founds a cluster.
         first, *others = sorted(self.machines)
         name = self.rng.choice((first, self.rng.choice((first, *others))))
         match fault:
@@ -231,7 +232,7 @@ class KubernetesFormation:
                 self.timeline.after(self.rng.uniform(0, 8), self._start, name)
             case "replacement":
                 self._replace(name)
-            case "hibernation" if not self.rng.randrange(8):  # a cluster needs some time to begin
+            case "hibernation" if not self.rng.randrange(8):  # rare, to give a cluster time to form
                 self.hibernate()
             case "partition":
                 rest = {*self.machines} - {name}

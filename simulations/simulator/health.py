@@ -1,4 +1,4 @@
-"""Detects when a cluster has been healthy for long enough to replicate its records, and states that fact."""
+"""Detects when a cluster has been healthy for long enough to have replicated its durable records."""
 
 from __future__ import annotations
 
@@ -17,29 +17,29 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 CHECK_S = 0.5
 """Seconds between two checks."""
 REPLICATION_REPEATS = 40
-"""Times `repeat_s`: how long a healthy cluster may take to replicate. The longest backoff is 16."""
+"""The time allowed for replication, in units of `repeat_s`. The longest backoff is 16 of these units."""
 
 
 class HealthMonitor:
-    """States `Replicated` while the cluster is healthy. It only reads, so it does not change the run."""
+    """Reports `Replicated` facts while the cluster is healthy, without affecting the run."""
 
     def __init__(self, state: FaultState) -> None:
         self.replicated_until = -math.inf
-        """The `since` of the latest `Replicated`."""
+        """The time up to which all changes must have been replicated, as of the latest `Replicated` fact."""
         self.replication_s = REPLICATION_REPEATS * state.world.allocation.repeat_s
         self.problem = "it has not been checked"
-        """Why the cluster was unhealthy at the latest check; empty if it was healthy."""
+        """Why the cluster was unhealthy at the latest check, or empty if it was healthy."""
         self.is_disturbed = False
-        """Set it while random faults are injected, because a fault can begin and end between two checks."""
+        """Set by the caller while it injects random faults, which could start and end between two checks."""
         self._trouble = state
         self._world = state.world
         self._since = math.inf
         self._starts: tuple[int, ...] = ()
         self._members: set[Peer] = set()
-        """Every identity that has served."""
+        """Every identity that has ever been ready."""
 
     def start(self) -> None:
-        """Check the cluster now, and regularly from now on."""
+        """Checks the cluster now, and then every `CHECK_S`."""
         world = self._world
         self._members.update(host.life for host in world.running() if host.idle and _status(host).ready)
         self.problem = self._find_fault() or self._find_unsettled()
@@ -58,7 +58,7 @@ class HealthMonitor:
         return self._world.now >= self._since + self.replication_s and not self._find_fault()
 
     def unremoved(self) -> list[Peer]:
-        """The lost identities that a running daemon does not list as removed, in order."""
+        """Returns the lost identities that at least one running daemon does not list as removed, sorted."""
         world = self._world
         current = {host.life for name, host in world.machines.items() if name not in self._trouble.gone}
         lost = self._members - current - world.departed
@@ -77,7 +77,7 @@ class HealthMonitor:
         return [machine for name, machine in self._world.machines.items() if name not in away]
 
     def _find_fault(self) -> str:
-        """Describe a fault of a host or of the network; empty if there is none."""
+        """Returns a description of a current host or network fault, or an empty string if there is none."""
         network, machines = self._world.network, self._expected()
         if self.is_disturbed:
             return "faults are being injected"
@@ -96,7 +96,7 @@ class HealthMonitor:
         return ""
 
     def _find_unsettled(self) -> str:
-        """Describe what the daemons still have to recover from; empty if there is nothing."""
+        """Returns what the daemons still have to recover from, or an empty string if they have recovered."""
         machines = self._expected()
         for machine in (machine for machine in machines if machine.idle):
             status = _status(machine)
@@ -116,7 +116,7 @@ def _status(machine: Machine) -> Status:
 
 
 def holdings_of(machine: Machine) -> list[Holding]:
-    """The durable allocations and sticky names that an idle daemon lists."""
+    """Returns the durable allocations and sticky names of a daemon, which must be `idle`."""
     shown = machine.show(GetAllocations())
     return [
         Holding(machine.name, held.key if held.cluster_wide else held.name or held.key, addresses_of(held))

@@ -1,7 +1,8 @@
 """
-Simulated operators who ask any daemon who had an address, and check that the answer has its client.
+Simulated operators who query the allocation history, and check that it contains a known allocation.
 
-They also release its key with a wrong address. The other checkers show that this frees nothing.
+They also try to release the allocation's key with a wrong address. The ordinary checkers verify that such a
+release frees nothing.
 """
 
 from __future__ import annotations
@@ -25,15 +26,15 @@ from weaveipam.core.protocol.requests.remote import AskMembers, MemberResponses
 from weaveipam.core.protocol.values import Allocation
 
 PAUSE_S = 0.5
-"""Mean time between two questions."""
+"""The mean time between two queries."""
 READ_S = 0.05
-"""Mean time that a daemon reads its file."""
+"""The mean time that a daemon needs to read its history file."""
 AGE_S = 3.0
-"""Mean time from seeing an allocation to asking for it."""
+"""The mean time between picking an allocation and querying its history."""
 
 
 class Investigators:
-    """The questions in one world, until `until`. `complain` gets each wrong answer, as a sentence."""
+    """Queries the history until the time `until`, and calls `complain` for each wrong result."""
 
     def __init__(self, clients: Clients, rng: Random, until: float, complain: Callable[[str], None]) -> None:
         self._counters = clients.counters
@@ -42,10 +43,10 @@ class Investigators:
         self._until = until
         self._complain = complain
         self._ended: dict[str, list[HistoryEntry]] = {}
-        """The file of each machine."""
+        """The contents of each machine's history file, by machine name."""
 
     def start(self) -> None:
-        """Ask now and then."""
+        """Attaches a simulated history file to every machine, and schedules the next query."""
         for machine in self._world.machines.values():
             machine.on_history = self._perform
         if self._world.now < self._until:
@@ -86,9 +87,9 @@ class Investigators:
 
     def _check(self, machine: Machine, node: object, had: Allocation, answered: Answered | None) -> None:
         if machine.node is not node or answered is None or not isinstance(answered.response, MemberResponses):
-            return  # a daemon that is killed can lose its last entries
+            return  # a killed daemon may lose its latest entries
         if sum(other.life == machine.life for other in self._world.machines.values()) > 1:
-            return  # a clone may have answered
+            return  # the response may have come from a clone
         for member in answered.response.responses:
             if member.peer == machine.life and isinstance(member.response, History):
                 self._counters["history-shown"] += 1

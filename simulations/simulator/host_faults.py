@@ -1,4 +1,4 @@
-"""The state that faults change, and the faults that concern whole hosts."""
+"""The state that all faults share, and the operations on hosts and daemons that faults are built from."""
 
 from __future__ import annotations
 
@@ -27,19 +27,19 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 LEAVE_S = 0.5
-"""Seconds until a daemon that cannot leave yet is asked again."""
+"""Seconds until a daemon that has not left yet is asked to leave again."""
 CORDON_S = 1.0
-"""Seconds until a daemon is told again that it is cordoned, as a restart forgets it."""
+"""Seconds until a daemon is told again that it is cordoned, because a restart clears the cordon."""
 RETURN_S = 3.0
-"""Mean time between the removal of a lost machine and its return, if it returns."""
+"""The mean time between the removal of a lost machine and its return, if it returns."""
 RETURN_WAIT_S = 86_400.0
-"""How long the daemon of a returned machine waits for members before it serves alone."""
+"""Seconds for which the daemon of a returned machine waits for other members before it serves alone."""
 PATIENCE_S = 120.0
-"""How long daemons wait for members before they serve alone, if hosts are restored from snapshots."""
+"""Seconds for which a restarted daemon waits for other members in runs that restore snapshots."""
 
 
 class Restorable(NamedTuple):
-    """A host at an earlier time."""
+    """A snapshot of a host: its disk, and the clients that held addresses there."""
 
     disk: Snapshot
     clients: list[Client]
@@ -47,45 +47,45 @@ class Restorable(NamedTuple):
 
 @dataclass(slots=True)
 class FaultState:
-    """The state that faults change."""
+    """Tracks which machines are down, lost or leaving, and performs the actions of faults and operators."""
 
     world: World
     clients: Clients
     observer: Observer
     until: float
-    """Virtual seconds after which no new faults begin."""
+    """The virtual time after which no new faults start."""
     seeds: Sequence[str] = ()
-    """Names of the daemons that form the cluster; the first of them never loses its disk."""
+    """The names of the daemons that form the cluster. The first of them never loses its disk."""
     downtime_s: float = 1.0
-    """Mean time for which an ended daemon stays down."""
+    """The mean time until a daemon that has exited is restarted."""
     gone: set[str] = field(default_factory=set)
-    """Machines that must not be started again."""
+    """The lost machines, which must not be restarted."""
     removed: set[str] = field(default_factory=set)
-    """Those of them whose daemons were removed."""
+    """The lost machines whose daemons have been removed."""
     off: set[str] = field(default_factory=set)
-    """Those of them that nobody removes."""
+    """The lost machines that no operator removes."""
     removals: list[Removal] = field(default_factory=list)
-    """Every removal command."""
+    """All removals that operators have started."""
     dark: set[str] = field(default_factory=set)
-    """Machines that have lost power and not started again."""
+    """The machines that have lost power and have not booted since."""
     calm_until: float = 0.0
-    """Virtual seconds until which no machine is cut off."""
+    """The virtual time before which no partition may start."""
     changing: int = 0
-    """Number of pool changes that operators wait for."""
+    """The number of pool and network changes that are in progress."""
     retired: set[str] = field(default_factory=set)
-    """Machines whose daemon has left, and is not started again."""
+    """The machines whose daemons were told to leave permanently, and must not be restarted."""
     wishes: dict[str, Peer] = field(default_factory=dict)
-    """By machine: the identity that is to leave."""
+    """The identity that has been told to leave, by machine name."""
     cordons: dict[str, bool] = field(default_factory=dict)
-    """Machines whose daemons are told that they may go soon, each with `SetCordoned.may_stay`."""
+    """The machines whose daemons are cordoned, each with its value of `SetCordoned.may_stay`."""
     counts: dict[str, int] = field(default_factory=dict)
-    """Landmarks that only faults can see."""
+    """The counts of the landmarks (rare situations) that only the faults can detect."""
     kept_off: dict[str, float] = field(default_factory=dict)
-    """By machine: the time until which it has no power."""
+    """The time until which each machine stays powered off, by machine name."""
     phase: int = 0
-    """Raising this number ends all faults that repeat, even if `until` is extended afterwards."""
+    """Incrementing this number stops all recurring faults, even if `until` is extended afterwards."""
     rebooted: set[str] = field(default_factory=set)
-    """Machines that rebooted when they lost their disk, so that no pod uses an earlier identity's address."""
+    """The machines that rebooted when they lost their disk, so no pod has an earlier identity's address."""
     stateful: StatefulSets = field(init=False)
 
     def __post_init__(self) -> None:
@@ -93,17 +93,17 @@ class FaultState:
 
     @property
     def all_served(self) -> bool:
-        """Whether the cluster has formed, with every seed as a member."""
+        """Whether the cluster has formed, and every seed has been ready at least once."""
         served = {name for name, machine in self.world.machines.items() if machine.reports["ready"]}
         return served.issuperset(self.seeds)
 
     @property
     def over(self) -> bool:
-        """Whether the time of faults has passed."""
+        """Whether the period of fault injection has ended."""
         return self.world.now >= self.until
 
     def every(self, mean_s: float, rng: Random, act: Callable[[], None]) -> None:
-        """Repeat an action at random times, until the trouble is over."""
+        """Calls `act` at random intervals with a mean of `mean_s`, until fault injection ends."""
         phase = self.phase
 
         def again() -> None:
@@ -114,7 +114,7 @@ class FaultState:
         self.world.timeline.after(rng.expovariate(1 / mean_s), again)
 
     def strike(self, mean_s: float, rng: Random, act: Callable[[Machine], None]) -> None:
-        """As `every`, with a random running machine each time; does nothing if none runs."""
+        """Calls `act` with a random running machine at random intervals, until fault injection ends."""
 
         def strike_one() -> None:
             up = self.world.running()
@@ -124,7 +124,7 @@ class FaultState:
         self.every(mean_s, rng, strike_one)
 
     def settle_down(self, machine: Machine) -> None:
-        """Start a daemon that has ended, as service managers do, unless it is to stay down."""
+        """Restarts a daemon that is down, as a service manager would, unless it must stay down."""
         if machine.running or any(machine.name in down for down in (self.gone, self.retired, self.kept_off)):
             return
         self.observer.mark("start", f"{machine.name} starts", [machine.name])
@@ -134,7 +134,7 @@ class FaultState:
             self.clients.rebooted(machine)
 
     def join(self) -> Machine:
-        """Start another machine, which joins by the seeds."""
+        """Adds and starts a new machine, which joins through the seeds."""
         name = f"n{len(self.world.machines) + 1}"
         self.observer.mark("join", f"{name} joins", [name])
         machine = self.world.add(name, self.seeds)
@@ -144,7 +144,7 @@ class FaultState:
         return machine
 
     def keep_off(self, machines: Sequence[Machine], seconds: float) -> None:
-        """Cut the power of these hosts for some time, or until `switch_on`."""
+        """Powers off hosts for a number of seconds, or until `switch_on` is called."""
         until = self.world.now + seconds
         self.kept_off.update((machine.name, until) for machine in machines)
         self.cut_power(machines)
@@ -155,13 +155,13 @@ class FaultState:
         self.world.timeline.at(until, end)
 
     def switch_on(self, machines: Sequence[Machine]) -> None:
-        """End `keep_off` for these hosts."""
+        """Boots those of the hosts that `keep_off` has powered off."""
         for machine in machines:
             if self.kept_off.pop(machine.name, None) is not None:
                 self.settle_down(machine)
 
     def wait_for_members(self) -> None:
-        """Give all daemons the long `sync_wait` that the manual demands for restored snapshots."""
+        """Gives all daemons the long `sync_wait` that the manual requires for restoring snapshots."""
         self.world.allocation = replace(self.world.allocation, sync_wait_s=PATIENCE_S)
         for machine in self.world.machines.values():
             allocation = replace(machine.settings.allocation, sync_wait_s=PATIENCE_S)
@@ -169,9 +169,9 @@ class FaultState:
 
     def cut_power(self, machines: Sequence[Machine], *, for_good: bool = False) -> None:
         """
-        Switch these hosts off at once, which ends their pods; when they boot, their runtimes clean up.
+        Powers off hosts immediately, which ends their pods. Their runtimes clean up at the next boot.
 
-        If for good, durable allocations lose their users as well.
+        If `for_good` is set, the clients of durable allocations disappear as well.
         """
         if for_good:
             self.clients.follow()  # clients with transferred allocations are not lost with the host
@@ -182,17 +182,17 @@ class FaultState:
             machine.lose_power()
 
     def lose(self, machines: Sequence[Machine]) -> None:
-        """Lose these hosts: neither they nor their pods come back as they were."""
+        """Marks hosts as permanently lost and powers them off, which ends all their clients."""
         self.gone.update(machine.name for machine in machines)
         self.cut_power(machines, for_good=True)
 
     def come_back(self, machine: Machine, rng: Random) -> None:
-        """Have a lost machine return some time after its removal, if the trouble is not over by then."""
+        """Boots a lost machine some time after its removal, unless fault injection has ended by then."""
         if machine.name in self.removed and not self.over:
             self.removed.discard(machine.name)
             self.gone.discard(machine.name)
             self.count("returned")
-            # It waits for a member: alone it could not learn that it was removed, and would serve.
+            # The daemon must wait for a member. Alone, it could not learn of its removal, and would serve.
             allocation = replace(machine.settings.allocation, sync_wait_s=RETURN_WAIT_S)
             machine.settings = replace(machine.settings, allocation=allocation)
             self.settle_down(machine)
@@ -200,13 +200,13 @@ class FaultState:
             self.world.timeline.after(rng.expovariate(1 / RETURN_S), self.come_back, machine, rng)
 
     def empty(self, machine: Machine) -> None:
-        """End all pods of a host, also those with allocations of its daemon's earlier identities."""
+        """Reboots a host to end all its pods, including those with addresses from an earlier identity."""
         if machine.name not in self.rebooted:
             self.cut_power([machine], for_good=True)
         self.settle_down(machine)
 
     def remove(self, names: Collection[str], at: str, rng: Random, *, force: bool = False) -> Removal:
-        """Have lost machines removed, by a command to one daemon, which is repeated until it is done."""
+        """Asks the daemon `at` to remove lost daemons, and keeps retrying until the removal is done."""
         self.observer.mark("phase", f"{at} is to remove {', '.join(sorted(names))}", [at, *sorted(names)])
         lives = tuple(self.world.machines[name].life for name in sorted(names) if name in self.world.machines)
         self.world.hear(Condemned(self.world.now, lives))
@@ -216,7 +216,7 @@ class FaultState:
         return removal
 
     def change_pool(self, machine: Machine, wanted: ChangePool, then: Heard = lambda _answer: None) -> None:
-        """Change a pool, by a command to one daemon; its network is created first. `then` gets the answer."""
+        """Asks a daemon to change a pool, after creating its network. `then` is called with the response."""
         network = DEFAULT_NETWORK if wanted.wanted is None else wanted.wanted.network
         if network == DEFAULT_NETWORK:
             self._change_pool(machine, wanted, then)
@@ -229,7 +229,7 @@ class FaultState:
         self.change_network(machine, ChangeNetwork(network, exists=True, wait_s=wanted.wait_s), created)
 
     def carve(self, machine: Machine, wanted: Allocate) -> None:
-        """Create a pool in a free block, which one daemon finds."""
+        """Asks a daemon to find a free block, and creates a pool in that block."""
 
         def heard(answered: Answered | None) -> None:
             if answered is not None and isinstance(answered.response, Allocated) and machine.running:
@@ -241,7 +241,7 @@ class FaultState:
     def change_network(
         self, machine: Machine, wanted: ChangeNetwork, then: Callable[[Response | None], None] | None = None
     ) -> None:
-        """Create or delete a network, by a command to one daemon."""
+        """Asks a daemon to create or delete a network."""
         self.changing += 1
 
         def heard(answered: Answered | None) -> None:
@@ -277,7 +277,7 @@ class FaultState:
         self.world.change(machine, wanted, heard)
 
     def snapshot(self, machine: Machine) -> Restorable:
-        """The host as it is now: its disk, and the pods that hold something there."""
+        """Returns a snapshot of a host's disk and of the clients that hold addresses there."""
         here = [client for client in self.clients.here.values() if client.machine is machine and client.size]
         return Restorable(machine.disk.snapshot(), here)
 
@@ -285,13 +285,17 @@ class FaultState:
         self, machine: Machine, then: Restorable, *, apart: bool = False, marked_by: Random | None = None
     ) -> None:
         """
-        Restore a host's snapshot, and start its daemon; pods that came after the snapshot disappear.
+        Restores a host from a snapshot, and starts its daemon. Pods that started later disappear.
 
-        `apart` states that no daemon that it can reach has newer records than its disk. With `marked_by`,
-        the operator runs `weaveipam restored` first, and the new identity gets its random bits from there.
+        Args:
+            machine: The host.
+            then: The snapshot.
+            apart: Whether the host can reach no daemon that has newer records than the snapshot.
+            marked_by: If given, the operator runs `weaveipam restored` first, and this generator supplies the
+                random bits of the new identity.
         """
         back = [client for client in then.clients if not client.leaving]
-        self.clients.follow()  # allocations transferred to it since then are lost
+        self.clients.follow()  # allocations that were transferred here since the snapshot are lost
         self.cut_power([machine])
         machine.disk.roll_back(then.disk)
         if marked_by is not None:
@@ -303,7 +307,7 @@ class FaultState:
         self.settle_down(machine)
 
     def tell_to_leave(self, machine: Machine) -> None:
-        """Drain a host and tell its daemon to leave, until it has left or is told to stay."""
+        """Drains a host, and keeps telling its daemon to leave until it does, or is told to stay."""
         self.wishes[machine.name] = machine.life
         self._insist(machine)
 
@@ -311,7 +315,7 @@ class FaultState:
         wished = self.wishes.get(machine.name)
         if wished is None:
             return
-        if machine.life != wished:  # it has left, and returned with a new identity
+        if machine.life != wished:  # the daemon has left, and returned with a new identity
             self.wishes.pop(machine.name)
             self.clients.cordoned.discard(machine.name)
             return
@@ -321,21 +325,21 @@ class FaultState:
         self.world.timeline.after(LEAVE_S, self._insist, machine)
 
     def tell_to_stay(self, machine: Machine) -> None:
-        """Admit clients again, and tell a daemon that has not left to stay, until it shows that it does."""
+        """Cancels a leave: the host gets new clients again, and its daemon, if running, is told to stay."""
         self.wishes.pop(machine.name, None)
         self.clients.cordoned.discard(machine.name)
         if machine.running and not machine.paused:
             machine.ask(self.world.next_request(), Stay(), lambda _answered: None)
 
     def cordon(self, machine: Machine, *, may_stay: bool = False) -> None:
-        """Tell a daemon that its host may go soon, also after its restarts, until `uncordon`."""
+        """Tells a daemon that its host may be shut down soon, and repeats this until `uncordon` is called."""
         is_new = machine.name not in self.cordons
         self.cordons[machine.name] = may_stay and self.cordons.get(machine.name, True)
         if is_new:
             self._tell_cordon(machine)
 
     def uncordon(self, machine: Machine) -> None:
-        """End a cordon. The daemon hears of it a moment later."""
+        """Ends a cordon. The daemon is informed shortly afterwards."""
         self.cordons.pop(machine.name, None)
 
     def _tell_cordon(self, machine: Machine) -> None:
@@ -355,12 +359,12 @@ class FaultState:
             heard(None)
 
     def leaving(self, machine: Machine) -> bool:
-        """Whether a daemon shows that it is leaving, or shows nothing."""
+        """Returns whether a daemon is leaving or has left, or cannot be queried at the moment."""
         if not self.world.serving(machine):
             return True
         status = machine.show(GetStatus())
         return isinstance(status, Status) and status.state in {"leaving", "left"}
 
     def count(self, landmark: str) -> None:
-        """Count a landmark."""
+        """Counts one occurrence of a landmark."""
         self.counts[landmark] = self.counts.get(landmark, 0) + 1

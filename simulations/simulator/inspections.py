@@ -1,7 +1,9 @@
 """
-Simulated operators who check the network, and the part of each daemon that asks its routes process.
+Simulated operators who run network checks, and a stand-in for the part of the daemon that performs them.
 
-Nothing here concerns addresses. So the checkers show that these requests disturb nothing, under all faults.
+A real daemon gets its findings from its routes process. Here each daemon is given one fixed finding that
+contains its own name. These requests do not involve addresses, so the checkers verify that they disturb
+nothing, whatever the faults.
 """
 
 from __future__ import annotations
@@ -17,13 +19,13 @@ from weaveipam.core.protocol.requests.pools import PoolPage
 from weaveipam.core.protocol.requests.remote import AskMembers, GetReport, MemberReport, MemberResponses
 
 PAUSE_S = 10.0
-"""Mean time between two checks."""
+"""The mean time between two checks."""
 WORK_S = 0.2
-"""Mean time of an inspection."""
+"""The mean time that a daemon needs to inspect its node."""
 
 
 class Inspectors:
-    """The checks of the network in one world."""
+    """Runs network checks at random times, and verifies that each finding is attributed to the right node."""
 
     def __init__(self, clients: Clients, rng: Random) -> None:
         self._clients = clients
@@ -32,11 +34,10 @@ class Inspectors:
         self._stopped = False
 
     def start(self) -> None:
-        """Check now and then until `stop`."""
+        """Runs checks at random intervals until `stop` is called."""
         self._world.timeline.after(self._rng.expovariate(1 / PAUSE_S), self._check)
 
     def stop(self) -> None:
-        """Begin no more checks."""
         self._stopped = True
 
     def _check(self) -> None:

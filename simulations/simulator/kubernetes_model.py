@@ -1,7 +1,8 @@
 """
-What simulated clusters on Kubernetes share: a model of the API server, and the controller.
+Models of the Kubernetes API server and of the controller process, for the simulations in `formations`.
 
-The controller decides with `weaveipam.controller`, from the answers of one daemon.
+The controller model makes its decisions with the production code in `weaveipam.controller`, based on the
+responses of one daemon.
 """
 
 from __future__ import annotations
@@ -23,27 +24,33 @@ from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.kube.discovery import Agent, Entry
 
 TIMEOUT_S = 2.0
-"""How long a daemon waits for the API server."""
+"""Seconds for which a client waits for the API server."""
 FAILED = object()
-"""The result of a request to the API server that got no answer."""
+"""The result of a request to which the API server did not respond."""
 LOOK_S = 5.0
 """Seconds between two checks by the controller."""
 GRACE_S = 20.0
 
 
 class ApiServer:
-    """A server with one object and the Nodes; restoring the object leaves open requests unanswered."""
+    """
+    An API server that stores the Nodes and weaveipam's two ConfigMaps, and can be restored from a backup.
+
+    Requests that are in progress during a restore fail.
+    """
 
     def __init__(self, timeline: Timeline, rng: Random) -> None:
         self.is_up = True
         self.entry = Entry("1")
+        """The ConfigMap in which the daemons record the founder and the cluster ID."""
         self.noted = NodesConfigMap()
-        """What the controller has stored."""
+        """The ConfigMap in which the controller records which Node each member runs on."""
         self.nodes: tuple[NodeInfo, ...] = ()
         self.hosts: tuple[NodeInfo, ...] = ()
-        """The hosts that `nodes` should list."""
+        """The hosts that really exist. After a restore, `nodes` differs from this for a while."""
         self.agents: tuple[Agent, ...] = ()
         self.wanted = 0
+        """The number of daemons that the DaemonSet wants."""
         self._timeline = timeline
         self._rng = rng
         self._history: list[tuple[Entry, NodesConfigMap, tuple[NodeInfo, ...]]] = []
@@ -53,37 +60,37 @@ class ApiServer:
         self._listed: tuple[Agent, ...] = ()
 
     def ask(self, act: Callable[[], object], then: Callable[[Any], None]) -> None:
-        """Call `then` after a delay, with the result of `act` on the server or with `FAILED`."""
+        """Runs `act` on the server after a delay, and later calls `then` with its result or with `FAILED`."""
         self._timeline.after(self._delay_s(), self._arrived, self._starts, act, then)
 
     def write(self, entry: Entry) -> Entry | None:
-        """The object as stored; None if it has changed since that version."""
+        """Updates the daemons' ConfigMap and returns it, or returns None on a version conflict."""
         if entry.version != self.entry.version:
             return None
         return self.store(entry)
 
     def store(self, entry: Entry) -> Entry:
-        """Change the object, whatever its version."""
+        """Overwrites the daemons' ConfigMap regardless of its version, and returns it."""
         self.entry = replace(entry, version=str(next(self._versions)))
         self._remember()
         return self.entry
 
     def note(self, noted: NodesConfigMap) -> None:
-        """Store the controller's record."""
+        """Stores the controller's ConfigMap."""
         self.noted = noted
         self._remember()
 
     def list_agents(self) -> tuple[Agent, ...]:
-        """The daemons, perhaps as they were at an earlier check."""
+        """Returns the list of daemons or, half of the time, the previous list, which may be stale."""
         if not self._rng.randrange(2):
             self._listed = self.agents
         return self._listed
 
     def restore(self) -> None:
         """
-        Replace the objects by a backup, versions included; the server was down meanwhile.
+        Restores all objects and their versions from a random backup, which also restarts the server.
 
-        After a while the Nodes match the hosts again: kubelets register, and Nodes without a host are
+        After a while, the Nodes match the hosts again, because kubelets register and Nodes without a host are
         deleted.
         """
         self._starts += 1
@@ -92,7 +99,7 @@ class ApiServer:
         self._timeline.after(self._rng.uniform(0, 20), self.register)
 
     def register(self) -> None:
-        """Make the Nodes match the hosts."""
+        """Updates the Nodes to match the hosts."""
         self.nodes = self.hosts
         self._remember()
 
@@ -112,7 +119,7 @@ class ApiServer:
 
 
 class Controller:
-    """The leading replica: mostly the same one, and sometimes another one, beside another daemon."""
+    """The leading controller replica. Occasionally, leadership moves to a replica on another node."""
 
     def __init__(
         self, server: ApiServer, machines: Mapping[str, Machine], timeline: Timeline, rng: Random
@@ -142,7 +149,7 @@ class Controller:
             self._server.ask(lambda: (self._server.entry, self._server.noted), lambda read: look(read, node))
 
     def _look_after(self, read: Any, node: Forming) -> None:
-        """Record which Node each member runs on, and have the members of deleted Nodes removed."""
+        """Records which Node each member runs on, and removes the members whose Nodes were deleted."""
         machine = self._machines.get(node.peer.name)
         if read is FAILED or machine is None or not machine.running or not machine.idle:
             return
@@ -162,7 +169,7 @@ class Controller:
             machine.ask(next(self._numbers), RemovePeers(plan.remove), lambda _answered: None)
 
     def _look_for_end(self, read: Any, _node: Forming) -> None:
-        """Let another cluster begin if this one has ended."""
+        """Marks the cluster as ended if all its nodes are gone, so that a new cluster can form."""
         if read is FAILED:
             return
         entry, noted = read

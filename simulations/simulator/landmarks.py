@@ -1,4 +1,8 @@
-"""Rare situations that a run may reach. A run that never reaches one proves nothing about it."""
+"""
+Landmarks: the rare situations that a run can reach.
+
+They serve as a coverage measure, because a run that never reaches a situation proves nothing about it.
+"""
 
 from __future__ import annotations
 
@@ -105,16 +109,16 @@ LANDMARKS: Mapping[str, str] = {
     "ownership-lost": "a daemon found that another one owns its addresses",
     "address-in-use-twice": "two keys had the same address",
 }
-"""Rare situations by name, with their meaning."""
+"""The description of each landmark, by name."""
 
 
 def reached(counts: Mapping[str, int]) -> dict[str, int]:
-    """How often each landmark was reached, in the order above."""
+    """Returns the count of every landmark, in the order of `LANDMARKS`, and drops all other counters."""
     return {name: counts.get(name, 0) for name in LANDMARKS}
 
 
 def added(many: list[dict[str, int]]) -> dict[str, int]:
-    """The landmarks of several runs."""
+    """Returns the total count of every landmark over several runs."""
     total: Counter[str] = Counter()
     for landmark in many:
         total.update(landmark)

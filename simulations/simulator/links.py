@@ -1,8 +1,9 @@
 """
-The links between machines: how good each one is, and which are cut.
+The quality of the links between machines, and the partitions that block them.
 
-There is one directed link from every machine to every other.  Cuts are stored as sets of machines, so a
-thousand machines split in two cost a thousand entries, not a quarter of a million.
+There is one directed link from every machine to every other machine. A *cut* blocks the links from one set of
+machines to another. Cuts are stored as sets, so splitting a thousand machines in two takes a thousand entries
+rather than a quarter of a million.
 """
 
 from __future__ import annotations
@@ -15,34 +16,36 @@ from math import inf
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Quality:
-    """One direction of a link; the defaults are those of a healthy local network."""
+    """The properties of one direction of a link. The defaults describe a healthy local network."""
 
     delay_s: float = 0.0003
-    """Minimum one-way delay."""
+    """The minimum one-way delay."""
     jitter_s: float = 0.0002
-    """Mean of an exponentially distributed addition to the delay; it may reorder datagrams."""
+    """The mean of an exponentially distributed extra delay, which can reorder datagrams."""
     loss: float = 0.0
-    """Chance that a datagram is lost, or that a segment of a stream is retransmitted, which delays it."""
+    """The probability that a datagram is lost, or that a stream segment is delayed by a retransmission."""
     duplicate: float = 0.0
-    """Chance that a datagram arrives twice."""
+    """The probability that a datagram arrives twice."""
     late: float = 0.0
-    """Chance that a datagram is held back, so that others overtake it."""
+    """The probability that a datagram is held back, so that later ones overtake it."""
     late_s: float = 1.0
-    """Maximum time for which it is held back; uniformly distributed."""
+    """The longest time for which a datagram is held back. The time is uniformly distributed."""
     corrupt: float = 0.0
-    """Chance that a datagram is changed or cut short without a checksum error, as with a broken adapter."""
+    """
+    The probability that a datagram is altered or truncated without a checksum error, as by a faulty NIC.
+    """
     replay: float = 0.0
-    """Chance that an eavesdropper replays a datagram later, to any machine."""
+    """The probability that an eavesdropper later replays a datagram to a random machine."""
     bytes_per_s: float = inf
-    """Bandwidth of each channel; datagrams wait for it in a bounded queue, streams as long as they must."""
+    """The bandwidth of each channel. Datagrams wait in a bounded queue, and streams as long as necessary."""
     reset: float = 0.0
-    """Chance per packet on a stream that the connection is reset, and its packets are lost."""
+    """The probability, per stream packet, that the connection is reset and loses its packets."""
     mtu_bytes: int = 1472
-    """Longer datagrams are lost silently."""
+    """The size above which datagrams are silently dropped."""
 
 
 def worse(one: Quality, other: Quality) -> Quality:
-    """The worse of both in every respect."""
+    """Returns a quality that has the worse value of the two for each property."""
     return Quality(
         delay_s=max(one.delay_s, other.delay_s),
         jitter_s=max(one.jitter_s, other.jitter_s),
@@ -59,14 +62,15 @@ def worse(one: Quality, other: Quality) -> Quality:
 
 
 class Links:
-    """The quality of every link, and cuts."""
+    """The quality and reachability of every link in a network."""
 
     def __init__(self, quality: Quality) -> None:
         self._quality = quality
         self._impaired: dict[str, Quality] = {}
-        # By the impaired ends of a link; "" stands for all machines that are not impaired.
+        # Cached link qualities by source and target. "" stands for any machine that is not impaired.
         self._between: dict[tuple[str, str], Quality] = {}
         self._cuts: dict[str, list[frozenset[str]]] = {}
+        """The groups of machines that each source cannot reach."""
 
     @property
     def quality(self) -> Quality:
@@ -79,7 +83,7 @@ class Links:
         self._between.clear()
 
     def impair(self, names: Collection[str], quality: Quality | None) -> None:
-        """Make links from and to these machines at least as bad as that; None removes the impairment."""
+        """Degrades all links of these machines to `quality` or worse. None removes the impairment."""
         for name in names:
             if quality is None:
                 self._impaired.pop(name, None)
@@ -88,7 +92,7 @@ class Links:
         self._between.clear()
 
     def cut(self, sources: Collection[str], targets: Collection[str]) -> None:
-        """Block all traffic from `sources` to `targets`, in addition to existing cuts."""
+        """Blocks all traffic from `sources` to `targets`, in addition to the existing cuts."""
         group = frozenset(targets)
         for source in sources:
             groups = self._cuts.setdefault(source, [])
@@ -96,21 +100,21 @@ class Links:
                 groups.append(group)
 
     def heal(self) -> None:
-        """End every cut."""
+        """Removes all cuts."""
         self._cuts.clear()
 
     @property
     def is_cut(self) -> bool:
-        """Whether there is any cut."""
+        """Whether any link is blocked."""
         return bool(self._cuts)
 
     def reaches(self, source: str, target: str) -> bool:
-        """Whether no cut blocks the way from one machine to another; each machine always reaches itself."""
+        """Returns whether `source` can send to `target`. A machine can always reach itself."""
         groups = self._cuts.get(source)
         return groups is None or source == target or not any(target in group for group in groups)
 
     def between(self, source: str, target: str) -> Quality:
-        """The link from one machine to another."""
+        """Returns the quality of the link from `source` to `target`."""
         impaired = self._impaired
         if not impaired:
             return self._quality

@@ -1,10 +1,10 @@
 """
-One simulated host: its clocks, its disk, and its daemon, which runs the production node.
+A simulated host with its clocks, its disk and its daemon, which runs the production `Node`.
 
-It keeps the contract of `weaveipam.daemon.driver`: inputs are taken in batches, everything that a batch
-stores is one commit, and nothing of the batch is sent or answered before that commit is done.  Some machines
-are `stepwise`: they perform one effect after the other, which the contract also allows, so that a daemon can
-be killed between any two effects.
+`Machine` follows the same contract as `weaveipam.daemon.driver`: inputs are processed in batches, all writes
+of a batch form one commit, and no packet or response of the batch is sent before that commit has finished. A
+`stepwise` machine instead performs one effect at a time. The contract allows that too, and it lets a fault
+kill the daemon between any two effects.
 """
 
 from __future__ import annotations
@@ -67,45 +67,45 @@ Inputs = ParamSpec("Inputs")
 Result = TypeVar("Result")
 
 WAKES_MAX = 500
-"""Wakes at one moment; more than this means that a timer is always due."""
+"""The most wake-ups allowed at one instant. Any more indicate a timer that is always due."""
 REQUESTS_MAX = 256
-"""Requests that one batch takes, as in the daemon's driver."""
+"""The most requests in one batch, as in the real driver."""
 
 Callback: TypeAlias = Callable[["Answered | None"], None]
-"""Called once: with the answer, or with None if the daemon is gone."""
+"""A callback that is called once, with the result of a request or with None if the daemon has exited."""
 
 
 Restore: TypeAlias = Callable[[Peer, NodeSettings, Random, Sequence[Record], float], StateMachine]
-"""As `Node.restore`."""
+"""A factory with the signature of `Node.restore`."""
 
 
 HASTE = 40
 """
-How much likelier a daemon is to be killed between sending something and storing something else.
+The factor by which a daemon is more likely to be killed just before a write that follows an output.
 
-The order of the node's effects matters most there.
+That is where the order of the node's effects matters most.
 """
 
 
 class NodeError(Exception):
-    """A bug of the node: it raised an exception, or its timer is always due."""
+    """A bug in the node: it raised an exception, or its timer is always due."""
 
 
 class Answered:
-    """An answer, and how the daemon found it."""
+    """A daemon's response, together with details of how the request was served."""
 
     __slots__ = ("free_before", "immediate", "response")
 
     def __init__(self, response: Response, *, immediate: bool, free_before: int | None) -> None:
         self.response = response
         self.immediate = immediate
-        """Whether the answer came with the request itself, without waiting for anything else."""
+        """Whether the node responded in the call that submitted the request, without waiting."""
         self.free_before = free_before
-        """The result of `Machine.measure` when the daemon took the request."""
+        """The result of `Machine.measure` just before the request was submitted to the node."""
 
 
 class _Waiting:
-    """A client that waits for its answer."""
+    """A request whose client is waiting for the response."""
 
     __slots__ = ("free_before", "handed", "request", "then")
 
@@ -113,11 +113,12 @@ class _Waiting:
         self.request = request
         self.then = then
         self.handed = False
+        """Whether the request was submitted to the node, which did not respond immediately."""
         self.free_before: int | None = None
 
 
 class Machine:
-    """One host.  Its daemon runs from `start` until `kill`, `stop`, `lose_power` or a fault of its disk."""
+    """A simulated host. Its daemon runs from `start` until `kill`, `stop`, `lose_power` or a disk failure."""
 
     def __init__(
         self,
@@ -131,34 +132,36 @@ class Machine:
     ) -> None:
         self.name = name
         self.settings = settings
-        """The settings for the next start of its daemon; each start draws a new session."""
+        """The settings for the daemon's next start. Each start adds a new random session."""
         self.seed = seed
         self.clock = Clock(timeline, offset_s=Random(f"{seed}/clock").uniform(10.0, 1e5))
         self.disk = Disk(Random(f"{seed}/disk"))
         self.node: StateMachine | None = None
         self.life = Peer(name, 0)
-        """The latest identity of its daemon."""
+        """The daemon's latest identity."""
         self.lives_count = 0
+        """The number of identities that the daemon has had."""
         self.unmarked = False
-        """Whether its daemon has allocated something since it raised its mark."""
+        """Whether the daemon has stored an allocation since it last raised its rollback mark."""
         self.paused = False
         self.stepwise = False
+        """Whether effects are performed one at a time, instead of in batches with a group commit."""
         self.mortality = 0.0
-        """The chance, before each effect, that the daemon is killed there."""
+        """The probability that the daemon is killed before any given effect."""
         self.processor = Processor()
         self.reports: Counter[str] = Counter()
-        """Events that the daemons here reported, with their counts."""
+        """The number of times that each event was reported on this machine, across restarts."""
         self.on_report: Callable[[Machine, Report], None] = lambda _machine, _report: None
         self.on_ownership: Callable[[Machine], None] = lambda _machine: None
-        """Called when the daemon is ready, and after commits that change owners or pools."""
+        """Called when the daemon becomes ready, and after each commit that changes owners or pools."""
         self.on_left: Callable[[Machine], None] = lambda _machine: None
-        """Called when its disk shows that the daemon has left, perhaps more than once."""
+        """Called, possibly more than once, when the disk records that the daemon has left the cluster."""
         self.on_end: Callable[[Machine, str], None] = lambda _machine, _how: None
-        """Called with the reason when the daemon is gone."""
+        """Called with the reason when the daemon's process exits."""
         self.on_history: Callable[[Machine, NoteHistory | ReadHistory], None] = lambda _machine, _effect: None
-        """Performs these effects."""
+        """Called to perform the effects that write or read the allocation history."""
         self.measure: Callable[[Machine, Request], int | None] = lambda _machine, _request: None
-        """Called when the daemon takes a request: returns how many addresses it could allocate at once."""
+        """Called before each request. Returns how many free addresses could serve it, or None if unknown."""
         self._restore = restore
         self._timeline = timeline
         self._network = network
@@ -167,28 +170,31 @@ class Machine:
         self._rng = Random(f"{seed}/machine")
         self._starts = 0
         self._packets = Inbox(clock=self.clock.read)
+        # The queued request IDs, each with True for a new request or False for a cancellation.
         self._requests: deque[tuple[int, bool]] = deque()
         self._waiting: dict[int, _Waiting] = {}
         self._busy = False
+        # The action that became due while the process was paused, and that runs when it resumes.
         self._overdue: Callable[[], None] | None = None
-        """What the process would have done while it was paused."""
+        # The local time of the node's last input. `show` reuses it, because a later time could cause effects.
         self._local = -math.inf
-        """The time of the node's last input. At a later time, even `show` could have effects."""
+        # The virtual time of the scheduled wake-up, or infinity if there is none.
         self._armed = math.inf
+        # The local time of the node's next deadline. Only an input can change it.
         self._due = math.inf
-        """When the node wants to be woken; only its inputs change that."""
+        # The local time of the latest wake-up, and the number of wake-ups at that instant.
         self._wakes = (-math.inf, 0)
 
     # Starting and stopping
 
     @property
     def running(self) -> bool:
-        """Whether the daemon's process exists, perhaps paused."""
+        """Whether the daemon's process exists. It may be paused."""
         return self.node is not None
 
     @property
     def idle(self) -> bool:
-        """Whether everything that the daemon would show now is complete, and on its disk."""
+        """Whether the daemon can be queried: it is running, and its state is complete and committed."""
         return self.node is not None and not self._busy and not self._is_adopting
 
     @property
@@ -197,16 +203,16 @@ class Machine:
 
     @property
     def starts_count(self) -> int:
-        """A number that changes whenever the daemon starts, ends or takes a new identity."""
+        """A counter that changes whenever the daemon starts, exits or takes a new identity."""
         return self._starts
 
     @property
     def incarnation_now(self) -> int:
-        """The host's wall clock as an incarnation number."""
+        """The host's wall-clock time as an incarnation number, without the random bits."""
         return int(self.clock.wall() * 1e6) << 10
 
     def start(self) -> None:
-        """Start the daemon from its disk; with an empty disk it gets a new identity."""
+        """Starts the daemon from its disk. If the disk is empty, the daemon gets a new identity."""
         assert self.node is None, f"{self.name} runs already"
         opened = self.disk.open()
         held = next((record.peer for record in opened.records if isinstance(record, Identity)), None)
@@ -243,7 +249,7 @@ class Machine:
         self._due = self.node.wake_at
 
     def _restart(self, effect: Restart) -> None:
-        """Replace the node by one with a new identity; the process goes on."""
+        """Replaces the node with one that has a new identity, while the process keeps running."""
         records = self.disk.read()
         life = next(record.peer for record in records if isinstance(record, Identity))
         self._starts += 1
@@ -256,13 +262,17 @@ class Machine:
         self.on_ownership(self)
 
     def kill(self, how: str = "killed") -> None:
-        """Kill the daemon as `kill -9` does; does nothing if it does not run."""
+        """Kills the daemon, like `kill -9`. Does nothing if the daemon is not running."""
         if self.node is not None:
             self._end(how)
             self.disk.die()
 
     def stop(self) -> None:
-        """Send SIGTERM: the daemon handles waiting inputs that need no waiting, then closes its store."""
+        """
+        Stops the daemon, like SIGTERM: it processes its queued inputs and closes its store.
+
+        The daemon is killed instead if it is paused, or if it would have to wait for its disk or its CPU.
+        """
         if self.node is None:
             return
         if self._busy or self.paused:
@@ -281,21 +291,21 @@ class Machine:
         self.disk.close()
 
     def lose_power(self) -> None:
-        """Switch the whole host off at once, its kernel included."""
+        """Powers off the whole host immediately, so that its kernel does not even reset connections."""
         if self._port is not None:
             self._port.abort(silent=True)
         self._end("lost its power")
         self.disk.lose_power()
 
     def move(self, endpoint: Endpoint) -> None:
-        """Give the host another address; its daemon does not know of it yet."""
+        """Changes the host's address without informing a running daemon."""
         self.settings = replace(self.settings, endpoint=endpoint)
         if self._port is not None and self.node is not None:
             self._port.abort(silent=True)
             self._port = self._network.attach(self.name, endpoint, self.deliver)
 
     def pause(self) -> None:
-        """Pause the process; its kernel goes on.  Does nothing if the daemon does not run."""
+        """Pauses the process, but not the host's kernel. Does nothing if the daemon is not running."""
         if self.node is None:
             return
         self.paused = True
@@ -303,7 +313,7 @@ class Machine:
         self._trace.note(self.name, "pause")
 
     def resume(self) -> None:
-        """Let the paused process go on."""
+        """Resumes the paused process."""
         self.paused = False
         self._trace.note(self.name, "resume")
         overdue, self._overdue = self._overdue, None
@@ -312,7 +322,7 @@ class Machine:
         self._pump()
 
     def touch(self) -> None:
-        """Read the clock again after it was changed."""
+        """Reschedules the daemon's timer. Call it after changing the clock."""
         self._armed = math.inf
         self._pump()
 
@@ -323,7 +333,7 @@ class Machine:
         self.node = None
         self.paused = self._busy = False
         self._overdue = None
-        self._starts += 1  # cancels everything planned for this process
+        self._starts += 1  # invalidates all events that were scheduled for this process
         self._armed = math.inf
         self._packets = Inbox(clock=self.clock.read)
         self._requests.clear()
@@ -337,7 +347,7 @@ class Machine:
     # Inputs
 
     def ask(self, request_id: int, request: Request, then: Callback) -> None:
-        """Send a request to the daemon, which must run; `request_id` must be new in the run."""
+        """Sends a request to the daemon, which must be running. `request_id` must be unique in the run."""
         assert self.node is not None
         self._waiting[request_id] = _Waiting(request, then)
         self._requests.append((request_id, True))
@@ -345,14 +355,14 @@ class Machine:
         self._pump()
 
     def cancel(self, request_id: int) -> None:
-        """Disconnect the client of a request; does nothing if the client has its answer."""
+        """Disconnects the client of a request. Does nothing if the request has already been served."""
         waiting = self._waiting.pop(request_id, None)
         if waiting is not None and waiting.handed:
             self._requests.append((request_id, False))
             self._pump()
 
     def show(self, request: Request) -> Response:
-        """The daemon's answer to a request that changes nothing; the daemon must be `idle`."""
+        """Serves a read-only request without affecting the run. The daemon must be `idle`."""
         assert self.node is not None
         effects = self.node.request(0, request, self._local)
         if not effects and self._is_adopting:
@@ -363,14 +373,14 @@ class Machine:
         return reply.response
 
     def deliver(self, packet: bytes, source: Endpoint) -> None:
-        """Deliver a packet to the daemon, which must run."""
+        """Delivers a packet to the daemon, which must be running."""
         self._packets.deliver(packet, source)
         self._pump()
 
     # The driver
 
     def _pump(self) -> None:
-        """Take batches until no input waits or the daemon is busy."""
+        """Processes batches until there are no more inputs or the daemon is busy."""
         while self.node is not None and not self._busy and not self.paused:
             now = max(self._local, self.clock.read())
             if not (self._due <= now or self._packets or self._requests):
@@ -381,9 +391,10 @@ class Machine:
 
     def _feed(self, now: float) -> Sequence[Effect]:
         """
-        The effects of one batch: requests, then packets, then the timer; a single input if stepwise.
+        Submits one batch to the node (requests, then packets, then the timer) and returns the effects.
 
-        Inputs that arrive after the end of an identity wait for the next one.
+        A stepwise machine submits only a single input that has effects. If the node requests a restart, the
+        batch ends early and the remaining inputs go to the new node.
         """
         node = self.node
         assert node is not None
@@ -430,7 +441,7 @@ class Machine:
 
     def _call(self, method: Callable[Inputs, Result], *args: Inputs.args, **options: Inputs.kwargs) -> Result:
         """
-        Call a method of the node, and return its result.
+        Calls a method of the node, and returns its result.
 
         Raises:
             NodeError: the method raised an exception.
@@ -443,7 +454,7 @@ class Machine:
             raise NodeError(f"the daemon at {self.name} raised {error!r} in {where}") from error
 
     def _take(self, effects: Sequence[Effect]) -> None:
-        """Perform the effects of a batch, now or when its commit is done."""
+        """Performs the effects of a batch, either immediately or when its commit has finished."""
         if self.stepwise:
             for number, effect in enumerate(effects):
                 if self._dies(effects, number):
@@ -471,7 +482,7 @@ class Machine:
     def _committed(self, starts: int, persists: Sequence[Persist], effects: Sequence[Effect]) -> None:
         if starts != self._starts:
             return
-        if self.paused:  # the commit is done, but the paused process does not go on
+        if self.paused:  # the commit has finished, but a paused process cannot continue
             self._overdue = partial(self._committed, starts, persists, effects)
             return
         self.disk.finish()
@@ -482,7 +493,7 @@ class Machine:
         self._pump()
 
     def _work(self, effects: Sequence[Effect]) -> None:
-        """Keep a slow machine busy with a batch for a while."""
+        """Keeps a slow machine busy for the CPU time that a batch costs."""
         seconds = self.processor.finish(effects)
         if seconds and self.node is not None:
             self._busy = True
@@ -516,7 +527,7 @@ class Machine:
                 if self._dies(effects, number):
                     return
                 self._step(effect)
-                if self.node is None:  # a callback has ended the daemon
+                if self.node is None:  # a callback has terminated the daemon
                     return
 
     def _step(self, effect: Effect) -> None:  # noqa: C901 - a case for each kind of effect
@@ -555,12 +566,12 @@ class Machine:
         waiting = self._waiting.pop(reply.request_id, None)
         if waiting is not None:
             answered = Answered(reply.response, immediate=not waiting.handed, free_before=waiting.free_before)
-            # Not from within: the client's next request is another input, and this batch is not done yet.
+            # Defer the callback, because the client may send its next request before this batch is done.
             self._timeline.after(0.0, waiting.then, answered)
 
     def _dies(self, effects: Sequence[Effect], number: int) -> bool:
-        """Whether the daemon is killed before the effect with this number."""
-        if not self.mortality or type(effects[number]) in {HangUp, Notify, NoteHistory}:  # they tell nobody
+        """Kills the daemon at random before the effect at index `number`, and returns whether it did."""
+        if not self.mortality or type(effects[number]) in {HangUp, Notify, NoteHistory}:  # no visible output
             return False
         told = (
             number
@@ -573,13 +584,13 @@ class Machine:
         before = "Persist" if type(effects[number]) is Persist else type(effects[number]).__name__
         self.reports[f"death-before-{before.lower()}"] += 1
         for effect in effects[number:]:
-            if type(effect) is Report:  # the log lacks the event, but the disk has it
+            if type(effect) is Report:  # the event is missing from the log, but its change is on disk
                 self.on_report(self, effect)
         self.kill("died between two effects")
         return True
 
     def _fail(self, error: StorageError) -> None:
-        """End the daemon because its disk failed."""
+        """Terminates the daemon after a storage error."""
         self._trace.note(self.name, "refused", str(error))
         self.reports["storage-error"] += 1
         self.kill("ended: the disk refused")
@@ -587,7 +598,11 @@ class Machine:
     # Time
 
     def _arm(self) -> None:
-        """Plan the next wake, unless an earlier one is planned, which will plan it."""
+        """
+        Schedules the next wake-up, unless an earlier one is already scheduled.
+
+        The earlier wake-up will call this method again.
+        """
         if self.node is None or self.paused or self._busy:
             return
         due = self._due
@@ -603,12 +618,12 @@ class Machine:
             return
         self._armed = math.inf
         due = self._due
-        # Rounding may make the clock read slightly less than the planned time.
+        # Because of rounding, the clock may read slightly less than the deadline.
         if self.clock.when(due) <= self._timeline.now:
             self._local = max(self._local, due)
         self._pump()
 
 
 def _ends(effects: Sequence[Effect]) -> bool:
-    """Whether these effects ask for a node with a new identity."""
+    """Returns whether these effects end with a request to recreate the node with a new identity."""
     return bool(effects) and type(effects[-1]) is Restart

@@ -1,4 +1,4 @@
-"""What all ports of one simulated network share: time, random numbers, links, and listeners."""
+"""The state that all ports of a simulated network share: time, randomness, links and listeners."""
 
 from __future__ import annotations
 
@@ -16,28 +16,28 @@ from weaveipam.core.protocol.values import Endpoint
 
 
 class Incoming(Protocol):
-    """A connection as its target process sees it."""
+    """A connection, as seen by the process that accepted it."""
 
     @property
     def idle(self) -> bool:
-        """Whether no packet is in flight on it."""
+        """Whether the connection has no packets in flight."""
         ...
 
     def refuse(self) -> None:
-        """Reset the connection; the process that opened it learns of this if the reset gets through."""
+        """Resets the connection. The process that opened it notices only if the reset reaches it."""
         ...
 
 
 @dataclass(slots=True, eq=False)
 class Listener:
-    """The open port of one process."""
+    """The listening port of one process."""
 
     machine: str
     endpoint: Endpoint
     deliver: Callable[[bytes, Endpoint], None]
     attached: bool = True
     incoming: dict[Incoming, None] = field(default_factory=dict)
-    """The known connections to it, the longest idle one first."""
+    """The accepted connections as an ordered set, starting with the least recently used."""
 
 
 class Medium:
@@ -48,19 +48,19 @@ class Medium:
         self.rng = rng
         self.links = links
         self.counters = counters
-        """Counters of what went wrong."""
+        """The counts of network events, such as lost datagrams and connection resets."""
         self.sent_bytes: dict[str, int] = {}
-        """By machine; packets alone, without headers and retransmissions."""
+        """The payload bytes that each machine has sent, excluding headers and retransmissions."""
         self.listeners: dict[Endpoint, Listener] = {}
         self.machines: dict[Endpoint, str] = {}
-        """The machine that has each endpoint, or had it last."""
+        """The name of the machine that has each endpoint, or that had it last."""
         self.dark: set[str] = set()
-        """Machines without power; used only for lookups, never iterated."""
+        """The machines that are powered off. The set is never iterated, so its order cannot affect a run."""
         self.connections = count()
-        """Numbers of connections."""
+        """A counter that numbers the connections."""
 
     def delay_s(self, link: Quality) -> float:
-        """Draw the delay of one way over the link."""
+        """Returns a random one-way delay for a link, in seconds."""
         if link.jitter_s:
             return link.delay_s - log(1.0 - self.rng.random()) * link.jitter_s
         return link.delay_s

@@ -1,8 +1,8 @@
 """
-A simulated network: machines attach ports to it, and it carries bytes between them, with losses.
+A simulated, unreliable network that carries datagrams and streams between the ports of machines.
 
-It replaces `weaveipam.daemon.transport` and everything below it.  All random numbers come from one generator,
-so equal seeds give equal networks.
+It replaces `weaveipam.daemon.transport` and everything below it. All random numbers come from one generator,
+so the same seed always produces the same behaviour.
 """
 
 from __future__ import annotations
@@ -24,24 +24,26 @@ from weaveipam.daemon.streams import StreamLimits
 __all__ = ["Network", "Port", "Quality"]
 
 COUNTERS = (*datagrams.COUNTERS, *streams.COUNTERS)
-"""Names that `Network.counters` always has."""
+"""The keys that are always present in `Network.counters`."""
 
 
 class Network:
-    """Links between all machines, and ports at endpoints; packets travel in virtual time."""
+    """A network on which packets travel between ports in virtual time."""
 
     def __init__(self, timeline: Timeline, rng: Random, quality: Quality | None = None) -> None:
         self.counters: Counter[str] = Counter(dict.fromkeys(COUNTERS, 0))
-        """What went wrong, by the names in COUNTERS."""
+        """The counts of network events, by the names in `COUNTERS`."""
         self._links = Links(quality or Quality())
         self._medium = Medium(timeline, rng, self._links, self.counters)
         self._datagrams = Datagrams(self._medium)
         self.sent_bytes = self._medium.sent_bytes
-        """By machine, on both channels; packets alone, without headers and retransmissions."""
+        """
+        The payload bytes that each machine has sent on both channels, without headers and retransmissions.
+        """
 
     @property
     def quality(self) -> Quality:
-        """The quality of links between machines that are not impaired; may be replaced at any time."""
+        """The quality of links between machines that are not impaired. It can be changed at any time."""
         return self._links.quality
 
     @quality.setter
@@ -50,13 +52,13 @@ class Network:
 
     def attach(self, name: str, endpoint: Endpoint, deliver: Callable[[bytes, Endpoint], None]) -> Port:
         """
-        Open a port for a machine that has power, at a free endpoint.
+        Opens a port at an unused endpoint, and marks the machine as powered on.
 
         Args:
-            name: The machine.
-            endpoint: Where others reach it.
-            deliver: Called with each packet that arrives, and its source: the sender's endpoint for a
-                datagram, a temporary port of its host for a stream.
+            name: The name of the machine.
+            endpoint: The address at which other machines reach the port.
+            deliver: Called with each packet that arrives, and its source. The source is the sender's endpoint
+                for a datagram, and an ephemeral port on the sender's host for a stream.
         """
         medium = self._medium
         assert endpoint not in medium.listeners, f"{endpoint} is taken"
@@ -69,41 +71,42 @@ class Network:
 
     def cut(self, sources: Collection[str], targets: Collection[str]) -> None:
         """
-        Block all traffic from `sources` to `targets`, in addition to existing cuts.
+        Blocks all traffic from `sources` to `targets`, in addition to the existing cuts.
 
-        Datagrams in flight still arrive. Packets on streams wait, and are lost if the cut lasts too long.
+        Datagrams that are in flight still arrive. Stream packets wait, and are lost if the cut lasts too
+        long.
         """
         self._links.cut(sources, targets)
 
     def heal(self) -> None:
-        """End every cut."""
+        """Removes all cuts."""
         self._links.heal()
 
     @property
     def drained_at(self) -> float:
-        """When all datagrams that wait on slow links now will have been sent, in virtual seconds."""
+        """The virtual time at which all datagrams that are now queued on slow links will have been sent."""
         return self._datagrams.drained_at
 
     @property
     def is_cut(self) -> bool:
-        """Whether there is any cut between any two."""
+        """Whether the traffic between any two machines is blocked."""
         return self._links.is_cut
 
     def reaches(self, source: str, target: str) -> bool:
-        """Whether no cut blocks the way from one machine to another; each machine always reaches itself."""
+        """Returns whether `source` can send to `target`. A machine can always reach itself."""
         return self._links.reaches(source, target)
 
     def quality_between(self, source: str, target: str) -> Quality:
-        """The quality of the link from one machine to another, including impairments."""
+        """Returns the quality of the link from `source` to `target`, including impairments."""
         return self._links.between(source, target)
 
     def impair(self, names: Collection[str], quality: Quality | None) -> None:
-        """Make links from and to these machines at least as bad as that; None removes the impairment."""
+        """Degrades all links of these machines to `quality` or worse. None removes the impairment."""
         self._links.impair(names, quality)
 
 
 class Port:
-    """The port through which one process sends; made by `Network.attach`, ended by `close` or `abort`."""
+    """The port of one process. `Network.attach` opens it, and `close` or `abort` closes it."""
 
     def __init__(self, medium: Medium, listener: Listener, shared: Datagrams) -> None:
         self._medium = medium
@@ -113,11 +116,11 @@ class Port:
 
     @property
     def endpoint(self) -> Endpoint:
-        """Where others reach it."""
+        """The address at which other machines reach this port."""
         return self._listener.endpoint
 
     def send(self, effect: Send) -> None:
-        """Send a packet, or lose it; neither waits nor raises.  After closing, nothing is sent."""
+        """Sends a packet, which may be lost. It never blocks or raises, and a closed port sends nothing."""
         if not self._listener.attached:
             return
         if effect.channel is Channel.DATAGRAM:
@@ -126,17 +129,19 @@ class Port:
             self._streams.send(effect.packet, effect.target)
 
     def close(self) -> None:
-        """Close the port after a clean exit: packets already sent may still arrive.  Can be called twice."""
+        """Closes the port after a clean exit. Sent packets can still arrive. It is safe to call twice."""
         if self._detach():
             self._streams.close()
 
     def abort(self, *, silent: bool = False) -> None:
         """
-        Close the port of a killed process: packets that have left may still arrive.  Can be called twice.
+        Closes the port of a killed process. It is safe to call twice.
+
+        Packets that have already left the machine can still arrive.
 
         Args:
-            silent: Whether its machine has lost power too, so that peers get no reset until it attaches a
-                port again.
+            silent: Whether the machine has also lost power, so that its peers get no connection reset until
+                it opens a port again.
         """
         if silent:
             self._medium.dark.add(self._listener.machine)
@@ -144,7 +149,7 @@ class Port:
             self._streams.abort(silent=silent)
 
     def _detach(self) -> bool:
-        """Detach the port; returns whether it was attached."""
+        """Detaches the port from the network, and returns whether it was attached."""
         attached = self._listener.attached
         if attached:
             self._listener.attached = False

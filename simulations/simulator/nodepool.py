@@ -1,8 +1,8 @@
 """
-The Kubernetes around a simulated cluster, as far as the controller sees it: Node objects that are deleted.
+A model of the Node objects of a simulated cluster, and of the controller that reacts to their deletion.
 
-The controller decides with `removal` and `survivors` of `weaveipam.controller.nodes`, every few seconds, from
-the answers of one daemon.
+Every few seconds, the controller model queries one daemon, and decides what to do with the production code in
+`weaveipam.controller.nodes.removal` and `weaveipam.controller.nodes.survivors`.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ LOOK_S = 2.0
 """Seconds between two checks by the controller."""
 
 INCARNATION_RATE = 1000 / 1024
-"""Seconds by which the incarnations of simulated daemons advance in one second."""
+"""Seconds by which the timestamp in a simulated daemon's incarnation advances per virtual second."""
 
 
 class NodePool:
-    """The Nodes; every machine has one from the first check until its Node is deleted."""
+    """The Kubernetes Nodes and their controller. Each machine has a Node until `delete` is called."""
 
     def __init__(self, state: FaultState) -> None:
         self._trouble = state
         self._world = state.world
         self._nodes: dict[str, NodeInfo] = {}
-        """By name."""
+        """The existing Nodes, by name."""
         self._deleted: set[str] = set()
         self._bindings: Bindings = {}
         self._leader = ""
@@ -44,7 +44,7 @@ class NodePool:
         self._look()
 
     def drain(self, names: Collection[str]) -> None:
-        """Cordon these machines: remove their pods, and send no new ones there."""
+        """Cordons these Nodes and evicts their pods."""
         self._register()
         for name in names:
             self._nodes[name] = self._nodes[name]._replace(is_leaving=True)
@@ -52,7 +52,7 @@ class NodePool:
             self._trouble.clients.drain(self._world.machines[name])
 
     def delete(self, names: Collection[str]) -> None:
-        """Delete the Node objects, and switch the hosts off for good."""
+        """Deletes these Nodes, and permanently powers off their hosts."""
         self._register()
         machines = [self._world.machines[name] for name in names]
         self._world.hear(Condemned(self._world.now, tuple(machine.life for machine in machines)))
@@ -63,24 +63,24 @@ class NodePool:
 
     @property
     def pending(self) -> list[str]:
-        """Machines whose Nodes were deleted, and whose daemons are not removed yet."""
+        """The machines whose Nodes have been deleted, but whose daemons have not been removed yet."""
         return sorted(self._deleted - self._trouble.removed)
 
     def _register(self) -> None:
-        """Add missing Nodes: a kubelet registers its Node before any pod, and so any daemon, starts there."""
+        """Adds the missing Nodes, backdated because a kubelet registers its Node before any daemon starts."""
         for name, machine in self._world.machines.items():
             if name not in self._nodes and name not in self._deleted:
                 born_s = (machine.life.incarnation >> INCARNATION_RANDOM_BITS) / 1000
                 self._nodes[name] = NodeInfo(name, f"uid-{name}", born_s - LOOK_S)
 
     def _look(self) -> None:
-        """Do what the leading controller does every few seconds."""
+        """Performs one of the leading controller's periodic checks."""
         self._world.timeline.after(LOOK_S, self._look)
         self._register()
         leader = self._lead()
         if leader is None:
             return
-        if leader.name != self._leader:  # another replica, which knows only what is stored
+        if leader.name != self._leader:  # a new leader knows only what its predecessor has stored
             self._leader, self._deletions = leader.name, RemovalPlanner(grace_s=GRACE_S)
         members = members_of(leader)
         self._note_removed({member.name for member in members if member.is_removed})
@@ -95,7 +95,7 @@ class NodePool:
         self._act(leader, plan, members)
 
     def _lead(self) -> Machine | None:
-        """The daemon beside the leader: it stays until its Node is drained, then the newest one follows."""
+        """Returns the leading controller's machine. If its Node is drained, the newest takes over."""
         ready = {
             machine.name: machine
             for machine in self._world.running()
@@ -125,7 +125,7 @@ class NodePool:
             self._note_removed({peer.name for peer in view.removed})
 
     def _note_removed(self, names: Collection[str]) -> None:
-        """Record daemons whose addresses were taken over; no machine here has had another identity."""
+        """Records which deleted Nodes' daemons are removed, assuming one identity per machine."""
         fresh = sorted(self._deleted.intersection(names) - self._trouble.removed)
         if fresh:
             lives = tuple(self._world.machines[name].life for name in fresh)
@@ -134,7 +134,7 @@ class NodePool:
 
 
 def members_of(machine: Machine) -> list[MemberInfo]:
-    """The members that the daemon beside a controller reports; the daemon must be `idle`."""
+    """Returns the members that a daemon lists, as the controller sees them. The daemon must be `idle`."""
     shown = machine.show(GetMembers())
     assert isinstance(shown, MemberList)
     return [

@@ -1,8 +1,8 @@
 """
-Observe a world at regular times: state what every daemon shows, take samples, measure disagreement.
+Periodically queries all daemons, reports their state to the checkers, and samples it for the charts.
 
-Daemons disagree if they reach each other and hold different rings. Observing changes nothing: questions to
-daemons are not part of the run.
+The observer also measures convergence: how long daemons that can reach each other have different rings. Its
+queries are read-only and are not traced, so they do not affect the run.
 """
 
 from __future__ import annotations
@@ -20,26 +20,26 @@ from simulations.simulator.views import runs_of, view_of
 from simulations.simulator.world import World
 
 SMALL = 12
-"""Up to this many machines, rings are compared whenever ownership may have changed."""
+"""The largest cluster in which rings are compared whenever ownership may have changed."""
 MACHINES_PER_S = 10
-"""Machines of a larger world that are observed per virtual second, on average."""
+"""The average number of machines that are observed per virtual second in a larger cluster."""
 COMPARE_S, COMPARE_S_MAX = 0.005, 0.5
-"""Seconds until different rings are compared again: at first, and at most."""
+"""The initial and the longest interval at which rings are compared while they differ."""
 LOOKS_MAX = 10_000
-"""Observations of one run; in a run of a week, daemons are asked once a minute."""
+"""The most observations in one run. A run that simulates a week is observed once a minute."""
 SAMPLES_MAX = 600
-"""Samples of one chart."""
+"""The most samples in one chart."""
 
 
 class Observer:
-    """All measurements that are taken during a run."""
+    """Takes all the measurements of a run."""
 
     def __init__(self, world: World, seconds: float) -> None:
         self.world = world
         self.marks: list[Mark] = []
         self.samples = Samples(world.layout.pools)
         self.spells: list[float] = []
-        """Seconds of every period of disagreement that has ended."""
+        """The duration in seconds of each completed period in which the rings differed."""
         self._latest: dict[str, View] = {}
         self._seconds = seconds
         self._quick, self._interval_s, self._sample_s = True, 1.0, 1.0
@@ -49,7 +49,7 @@ class Observer:
         self._spell_since: float | None = None
 
     def start(self) -> None:
-        """Observe from now on; the more machines there are, the longer the interval."""
+        """Starts the periodic observations. Their interval grows with the number of machines."""
         many = len(self.world.machines)
         self._quick = many <= SMALL
         often_s = 1.0 if self._quick else many / MACHINES_PER_S
@@ -61,7 +61,7 @@ class Observer:
     def observe(
         self, *, settled: bool = False, gone: frozenset[str] = frozenset(), replicated: bool = False
     ) -> dict[str, View]:
-        """State what every daemon shows now, and return it."""
+        """Reports the current state of all daemons to the checkers, and returns it by machine name."""
         views = self.views()
         self.world.pools = shown_pools(views, self.world.pools)
         reach = self._reach_now()
@@ -74,7 +74,7 @@ class Observer:
         return views
 
     def views(self) -> dict[str, View]:
-        """What every daemon shows that can be asked now."""
+        """Returns the state of each daemon that can be queried now, by machine name."""
         world = self.world
         ended = [name for name, host in world.machines.items() if not host.running or host.lives_count > 1]
         return {
@@ -84,14 +84,15 @@ class Observer:
         }
 
     def mark(self, kind: str, text: str, machines: Sequence[str] = (), seconds: float | None = None) -> None:
-        """Add a mark to the chart for an event that happens now and lasts for `seconds`."""
+        """Marks an event on the chart. The event starts now, and lasts for `seconds` if that is given."""
         now = self.world.now
-        if kind == "cut":  # the cut may end before the next observation
+        # Reset the reachability now, because the partition may heal before the next observation.
+        if kind == "cut":
             self._reach = {}
         self.marks.append(Mark(kind, now, None if seconds is None else now + seconds, tuple(machines), text))
 
     def chart(self) -> Chart:
-        """The data for the charts."""
+        """Returns the data for the charts."""
         return self.samples.chart(self.world.machines, self.marks, self.spells)
 
     # Observing
@@ -109,19 +110,19 @@ class Observer:
     def _sample(self, views: Mapping[str, View]) -> None:
         world = self.world
         self._latest |= views
-        # A daemon whose commit is in progress shows what it showed before.
+        # If a daemon is in the middle of a commit, use its previous state.
         shown = {
             name: self._latest.get(name) if machine.running and not machine.paused else None
             for name, machine in world.machines.items()
         }
         rings = [view.rings for view in shown.values() if view is not None and view.serving]
-        # One ring is enough: there may be thousands of daemons, and their rings hardly ever differ.
+        # Draw only one daemon's rings, because there can be thousands of daemons and they rarely differ.
         drawn = max(rings, key=lambda ring_runs: sum(map(len, ring_runs.values())), default={})
         refused = sum(world.failures.values())
         self.samples.take(world.now, shown, [drawn], world.network.sent_bytes, world.given_count, refused)
 
     def _reach_now(self) -> dict[str, frozenset[str]]:
-        """By machine: those with which it could exchange packets both ways now, if they ran."""
+        """Returns, for each running machine, the running machines that it can reach in both directions."""
         world = self.world
         names = [machine.name for machine in world.running()]
         if not world.network.is_cut:
@@ -134,13 +135,13 @@ class Observer:
         }
 
     def ownership_changed(self) -> None:
-        """Compare rings from now on, until they are equal."""
+        """Starts to compare the rings until they are equal, if the cluster is small."""
         if self._quick and not self._comparing:
             self._comparing = True
             self._compare(COMPARE_S)
 
     def _compare(self, again_s: float) -> None:
-        """Record when disagreement begins and ends; compare less and less often while it lasts."""
+        """Records when the rings start and stop differing, and polls at growing intervals in between."""
         now = self.world.now
         self._comparing = not self.agree()
         if self._comparing:
@@ -151,7 +152,7 @@ class Observer:
             self._spell_since = None
 
     def agree(self) -> bool:
-        """Whether all daemons that reach each other hold the same rings, as far as they can be asked."""
+        """Returns whether all daemons that can be queried and can reach each other have the same rings."""
         world = self.world
         machines = [machine for machine in world.running() if world.serving(machine)]
         held = {machine.name: self._rings(machine) for machine in machines}

@@ -1,4 +1,4 @@
-"""Faults in which operators and programs change pools."""
+"""The `pools` and `new-pools` faults, in which operators and applications change pools during a run."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ NEW_POOLS_MAX = 8
 
 
 def change_pools(state: FaultState, rng: Random) -> str:
-    """The fault `pools`, as `Fault.begin`."""
+    """Starts the `pools` fault, and returns a description of its intensity."""
     mean_s = rng.choice((1.0, 3.0, 8.0))
     world = state.world
     world.rings = tuple(sorted({*world.rings, *RINGS}))
 
     def change() -> None:
-        """Make one change, or two conflicting changes of one pool at two members."""
+        """Requests one change, or two conflicting changes of the same pool on two daemons."""
         askable = [machine for machine in world.running() if world.serving(machine) and is_ready(machine)]
         if not askable:
             return
@@ -43,7 +43,7 @@ def change_pools(state: FaultState, rng: Random) -> str:
             wanted = drawn_change(pools_of(machine), rng, name=name, policies=policies)
             name = wanted.name
             state.change_pool(machine, wanted)
-        # Any of these daemons may have died of the request.
+        # The requests above may have killed any of these daemons.
         if rng.random() < CARVED and (up := [machine for machine in askable if machine.running]):
             machine = rng.choice(up)
             block = drawn_block(pools_of(machine), rng)
@@ -58,7 +58,7 @@ def change_pools(state: FaultState, rng: Random) -> str:
 
 
 def use_new_pools(state: FaultState, rng: Random) -> str:
-    """The fault `new-pools`, as `Fault.begin`: one daemon creates a pool, and another uses it at once."""
+    """Starts the `new-pools` fault, in which one daemon creates a pool and another uses it immediately."""
     mean_s, world, numbers = rng.choice((2.0, 6.0)), state.world, count()
 
     def create(machine: Machine) -> None:

@@ -1,4 +1,9 @@
-"""Faults in which nodes are off for a while, and come back with their disks: alone, or a whole zone."""
+"""
+Faults in which a node or a whole zone is down for a while, and then comes back with its disks.
+
+The `names`, `away` and `return` faults also run StatefulSets, so that sticky names change during the outage.
+Each public function starts one fault, and returns a description of its intensity.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +18,11 @@ from weaveipam.core.protocol.requests.allocation import Release, Released
 
 ZONES = ("a", "b", "c")
 LABEL_S = 0.5
-"""Mean seconds between two looks for nodes without a zone."""
+"""The mean time between two scans for nodes that have no zone yet."""
 
 
 def names_come_and_go(state: FaultState, rng: Random) -> str:
-    """The fault `names`, as `Fault.begin`. Sometimes a node is lost just when it has answered for a name."""
+    """Starts the `names` fault. In some runs, a node is lost right after it has served or granted a name."""
     state.stateful.start(Random(rng.random()), state.until)
     is_fatal = rng.random() < 1 / 2
 
@@ -39,7 +44,7 @@ def names_come_and_go(state: FaultState, rng: Random) -> str:
 
 
 def long_absence(state: FaultState, rng: Random) -> str:
-    """The fault `away`, as `Fault.begin`. After a node is back, another one may be lost."""
+    """Starts the `away` fault: a node is down for a long time. Another may be lost after its return."""
     state.stateful.start(Random(rng.random()), state.until)
     away_s = state.until * rng.choice((0.2, 0.4))
 
@@ -61,7 +66,7 @@ def long_absence(state: FaultState, rng: Random) -> str:
 
 
 def late_return(state: FaultState, rng: Random) -> str:
-    """The fault `return`, as `Fault.begin`. The pods that a removed node had are deleted when it is back."""
+    """Starts the `return` fault: a removed node comes back, and its old pods are deleted only then."""
     state.stateful.start(Random(rng.random()), state.until)
     world, late_s = state.world, rng.choice((0.5, 3.0))
 
@@ -93,7 +98,7 @@ def late_return(state: FaultState, rng: Random) -> str:
 
 
 def _lose(state: FaultState, machine: Machine, rng: Random) -> bool:
-    """Lose a machine and have it removed, unless the cluster needs it. Returns whether it is lost now."""
+    """Loses a machine and starts its removal, unless the cluster needs it. Returns whether it was lost."""
     left = [name for name in state.world.machines if name not in {*state.gone, machine.name}]
     is_needed = machine.name in state.seeds[:1] or len(left) < LEFT_MIN
     if not state.all_served or is_needed or machine.name in state.gone:
@@ -106,7 +111,7 @@ def _lose(state: FaultState, machine: Machine, rng: Random) -> bool:
 
 
 def fail_zones(state: FaultState, rng: Random) -> str:
-    """The fault `zones`, as `Fault.begin`. The first nodes are in the first zone, as if named by rack."""
+    """Starts the `zones` fault. Consecutive nodes share a zone, as if they were named by rack."""
     world, out_s = state.world, rng.choice((2.0, 8.0))
     first = list(world.machines)
     zones = {name: ZONES[len(ZONES) * place // len(first)] for place, name in enumerate(first)}

@@ -1,4 +1,4 @@
-"""The outcome of one run: the verdict, the measurements, and the data for its charts."""
+"""The outcome of one run: its violations, its measurements, and the data for its charts."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 BAND_CELLS = 256
-"""Cells of one band: a column of the ownership chart."""
+"""The number of cells in a band, which is one column of the ownership chart."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -17,20 +17,21 @@ class Violation:
 
     checker: str
     """
-    Name of the checker.
+    The name of the checker, or one of these special values.
 
-    Or `claim` for a claim of the scenario, `node` for a node that raised or a daemon that exited by itself,
-    `simulator` for a run that could not be finished.
+    - `claim`: an assertion of the scenario failed.
+    - `node`: a node raised an exception, or a daemon exited unexpectedly.
+    - `simulator`: the run could not be completed.
     """
     at: float
-    """Virtual seconds (on real hosts: seconds) since the beginning."""
+    """Seconds since the start of the run, in virtual time or, on real hosts, in real time."""
     text: str
-    """One sentence."""
+    """A one-sentence description."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A fault, or an event in the cluster; a point or a span of time."""
+    """A fault or another event that the charts show, either as a point in time or as a period."""
 
     kind: str
     """
@@ -40,53 +41,57 @@ class Mark:
     """
     at: float
     until: float | None
-    """None: the event has no duration."""
+    """The time at which the event ends, or None if it has no duration."""
     machines: tuple[str, ...]
-    """The machines concerned; empty: all, or none in particular."""
+    """The affected machines. Empty if the event affects all machines, or no particular one."""
     text: str
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The cluster at one moment."""
+    """The state of the cluster at one moment. Tuples have one entry for each of `Chart.machines`."""
 
     at: float
     running: tuple[bool, ...]
-    """By machine, as in `Chart.machines`; False: down, paused or not serving."""
+    """Whether each machine's daemon is serving, rather than down, paused or not ready."""
     free: tuple[int, ...]
-    """Free addresses by machine, over all pools."""
+    """The number of free addresses of each machine, in all pools."""
     used: tuple[int, ...]
     sent_bytes: tuple[int, ...]
-    """By machine since the beginning."""
+    """The bytes that each machine has sent since the start of the run."""
     bands: dict[str, tuple[int, ...]]
-    """By ring: the owner of the address in the middle of each cell, as an index of `owners`; -1: no owner."""
+    """
+    For each ring, the owner of each cell's middle address as an index into `Chart.owners`, or -1 for none.
+    """
     opinions: int
-    """How many different rings the running daemons hold; 1: they agree."""
+    """The number of different rings among the running daemons. It is 1 if they agree."""
     runs: int
-    """Number of runs in the largest ring."""
+    """The number of runs (contiguous ranges) in the largest ring."""
     given: int
-    """Requests that got an address, since the beginning."""
+    """The number of successful allocation requests since the start of the run."""
     refused: int
-    """Requests that got none."""
+    """The number of failed allocation requests since the start of the run."""
 
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """The data for the charts."""
+    """The data for the charts of one run."""
 
     machines: tuple[str, ...]
     owners: tuple[str, ...]
-    """Identities that own or owned something: `NAME`, or `NAME'2` for the second one and so on."""
+    """
+    The identities that ever owned addresses, as `NAME`, then `NAME'2` for the next incarnation, and so on.
+    """
     rings: dict[str, str]
-    """Rings by name, with the first and last address of each part as text."""
+    """For each ring's name, the first and last address of each of its ranges, separated by spaces."""
     samples: tuple[Sample, ...]
     marks: tuple[Mark, ...]
     convergences: tuple[float, ...]
-    """Seconds of every period in which daemons that reach each other held different rings."""
+    """The duration in seconds of each period in which connected daemons had different rings."""
 
 
 def percentiles(seconds: Iterable[float]) -> dict[str, float]:
-    """`p50`, `p99` and `max` by nearest rank, to the millisecond; empty without values."""
+    """Returns the nearest-rank `p50`, `p99` and `max` to the millisecond, or {} if there are no values."""
     ordered = sorted(seconds)
     parts = {"p50": 0.5, "p99": 0.99, "max": 1.0} if ordered else {}
     return {name: round(ordered[math.ceil(len(ordered) * part) - 1], 3) for name, part in parts.items()}
@@ -98,36 +103,36 @@ class Outcome:
 
     seed: int
     scenario: str
-    """Its name; `swarm` for faults drawn from the seed alone."""
+    """The name of the scenario, or `swarm` if the seed chose the faults."""
     nodes: int
     virtual_seconds: float
     wall_seconds: float
     events: int
     violations: tuple[Violation, ...]
     trace_hash: str
-    """Hash of everything that happened, in order; equal for equal runs on any machine."""
+    """A hash of all events in order. Identical runs have the same hash on any machine."""
     allocations: int
-    """Requests that got an address."""
+    """The number of successful allocation requests."""
     failures_by_reason: dict[str, int]
     gossip_bytes_per_node_per_second: float
     convergence_seconds: dict[str, float]
     """The `percentiles` of `Chart.convergences`."""
     ring_runs_max: int
-    """Number of runs in the largest ring, over all samples."""
+    """The peak number of runs (contiguous ranges) in any ring."""
     ring_runs_final: int
-    """Runs in the largest ring once the cluster had settled, before the final requests; 0: it never did."""
+    """The size of the largest ring after convergence, before the final requests. 0 if it never converged."""
     reached: dict[str, int]
-    """Rare situations by name, and how often each was reached; includes those with 0."""
+    """How often each landmark (rare situation) was reached, by name, including those that never were."""
     faults: dict[str, str]
-    """The faults drawn from the seed, by name, with their strengths as text."""
+    """The random choices that the seed made, such as the intensity of each fault, by name."""
     unavailable: tuple[str, ...] = ()
-    """Actions that this stage could not perform, a sentence each."""
+    """One sentence for each action that the stage could not perform."""
     replay: str = ""
-    """The command that repeats this run."""
+    """The command that reproduces this run."""
     commit: str = ""
-    """Commit of the sources, if they are in a repository."""
+    """The Git commit of the source code, or empty outside a checkout."""
     tail: tuple[str, ...] = ()
-    """The last events before the first violation, a line each; empty without violations."""
+    """The last events before the first violation, one per line. Empty if there was no violation."""
     chart: Chart | None = field(default=None, repr=False)
 
     @property
@@ -136,7 +141,7 @@ class Outcome:
         return not self.violations
 
     def document(self) -> dict[str, Any]:
-        """The outcome for JSON: everything except the data for charts."""
-        shown = asdict(replace(self, chart=None))  # before `asdict`: a chart is large, and would be copied
+        """Returns the outcome as a JSON document, without the chart data."""
+        shown = asdict(replace(self, chart=None))  # drop the chart first, or `asdict` would copy all of it
         del shown["chart"]
         return shown

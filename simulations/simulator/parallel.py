@@ -1,7 +1,8 @@
 """
-Run many plans at once, with one process per core.
+Runs many plans in parallel, in a pool of worker processes.
 
-No run can end the others: an exception in the simulator or a process that dies becomes a failed outcome.
+One run cannot abort the others: if the simulator raises an exception or a worker dies, that run gets a failed
+outcome.
 """
 
 from __future__ import annotations
@@ -22,16 +23,16 @@ from simulations.simulator.plan import Plan
 from simulations.sources import commit
 
 Runner: TypeAlias = Callable[[Plan], Outcome]
-"""Runs a plan; for other processes it must be a function at the top of a module that they can import."""
+"""A function that runs a plan. To run in a worker process, it must be an importable module-level function."""
 
 SIMULATOR = "simulator"
-"""Used instead of a checker's name if the simulator itself failed."""
+"""The checker name in the violation that is reported when the simulator itself fails."""
 
 _STACK_LINES = 30
 
 
 def failed(plan: Plan, text: str, tail: Sequence[str] = ()) -> Outcome:
-    """A failed outcome for a run that has none: one violation, by `SIMULATOR`, and no measurements."""
+    """Returns the outcome for a run that could not finish: one `SIMULATOR` violation and no measurements."""
     return Outcome(
         seed=plan.seed,
         scenario=plan.scenario,
@@ -57,12 +58,12 @@ def failed(plan: Plan, text: str, tail: Sequence[str] = ()) -> Outcome:
 
 def attempt(plan: Plan, run: Runner, *, draw: bool = True) -> Outcome:
     """
-    The outcome of a run, or a failed one with the stack if the simulator raised.
+    Runs a plan and returns its outcome. An exception becomes a failed outcome with the traceback.
 
     Args:
-        plan: What to run.
-        run: Runs it.
-        draw: Whether to keep the data for charts, which is by far the largest part.
+        plan: The plan to run.
+        run: The function that runs it.
+        draw: Whether to keep the chart data, which is by far the largest part of an outcome.
     """
     try:
         outcome = run(plan)
@@ -78,21 +79,21 @@ def attempt(plan: Plan, run: Runner, *, draw: bool = True) -> Outcome:
 
 
 def cores() -> int:
-    """How many processes may run at once."""
+    """Returns the number of CPUs that this process may use."""
     return len(os.sched_getaffinity(0))
 
 
 def run_all(plans: Sequence[Plan], run: Runner, jobs: int, *, draw: bool = False) -> Generator[Outcome]:
     """
-    Yield the outcomes of all plans, each as soon as it is known.
+    Runs plans in parallel, and yields each outcome as soon as it is available.
 
-    When the iteration ends, even by an exception, the processes are killed at once.
+    The workers are killed as soon as the iteration ends, even if it ends with an exception.
 
     Args:
-        plans: In the order in which they are started.
-        run: Runs one of them.
-        jobs: Number of processes, at least 1.
-        draw: As for `attempt`.
+        plans: The plans, in the order in which they are started.
+        run: The function that runs one plan.
+        jobs: The number of worker processes, at least 1.
+        draw: Whether to keep the chart data in the outcomes.
     """
     waiting = list(reversed(plans))
     job = partial(attempt, run=run, draw=draw)
@@ -118,24 +119,24 @@ def run_all(plans: Sequence[Plan], run: Runner, jobs: int, *, draw: bool = False
 
 
 class _Worker:
-    """A process that runs one plan after the other."""
+    """A process that runs one plan at a time."""
 
     def __init__(self, job: Runner) -> None:
         context = multiprocessing.get_context("forkserver")
         self.plan: Plan | None = None
-        """The plan that it runs now."""
+        """The plan that is running, or None if the worker is idle."""
         self.pipe, theirs = context.Pipe()
         self.process = context.Process(target=_work, args=(theirs, job), daemon=True)
         self.process.start()
-        theirs.close()  # so that the end of the process closes the pipe
+        theirs.close()  # close our copy, so that we get EOF when the process exits
 
     def begin(self, plan: Plan) -> None:
         self.plan = plan
-        with suppress(OSError):  # the process is dead already; result() reports it
+        with suppress(OSError):  # the process has already died, which `result` reports
             self.pipe.send(plan)
 
     def result(self) -> Outcome:
-        """Wait for the outcome; a failed one if the process died."""
+        """Waits for the outcome of the current plan. If the process has died, returns a failed outcome."""
         assert self.plan is not None
         plan, self.plan = self.plan, None
         try:
@@ -153,7 +154,7 @@ class _Worker:
 
 
 def _end(exit_code: int | None) -> str:
-    """How a process ended, in words."""
+    """Returns a description of how a process exited."""
     if exit_code == -signal.SIGKILL:
         return "was killed with signal 9; most often that is the kernel, for want of memory"
     if exit_code is not None and exit_code < 0:
@@ -162,8 +163,8 @@ def _end(exit_code: int | None) -> str:
 
 
 def _work(pipe: Connection, job: Runner) -> None:
-    """Answer plans with outcomes until the pipe ends."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches the whole group; the parent decides
+    """Receives plans and sends back their outcomes, until the pipe is closed."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all workers, but the parent handles it
     while True:
         try:
             plan = pipe.recv()

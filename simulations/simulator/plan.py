@@ -1,4 +1,4 @@
-"""What to run: everything that a run depends on, apart from the sources."""
+"""The parameters of a run. Together with the source code, they determine everything that happens in it."""
 
 from __future__ import annotations
 
@@ -6,24 +6,24 @@ import shlex
 from dataclasses import dataclass
 
 SWARM = "swarm"
-"""Used instead of a scenario's name: faults, clients and sizes are drawn from the seed."""
+"""The scenario name of a random run, in which the seed chooses the faults, the clients and all sizes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """One run; equal plans give equal traces."""
+    """The parameters of one run. Equal plans produce identical traces."""
 
     seed: int
     scenario: str = SWARM
     nodes: int | None = None
-    """None: the scenario's number, or a random one."""
+    """The number of daemons, or None to let the scenario or the seed choose."""
     minutes: float | None = None
-    """Virtual minutes until all faults end; None: the scenario's duration, or a random one."""
+    """The virtual minutes until all faults end, or None to let the scenario or the seed choose."""
     faults: tuple[str, ...] | None = None
-    """Restricts the random faults to these, sorted; None: all of them."""
+    """The sorted names of the faults that the seed may choose, or None to allow all faults."""
 
     def command(self) -> str:
-        """The shell command that repeats this run."""
+        """Returns the shell command that reproduces this run."""
         words = ["python", "-m", "simulations", "run", "--seed", str(self.seed)]
         if self.scenario != SWARM:
             words += ["--scenario", self.scenario]

@@ -1,4 +1,9 @@
-"""Random policies of pools, and random requests for clients of such pools."""
+"""
+Generates random pool policies, and random requests that exercise them.
+
+Policies are the settings that determine which client gets which address: selectors, reservations,
+pre-allocations, limits, cooldowns and the allocation order.
+"""
 
 from __future__ import annotations
 
@@ -25,29 +30,29 @@ from weaveipam.core.protocol.values import (
 )
 
 CHANCE = 1 / 3
-"""Chance of a run that its pools have policies."""
+"""The probability that the pools of a run have policies."""
 RESTRICTED = 1 / 3
-"""Chance of a run with policies that its pools are restricted."""
+"""The probability that the pools of a run with policies are restricted."""
 DERIVED = 1 / 2
-"""Chance of a run with policies that all pools but the first are derived from NADs."""
+"""The probability, in a run with policies, that all pools but the first are derived from Multus NADs."""
 NAMES = ("vm1", "vm2", "vm3", "vm4")
-"""Names for which pools keep addresses."""
+"""The names for which pools can have pre-allocated addresses."""
 KEPT_PART = 8
-"""At most one in this many addresses of a range is reserved, and as many are pre-allocated."""
+"""The divisor that limits both the reserved and the pre-allocated addresses to a fraction of a range."""
 COOLDOWNS_S = (0, 1, 3)
-"""No longer than any preset's: released addresses have cooled when the preset's cooldown is over."""
+"""The possible cooldowns. None exceeds a preset's, so waiting for the preset's cooldown is always enough."""
 NODE_LIMITS = (3, 8, 20)
 Labels = tuple[tuple[str, str], ...]
 
 
 def drawn_node_labels(rng: Random) -> tuple[Labels, ...]:
-    """Labels of the first daemon, of the second and so on; repeated if there are more daemons."""
+    """Returns random zone labels, which are assigned to the machines in turn."""
     zones = rng.choice(("ab", "aab", "abc"))
     return tuple((("zone", zone),) for zone in zones)
 
 
 def drawn_policies(pool: Pool, rng: Random) -> Pool:
-    """The same addresses, with policies that say who gets them."""
+    """Returns a copy of a pool with random policies."""
     ranges = tuple(
         _reserving(addresses, rng) if rng.random() < 1 / 2 else addresses for addresses in pool.ranges
     )
@@ -72,17 +77,17 @@ def drawn_policies(pool: Pool, rng: Random) -> Pool:
 
 
 def restricting(pool: Pool) -> Pool:
-    """The pool with selectors that also bind the pods which request it."""
+    """Returns a copy of a pool whose selectors also apply to pods that request the pool by name."""
     return replace(pool, labels=tuple(sorted((*pool.labels, (RESTRICTED_LABEL, "true")))))
 
 
 def derived(pool: Pool) -> Pool:
-    """The pool as the controller derives it from NADs, so that it serves every range that overlaps it."""
+    """Returns a copy of a pool that is marked as derived from NADs, so it serves overlapping ranges."""
     return replace(pool, manual=True, labels=tuple(sorted((*pool.labels, (NAD_NAMESPACE_LABEL, "x")))))
 
 
 def draining(pool: Pool) -> Pool:
-    """The pool with all its IPv6 addresses reserved, as while they are taken out."""
+    """Returns a copy of a pool with all its IPv6 addresses reserved, as they are while being removed."""
     ranges = (
         replace(part, reserved=_free(part)) if part.family is Family.V6 else part for part in pool.ranges
     )
@@ -90,7 +95,7 @@ def draining(pool: Pool) -> Pool:
 
 
 def trimmed(pool: Pool) -> Pool:
-    """The pool after its ranges have changed: it keeps only addresses that it still contains."""
+    """Returns a copy of a resized pool without the reservations and pre-allocations that are outside it."""
     ranges = tuple(
         replace(addresses, reserved=subtract(_meeting(addresses), addresses.excluded))
         for addresses in pool.ranges
@@ -116,7 +121,7 @@ def _free(one: PoolRange) -> tuple[Range, ...]:
 
 
 def _reserving(one: PoolRange, rng: Random) -> PoolRange:
-    """The range with one or two more reserved stretches, where there is room."""
+    """Returns a copy of a range with one or two more reserved subranges, if it is large enough."""
     found = [*one.reserved]
     most = sum(free.size for free in _free(one)) // KEPT_PART // 2
     for _ in range(rng.randint(1, 2) if most else 0):
@@ -127,7 +132,7 @@ def _reserving(one: PoolRange, rng: Random) -> PoolRange:
 
 
 def _preallocations(ranges: Sequence[PoolRange], rng: Random) -> tuple[Preallocation, ...]:
-    """Pre-allocations for one to three names in one range, where there is room; perhaps reserved ones."""
+    """Returns up to three pre-allocations in one of the ranges. Their addresses may also be reserved."""
     one = rng.choice(ranges)
     spans = (range(free.start, free.stop) for free in _free(one))
     addresses = [address for span in spans for address in span if address != one.gateway]
@@ -153,15 +158,14 @@ class RequestOptions(NamedTuple):
 
 
 def drawn_wish(pools: Sequence[Pool], rng: Random) -> RequestOptions:
-    """A random request for these pools, at least one; it may be impossible to serve."""
+    """Returns a random, possibly unsatisfiable, request for one of the pools. There must be a pool."""
     pool = rng.choice(pools)
     named = (pool.name,) if rng.random() < 1 / 2 else ()
     draw = _spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(WISHES)
     wish = draw(pool, named, rng)
     subject = _subject(rng)
-    if (
-        wish == RequestOptions(wants=(Want(),)) and not subject.labels
-    ):  # some come from a host that routes one pool
+    if wish == RequestOptions(wants=(Want(),)) and not subject.labels:
+        # Simulate a host that has routes for only one pool.
         wish = wish._replace(routed=tuple((part.family, part.range) for part in pool.ranges))
     return wish._replace(network=pool.network, subject=subject)
 
@@ -177,7 +181,7 @@ def _subject(rng: Random) -> Subject:
 
 
 def _any(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
-    """Any address that the client may have, sometimes from a range that all nodes share."""
+    """Returns a request for any permitted address, sometimes from a range that all nodes share."""
     draw, first = rng.random(), pool.ranges[0]
     if draw < 1 / 4:
         return RequestOptions(wants=())
@@ -188,32 +192,36 @@ def _any(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
 
 
 def _spanning(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
-    """An address from a range that ends inside a pool, and includes all lower pools and the gaps."""
+    """Returns a request for a range that ends inside the pool, and spans all lower pools and the gaps."""
     last = rng.choice(pool.ranges)
     within = Range(0, rng.randrange(last.range.start, last.range.stop) + 1)
     return RequestOptions(wants=(Want(last.family, (), (within,), ranged=True, shared=True),))
 
 
 def _selected(_pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
-    """An address selected by labels of pools."""
+    """Returns a request that selects a pool by its labels."""
     return RequestOptions(wants=(Want(selector=rng.choice(("tier=gold", "tier=silver", "tier"))),))
 
 
 def _named(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
-    """The address kept for a name, if there is one; else any."""
+    """Returns a request with a name, which gets the name's pre-allocated address if there is one."""
     names = [preallocation.name for preallocation in pool.preallocations] or NAMES
     return RequestOptions(wants=(Want(pools=named),), name=rng.choice(names))
 
 
 def _by_index(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
-    """An address by its index, which may be excluded, kept for another name, or out of range."""
+    """Returns a request by index. The address may be excluded, pre-allocated or out of range."""
     family = pool.ranges[0].family
     count = sum(addresses.range.size for addresses in pool.ranges if addresses.family is family)
     return RequestOptions(wants=(Want(family, pools=(pool.name,), index=rng.randint(0, count)),))
 
 
 def _exact(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
-    """One exact address, kept or reserved if there is one, for the name that may have it or for another."""
+    """
+    Returns a request for a specific address, preferably a reserved or pre-allocated one.
+
+    The request does not always carry the name that is entitled to the address.
+    """
     names = _names(pool)
     kept = [(addresses.family, each) for addresses in pool.ranges for each in addresses.reserved]
     kept += [(family, Range(address, address + 1)) for family, address in names]
@@ -233,7 +241,7 @@ WISHES: tuple[Callable[[Pool, tuple[str, ...], Random], RequestOptions], ...] = 
     _exact,
     _exact,
 )
-"""Kinds of requests."""
+"""The request generators. Those that are listed twice are twice as likely."""
 
 
 def _names(pool: Pool) -> dict[tuple[Family, int], str]:
@@ -244,12 +252,12 @@ def _names(pool: Pool) -> dict[tuple[Family, int], str]:
 
 
 def kind_for(pool: Pool | None) -> str:
-    """The kind to request from a pool: an aggregate refuses requests without one."""
+    """Returns the prefix kind to request from a pool. An aggregate rejects requests without a kind."""
     return PrefixKind.LOOPBACK.value if pool is not None and pool.kind == PrefixKind.AGGREGATE else ""
 
 
 def exactly(pool: Pool) -> Iterator[RequestOptions]:
-    """A request for each address that a pool keeps, by a client that may have it."""
+    """Yields a valid request for each reserved or pre-allocated address of a pool."""
     names = _names(pool)
     kept = {*names}
     for addresses in pool.ranges:
@@ -264,7 +272,7 @@ def exactly(pool: Pool) -> Iterator[RequestOptions]:
 
 
 def told_by(request: Allocate, response: Response | None, pools: Iterable[Pool]) -> Iterator[str]:
-    """The landmarks that an answer to a client reaches, with these pools."""
+    """Yields the policy landmarks (rare situations) that a response has reached."""
     if isinstance(response, Refusal) and response.cause is Cause.NODE_LIMIT:
         yield "node-limited"
     if not isinstance(response, Allocated):

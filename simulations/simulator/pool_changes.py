@@ -1,7 +1,7 @@
 """
-An operator who changes pools: creates, grows, shrinks, disables, enables and deletes them.
+Generates the random pool changes of a simulated operator: create, grow, shrink, disable, enable and delete.
 
-All pools take their addresses from one small space, so the ranges of one pool soon belong to another.
+All new pools take their ranges from one small stock, so the addresses of one pool soon belong to another.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.values import Allocation, Order, Pool, PoolRange
 
 NAMES = ("amber", "coral", "ivory", "olive")
-"""Names of new pools."""
+"""The names of the pools that the operator creates."""
 STOCK = {
     "default": ("10.50.0.0/28", "10.50.0.16/29", "10.50.0.24-10.50.0.39", "fd00:50::/124"),
     "red": ("10.50.0.0/28", "10.50.0.16/28"),
@@ -35,27 +35,31 @@ STOCK = {
         "10.50.0.8/29",
     ),
 }
-"""The ranges for new pools, by network; networks are independent of each other."""
+"""The ranges that are available for new pools, by network. Each network is a separate address space."""
 NESTED = "nest"
-"""The network whose pools have kinds, and are nested if the drawn kinds allow it."""
+"""The network whose pools have prefix kinds, and are nested if their random kinds allow it."""
 OWN = 0.8
-"""Chance to change a pool that an operator created, if there is one, instead of an initial one."""
+"""The probability of choosing only among the operator's own pools, if there are any, for a change."""
 DRAIN = 0.4
-"""Chance to wait for the users of the addresses that are removed."""
+"""The probability that a change waits until the addresses that it removes have been released."""
 WAITS_S = (0.5, 3.0, 10.0)
-"""How long a change may take."""
+"""The possible timeouts of a change."""
 CARVED = 0.3
-"""Chance that a change comes with a request for a pool in any free block of another one."""
+"""
+The probability that a change is accompanied by a request for a new pool in a free block of another pool.
+"""
 NETWORK_ENDS = 0.1
-"""Chance that a change comes with an attempt to delete a network, which may have pools."""
+"""
+The probability that a change is accompanied by an attempt to delete a network, which may still have pools.
+"""
 SMALLEST = 2
-"""Addresses of a pool that is created in any free block."""
+"""The size of the smallest pool that is created in a free block."""
 NEAR_FULL = 3
-"""From this many created pools on, new ones are rare."""
+"""The number of operator-created pools at which new pools become rare."""
 
 
 _KINDS = (*(PrefixKind.AGGREGATE.value,) * 3, *(kind.value for kind in PrefixKind))
-"""Most must be aggregates, as no other kind can stand alone."""
+"""The prefix kinds to choose from. Aggregates are favoured, because every other kind needs a parent."""
 
 
 def _pieces(network: str) -> list[PoolRange]:
@@ -71,18 +75,18 @@ def _pool(name: str, network: str, pieces: Sequence[PoolRange]) -> Pool:
 
 
 RINGS = rings_of(_pool(network, network, _pieces(network)) for network in STOCK)
-"""Every ring that may contain addresses of these pools."""
+"""The IDs of all rings that can contain addresses from `STOCK`."""
 
 
 def drawn_change(pools: Sequence[Pool], rng: Random, *, name: str = "", policies: bool = False) -> ChangePool:
     """
-    A random change that an operator may make.
+    Returns a random request to create, change or delete a pool.
 
     Args:
         pools: The existing pools.
-        rng: Decides which change.
-        name: Of the pool; drawn if none is given.
-        policies: Whether a new pool has policies that say who gets its addresses.
+        rng: The source of randomness.
+        name: The name of the pool, or empty to choose one at random.
+        policies: Whether a new pool gets random policies.
     """
     pools = [pool for pool in pools if not is_for_names(pool)]
     own = [pool for pool in pools if pool.name in NAMES]
@@ -99,14 +103,14 @@ def drawn_change(pools: Sequence[Pool], rng: Random, *, name: str = "", policies
 
 
 def new_pool(world: World, name: str, addresses: str) -> ChangePool:
-    """The request for a manual pool with one range. Its ring is observed from now on."""
+    """Returns a request to create a manual pool with one range, and adds its ring to the observed rings."""
     wanted = parse_pool({"name": name, "ranges": [addresses], "manual": True})
     world.rings = tuple(sorted({*world.rings, *rings_of([wanted])}))
     return ChangePool(name, None, wanted)
 
 
 def drawn_block(pools: Sequence[Pool], rng: Random) -> Allocate | None:
-    """A request for a free block of a pool, in which to create another pool; None: no pool can have one."""
+    """Returns a dry-run request that finds a free block for a nested pool, or None if none can be created."""
     free = [name for name in NAMES if name not in {pool.name for pool in pools}]
     parents = [
         (pool.name, addresses)
@@ -125,14 +129,18 @@ def drawn_block(pools: Sequence[Pool], rng: Random) -> Allocate | None:
 
 
 def pool_of_block(found: Allocation) -> ChangePool:
-    """The new pool in a block that was found; its name is the key of the request for the block."""
+    """Returns a request to create a pool in an allocated block, named after the allocation's key."""
     pieces = [PoolRange(address.family, address.range, address.family.bits) for address in found.addresses]
     made = replace(_pool(found.key, found.network, pieces), kind=PrefixKind.POOL.value)
     return ChangePool(made.name, None, made)
 
 
 def _made(name: str, rng: Random) -> Pool:
-    """A pool of one or two free or used pieces of the pool space; of one, if it has a kind."""
+    """
+    Returns a new pool with one or two ranges from the stock, which other pools may already use.
+
+    A pool with a prefix kind has exactly one range.
+    """
     network = rng.choice(list(STOCK))
     first = rng.choice(_pieces(network))
     if network == NESTED:
@@ -142,7 +150,7 @@ def _made(name: str, rng: Random) -> Pool:
 
 
 def _grown(pool: Pool, rng: Random) -> Pool:
-    """The pool with one more piece that it does not contain yet; or as another piece, if it has a kind."""
+    """Returns the pool with one more range from the stock. A pool with a prefix kind is moved instead."""
     if pool.kind:
         return _with(pool, [rng.choice(_pieces(pool.network))])
     family = pool.ranges[0].family
@@ -155,7 +163,7 @@ def _grown(pool: Pool, rng: Random) -> Pool:
 
 
 def _shrunk(pool: Pool, rng: Random) -> Pool:
-    """The pool without one of its ranges, or without half of one."""
+    """Returns the pool without one of its ranges, or without half of one."""
     number = rng.randrange(len(pool.ranges))
     one = pool.ranges[number]
     others = [*pool.ranges[:number], *pool.ranges[number + 1 :]]
@@ -168,7 +176,7 @@ def _shrunk(pool: Pool, rng: Random) -> Pool:
 
 
 def _set_aside(pool: Pool, rng: Random) -> Pool:
-    """The pool with one excluded address, or without exclusions."""
+    """Returns the pool with an exclusion added to a random range, or with that range's exclusions gone."""
     number = rng.randrange(len(pool.ranges))
     one = pool.ranges[number]
     where = rng.randrange(one.range.start, one.range.stop)
@@ -182,19 +190,19 @@ def _with(pool: Pool, ranges: Sequence[PoolRange]) -> Pool:
 
 
 def _switched(pool: Pool, _rng: Random) -> Pool:
-    """The pool disabled, or enabled."""
+    """Returns the pool disabled if it was enabled, and enabled otherwise."""
     return replace(pool, disabled=not pool.disabled)
 
 
 def _reordered(pool: Pool, _rng: Random) -> Pool:
-    """The pool with sequential allocation switched on or off. A sequential pool cannot have `block_size`."""
+    """Returns the pool with sequential allocation toggled. A sequential pool cannot have a `block_size`."""
     if pool.order is Order.SEQUENTIAL:
         return replace(pool, order=Order.SPREAD)
     return replace(pool, order=Order.SEQUENTIAL, block_size=())
 
 
 def _dropped(_pool: Pool, _rng: Random) -> None:
-    """None: the pool is deleted."""
+    """Returns None, which deletes the pool."""
 
 
 KINDS: tuple[Callable[[Pool, Random], Pool | None], ...] = (
@@ -208,4 +216,4 @@ KINDS: tuple[Callable[[Pool, Random], Pool | None], ...] = (
     _dropped,
     _dropped,
 )
-"""Possible changes of an existing pool."""
+"""The possible changes of an existing pool. Those that are listed twice are twice as likely."""

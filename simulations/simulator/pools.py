@@ -1,4 +1,4 @@
-"""Derived values of pools: their rings, their address ranges, and how many addresses they can allocate."""
+"""Helpers that compute the rings, address ranges and capacity of a set of pools."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from weaveipam.core.state.nesting import nest
 
 
 def domains_of(pools: Iterable[Pool]) -> dict[RingId, tuple[Range, ...]]:
-    """The ranges of each ring over those pools, merged and sorted; the rings are sorted, too."""
+    """Returns the merged and sorted ranges that the pools have in each ring, ordered by ring ID."""
     ranges: dict[RingId, list[Range]] = {}
     for pool in pools:
         for addresses in pool.ranges:
@@ -21,23 +21,23 @@ def domains_of(pools: Iterable[Pool]) -> dict[RingId, tuple[Range, ...]]:
 
 
 def rings_of(pools: Iterable[Pool]) -> tuple[RingId, ...]:
-    """The rings over those pools, sorted."""
+    """Returns the IDs of the rings that contain the pools, sorted."""
     return tuple(domains_of(pools))
 
 
 def hulls_of(pools: Iterable[Pool]) -> dict[RingId, Range]:
-    """The range from the first to the last address of each ring over those pools, by ring, sorted."""
+    """Returns the range from the pools' lowest to their highest address in each ring, ordered by ring ID."""
     return {ring: Range(domain[0].start, domain[-1].stop) for ring, domain in domains_of(pools).items()}
 
 
 def shown_pools(views: Mapping[str, View], before: tuple[Pool, ...]) -> tuple[Pool, ...]:
-    """The pools that the first serving daemon of these shows; `before` if none shows any."""
+    """Returns the pools of the first serving daemon that reports them, or `before` if no daemon does."""
     shown = (view.pools for view in views.values() if view.serving and view.pools is not None)
     return next(shown, before)
 
 
 def pools_at(pools: Iterable[Pool], address: tuple[RingId, Range]) -> list[Pool]:
-    """The pools that contain part of this ring's range, in their order."""
+    """Returns the pools that overlap a range of a ring, in their original order."""
     ring, held = address
     return [
         pool
@@ -50,12 +50,12 @@ def pools_at(pools: Iterable[Pool], address: tuple[RingId, Range]) -> list[Pool]
 
 
 def is_mixed(pool: Pool) -> bool:
-    """Whether it has IPv4 and IPv6 addresses: daemons count them together, but a client wants one of them."""
+    """Returns whether a pool is dual-stack. Its counters cover both families, but a client wants one."""
     return len({addresses.family for addresses in pool.ranges}) > 1
 
 
 def size_of(pools: Iterable[Pool]) -> int:
-    """How many addresses clients can get from all those pools, without excluded and reserved ones."""
+    """Returns the number of allocatable addresses in the pools, without excluded and reserved ones."""
     pools = tuple(pool for pool in pools if not is_for_names(pool))
     lying = nest(pools)
     ranges = ((pool, addresses) for pool in pools for addresses in pool.ranges)

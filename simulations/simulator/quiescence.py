@@ -1,4 +1,9 @@
-"""Lets a cluster adapt its electors and marks to the members that are down, and states the result."""
+"""
+Waits for a cluster to adapt to the members that are down, and reports the result to the checkers.
+
+A cluster adapts by replacing the electors that are down, and by marking the members that are down as absent.
+The `resilience` checker evaluates the resulting `Quiet` fact.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +17,11 @@ from weaveipam.core.protocol.messages.voting import Candidacy
 from weaveipam.core.protocol.records import ConfigRecord, RosterEntry
 
 PATIENCE_CHECKS = 16
-"""Times `member_check_s`: how long the members may take to notice an absence, and to decide."""
+"""The time allowed for noticing an absence and making the decisions, in units of `member_check_s`."""
 
 
 def let_adapt(stage: SimulatedStage) -> None:
-    """Wait until the cluster has adapted, or should have. Call it when all faults are over."""
+    """Waits until the cluster has adapted or the deadline has passed. Call it after all faults have ended."""
     if stage.checkers.violations:
         return
     world, state = stage.world, stage.fault_state
@@ -32,7 +37,7 @@ def let_adapt(stage: SimulatedStage) -> None:
 
 
 def _quiet(state: FaultState) -> Quiet | None:
-    """The electors and marks on the disks. None without a quorum."""
+    """Builds a `Quiet` fact from the disks of the running daemons, or returns None if there is no quorum."""
     world = state.world
     if not has_majority(world):
         return None

@@ -1,8 +1,8 @@
 """
 Simulated clients of durable records: ordinary durable keys, cluster-wide keys and sticky names.
 
-These clients stand for virtual machines and StatefulSets, so they outlive the host whose daemon they asked,
-and its disk. Each client has one request at a time.
+These clients represent virtual machines and StatefulSets, so they outlive both the host that served them and
+its disk. Each client has at most one request in progress.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.replicas import renamed_key
 
 WAIT_S = 3.0
-"""How long a request may wait at the daemon."""
+"""Seconds for which a request may wait at the daemon."""
 
 
 @dataclass(slots=True, eq=False)
@@ -45,18 +45,18 @@ class RecordClient:
     node: str
     """The node of its first request. An ordinary key belongs to that node."""
     addresses: tuple[Address, ...] = ()
-    """The addresses of its latest successful allocation, even if it has released them."""
+    """The addresses of its latest successful allocation, even if it has released them since."""
     is_held: bool = False
-    """Whether it has been given addresses, and has not asked to release them since."""
+    """Whether it has received addresses, and has not asked to release them since."""
     is_releasing: bool = False
     """Whether its latest request was a release that has not succeeded."""
     is_busy: bool = False
     may_allocate_at: float = 0.0
-    """Until this time a copy of its release may still be in the network, and would end a new allocation."""
+    """The time until which a delayed copy of its release could still arrive and undo a new allocation."""
 
 
 class RecordClients:
-    """Sends the requests of `RecordClient`s, and states the facts about them."""
+    """Sends the requests of all `RecordClient`s, and reports them and their results to the checkers."""
 
     def __init__(self, state: FaultState, monitor: HealthMonitor) -> None:
         self.by_key: dict[str, RecordClient] = {}
@@ -65,14 +65,14 @@ class RecordClients:
         self._monitor = monitor
 
     def add(self, key: str, kind: RecordKind, node: str) -> RecordClient:
-        """Create a client, which has sent no request yet."""
+        """Creates a client without sending a request."""
         client = self.by_key[key] = RecordClient(key, kind, node)
-        # The garbage collection of container runtimes must not hide a record that has come back.
+        # Exempt the key from garbage collection, which would hide a released record that has reappeared.
         self._trouble.clients.other_keys += [key, *(renamed_key(key, name) for name in self._world.machines)]
         return client
 
     def allocate(self, client: RecordClient, machine: Machine, address: Address | None = None) -> None:
-        """Ask a running daemon for the client's addresses, or for exactly this address."""
+        """Requests the client's addresses from a running daemon, or specifically `address` if it is given."""
         want = Want(pools=(self._trouble.clients.open_pools()[0].name,))
         if address is not None:
             want = replace(want, family=address[0].family, within=(address[1],))
@@ -102,7 +102,7 @@ class RecordClients:
         self._send(machine, request, heard)
 
     def _delete_pod(self, client: RecordClient, machine: Machine, pod: str) -> None:
-        """Release the key of a pod, so that its sticky name becomes idle. The client is busy until then."""
+        """Releases a pod's key, so that its sticky name becomes idle. The client is busy until then."""
         client.is_busy = machine.name not in self._trouble.gone
 
         def heard(response: Response | None) -> None:
@@ -116,11 +116,11 @@ class RecordClients:
             heard(None)
 
     def release(self, client: RecordClient, machine: Machine, *, everywhere: bool) -> None:
-        """Release the client's record at a running daemon, or through that daemon at all members."""
+        """Releases the client's record on one running daemon or, if `everywhere` is set, on all members."""
         request = Release(kept_key(client.key) if client.kind == "sticky" else client.key)
         client.is_held, client.is_releasing = False, True
         end = self._begin(client, machine, give=False)
-        # The release of a name does not affect a pod that uses the name, for example one in a snapshot.
+        # Releasing a name has no effect on a pod that still uses it, such as a pod from a restored snapshot.
         has_pod = client.kind == "sticky" and any(not held.waits for _, held in self.find(client))
 
         def heard(response: Response | None) -> None:
@@ -138,7 +138,7 @@ class RecordClients:
         self._send(machine, AskMembers(request) if everywhere else request, heard)
 
     def find(self, client: RecordClient) -> list[tuple[Machine, Allocation]]:
-        """The allocations that the idle daemons list for a client, including renamed ones."""
+        """Returns the allocations that idle daemons list for a client, including renamed keys."""
         found = []
         for machine in self._world.running():
             shown = machine.show(GetAllocations()) if machine.idle else None
@@ -149,7 +149,7 @@ class RecordClients:
         return found
 
     def clean_up(self) -> bool:
-        """Release all that the daemons list for the clients, unchecked. Returns whether nothing was left."""
+        """Releases all of the clients' records without checking them. Returns whether none were left."""
         is_complete = all(machine.idle for machine in self._world.running())
         found = [(client, *each) for client in self.by_key.values() for each in self.find(client)]
         for client, machine, held in found:
@@ -161,7 +161,7 @@ class RecordClients:
     def _begin(
         self, client: RecordClient, machine: Machine, *, give: bool
     ) -> Callable[[tuple[Address, ...] | None, set[str], Response | None], None]:
-        """State a request. Returns the function that states its end, with the fields of `RecordAnswered`."""
+        """Reports a request to the checkers, and returns a function that reports its `RecordAnswered`."""
         assert not client.is_busy
         world, was_healthy = self._world, self._monitor.is_healthy
         client.is_busy = True

@@ -1,9 +1,10 @@
 """
-Random runs about durable records, in which any one disk is lost again and again.
+Random runs that test durable records by repeatedly losing one disk.
 
-In other random runs, faults never pause, so few records are known to be replicated when a disk is lost. These
-runs have rounds instead: transient faults, usually a recovery, the loss of one disk, more transient faults,
-and the removal of the lost identity. Clients allocate, repeat and release their records throughout.
+In other random runs the faults never pause, so few records are certain to be replicated when a disk is lost.
+These runs proceed in rounds instead: transient faults, usually a recovery, the loss of one disk, more
+transient faults, and the removal of the lost identity. Clients allocate, repeat and release their records
+throughout.
 """
 
 from __future__ import annotations
@@ -23,24 +24,24 @@ TRANSIENT = frozenset(
     {"loss", "delay", "late", "duplicate", "corrupt", "reset", "narrow", "partition", "one-link", "slow-link"}
     | {"drift", "crash", "stop", "mortality", "power-cut", "pause", "slow-machine", "disk-full", "slow-disk"}
 )
-"""The faults of these runs. They lose no disk, and end when they are repaired."""
+"""The faults that these runs can have. None of them loses a disk, and all of them can be repaired."""
 LOSSES = ("replaced", "damaged", "rolled-back", "restored", "removed")
-"""The ways in which a disk is lost."""
+"""The ways in which a disk can be lost."""
 KINDS: tuple[RecordKind, ...] = ("ordinary", "ordinary", "cluster", "sticky")
 CLIENTS_MAX = 32
 REQUESTS_PER_S = (1.0, 4.0, 10.0)
 OUTAGE, DOWNGRADE = 0.4, 0.15
-"""Chances that one host is down, or runs the previous release, during a phase of faults."""
+"""The probabilities that one host is down, or runs the previous release, during a period of faults."""
 RECOVERED = 0.8
-"""Chance that the cluster recovers from the faults before a disk is lost."""
+"""The probability that the cluster can recover from the faults before a disk is lost."""
 WITNESSES_MAX = 2
-"""Daemons that must be able to detect a snapshot that is not marked as restored, if there are so many."""
+"""The number of peers that must be able to detect an unmarked rollback, if the cluster has that many."""
 WITNESS_S = 10.0
-"""Seconds to wait for those witnesses. After that time, the operator marks the snapshot instead."""
+"""Seconds to wait for those witnesses. After that, the operator marks the snapshot as restored instead."""
 
 
 def play(stage: SimulatedStage, seed: str, nodes: int, drawn: Sequence[str], losses: list[str]) -> None:
-    """Play and judge a run with these `TRANSIENT` faults. Appends a description of each loss to `losses`."""
+    """Executes and checks a run with the given transient faults. Each disk loss is described in `losses`."""
     stage.fault_state.wait_for_members()
     stage.form(nodes)
     stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
@@ -67,7 +68,7 @@ class _Workload:
         self._rate = rng.choice(REQUESTS_PER_S)
 
     def start(self) -> None:
-        """Send a request now, and more at random times until `is_stopped`."""
+        """Sends a request now, and more at random intervals until `is_stopped` is set."""
         world, rng = self._stage.world, self._rng
         if self.is_stopped:
             return
@@ -91,7 +92,7 @@ class _Workload:
         elif self._stage.world.now >= client.may_allocate_at and (
             not client.addresses or rng.random() < 1 / 2
         ):
-            # A request for the address of another key quickly reveals that the address is wrongly free.
+            # Requesting another key's address quickly reveals if that address has wrongly become free.
             other = rng.choice(list(self._clients.by_key.values()))
             is_static = other.addresses and rng.random() < 1 / 2
             self._clients.allocate(client, machine, other.addresses[0] if is_static else None)
@@ -110,7 +111,7 @@ class _Workload:
 
 
 class _Rounds:
-    """Plays the rounds of one run."""
+    """Executes the rounds of one run."""
 
     def __init__(self, stage: SimulatedStage, seed: str, drawn: Sequence[str]) -> None:
         self._stage = stage
@@ -121,7 +122,7 @@ class _Rounds:
         self._rng = Random(f"{seed}/record-rounds")
 
     def play(self, losses: list[str]) -> bool:
-        """Play one round in a healthy cluster. Returns whether the cluster is healthy again."""
+        """Executes one round in a healthy cluster, and returns whether the cluster is healthy again."""
         rng, records = self._rng, self._records
         victim, loss = rng.choice(self._stage.world.running()), rng.choice(LOSSES)
         records.snapshot(victim.name)
@@ -148,7 +149,7 @@ class _Rounds:
         return True
 
     def _is_detectable(self, victim: Machine) -> bool:
-        """Whether the other daemons can tell the host that its disk is outdated."""
+        """Returns whether the other daemons would detect a rollback of the victim's disk."""
         world = self._stage.world
         witnesses = min(WITNESSES_MAX, len(world.machines) - 1)
         return self._records.monitor.is_healthy and is_witnessed(world, victim, witnesses)
@@ -164,7 +165,7 @@ class _Rounds:
             self._records.restore(name, marked=loss == "restored")
 
     def _return(self, name: str, losses: list[str]) -> bool:
-        """Remove a lost host, and boot it again. Returns whether the removal succeeded."""
+        """Removes a lost host's daemon, and boots the host again. Returns whether the removal succeeded."""
         if not self._records.remove_host(name):
             return False
         self._stage.run(self._rng.uniform(0.0, 6.0))
@@ -178,7 +179,7 @@ class _Rounds:
         return True
 
     def _disturb(self, seconds: float, *, may_downgrade: bool = False) -> None:
-        """Inject the transient faults for some time, and repair them."""
+        """Injects the transient faults for a number of seconds, and then repairs them."""
         state, world, rng = self._trouble, self._stage.world, self._rng
         state.until = world.now + seconds
         faults.begin(self._drawn, state, f"{self._seed}/{state.phase}")

@@ -1,4 +1,4 @@
-"""What scenarios and random runs can do to durable records, and to the disks that store them."""
+"""The operations that scenarios and random runs can perform on durable records and their disks."""
 
 from __future__ import annotations
 
@@ -28,15 +28,15 @@ STEP_S = 0.05
 
 class RecordStage:
     """
-    The operations on durable records and disks. The checker `records` judges the responses.
+    Operations on durable records and disks. The `records` checker evaluates the responses.
 
-    A host reboots when it loses its disk, so its pods end. The clients of durable records continue.
+    A host reboots when it loses its disk, which ends its pods. The clients of durable records survive.
     """
 
     def __init__(
         self, state: FaultState, rng: Random, run: Callable[[float], None], claim: Callable[[str, bool], None]
     ) -> None:
-        """`run` and `claim` are the methods of the `Stage`."""
+        """Starts the health monitor. `run` and `claim` are the `Stage` methods of those names."""
         self.monitor = HealthMonitor(state)
         self.clients = RecordClients(state, self.monitor)
         self._claim = claim
@@ -50,20 +50,24 @@ class RecordStage:
     # Clients
 
     def allocate(self, key: str, kind: RecordKind, at: str, address_of: str = "") -> None:
-        """Request a new or known key and wait. With `address_of`, request the address that this key had."""
+        """
+        Requests a new or existing key, and waits for the response.
+
+        If `address_of` specifies another key, the request is for the address that the other key last had.
+        """
         client = self.clients.by_key.get(key) or self.clients.add(key, kind, at)
         address = self.clients.by_key[address_of].addresses[0] if address_of else None
         self.clients.allocate(client, self._world.machines[at], address)
         self._wait(lambda: not client.is_busy, RESPONSE_S)
 
     def release(self, key: str, at: str) -> None:
-        """Release a key at one daemon, and wait for the response."""
+        """Releases a key on one daemon, and waits for the response."""
         client = self.clients.by_key[key]
         self.clients.release(client, self._world.machines[at], everywhere=False)
         self._wait(lambda: not client.is_busy, RESPONSE_S)
 
     def repeat_all(self) -> None:
-        """Repeat the request of each idle client that holds addresses, at its own node if that node runs."""
+        """Repeats the request of each idle client that holds addresses, on its own node if possible."""
         for client in self.clients.by_key.values():
             machine = self.machine_for(client, self._world.machines[client.node])
             if client.is_held and not client.is_busy and machine is not None:
@@ -72,7 +76,7 @@ class RecordStage:
         self._wait(lambda: not any(client.is_busy for client in busy), RESPONSE_S)
 
     def machine_for(self, client: RecordClient, preferred: Machine) -> Machine | None:
-        """A running daemon that can serve a client, if there is one. An ordinary key needs its own node."""
+        """Returns a running machine that can serve a client, or None. An ordinary key needs its own node."""
         running = self._world.running()
         if client.kind == "ordinary":
             return next((machine for machine in running if machine.name == client.node), None)
@@ -81,18 +85,18 @@ class RecordStage:
     # Disks
 
     def snapshot(self, name: str) -> None:
-        """Take a snapshot of a host's disk."""
+        """Takes a snapshot of a host's disk."""
         self._trouble.observer.mark("disk", "a snapshot", [name])
         self._snapshots[name] = self._world.machines[name].disk.snapshot()
 
     def restore(self, name: str, *, marked: bool) -> None:
-        """Boot a host from its snapshot. If `marked`, the operator runs `weaveipam restored` first."""
+        """Boots a host from its snapshot. If `marked` is set, runs `weaveipam restored` first."""
         machine = self._prepare(name, "is restored from a snapshot")
         then = Restorable(self._snapshots[name], [])
         self._trouble.roll_back(machine, then, marked_by=self._rng if marked else None)
 
     def replace_disk(self, name: str) -> None:
-        """Boot a host with an empty disk. If the host was lost and removed, it returns."""
+        """Boots a host with an empty disk. This also brings back a host that was lost and removed."""
         was_lost = name in self._trouble.gone
         machine = self._prepare(name, "is replaced")
         self._trouble.cut_power([machine])
@@ -103,7 +107,7 @@ class RecordStage:
         self.bring_back(name)
 
     def damage_disk(self, name: str, kinds: tuple[str, ...] | None = None) -> None:
-        """Boot a host with a damaged store. `kinds` is as in `salvage`."""
+        """Boots a host with a damaged store. `kinds` selects the records to corrupt, as in `salvage`."""
         machine = self._prepare(name, "is damaged")
         self._trouble.cut_power([machine])
         salvage(machine, self._rng, kinds)
@@ -111,17 +115,17 @@ class RecordStage:
         self._trouble.settle_down(machine)
 
     def lose_host(self, name: str) -> None:
-        """Switch a host off until `bring_back` or `replace_disk`."""
+        """Powers off a host until `bring_back` or `replace_disk` is called."""
         self._trouble.lose([self._prepare(name, "is lost with its host")])
 
     def bring_back(self, name: str) -> None:
-        """Boot a host that was lost, with its disk."""
+        """Boots a lost host with the disk that it has."""
         self._trouble.gone.discard(name)
         self._trouble.removed.discard(name)
         self._trouble.settle_down(self._world.machines[name])
 
     def _prepare(self, name: str, text: str) -> Machine:
-        """Configure a host as the manual demands for a lost disk: it joins the others, and forms nothing."""
+        """Configures a host to join and never form a cluster, as the manual requires after disk loss."""
         machine = self._world.machines[name]
         self._trouble.observer.mark("disk", f"the disk of {name} {text}", [name])
         self._trouble.rebooted.add(name)
@@ -131,14 +135,14 @@ class RecordStage:
         return machine
 
     def downgrade(self, name: str) -> None:
-        """Restart a daemon with the previous release, until `recover`."""
+        """Restarts a daemon with the previous release, until `repair` or `recover` is called."""
         install(self._trouble, self._world.machines[name], PREVIOUS)
         self._trouble.settle_down(self._world.machines[name])
 
     # Recovery
 
     def remove_lost(self) -> None:
-        """Start the removal of all lost identities, unless a removal is in progress."""
+        """Starts the removal of all lost identities, unless a removal is already in progress."""
         state, world = self._trouble, self._world
         lost = self.monitor.unremoved()
         names = {peer.name for peer in lost}
@@ -148,11 +152,11 @@ class RecordStage:
             state.remove(named, self._rng.choice(others), self._rng)
 
     def remove_host(self, name: str) -> bool:
-        """Remove a lost host, and wait for the removal. Returns whether it succeeded in time."""
+        """Removes a lost host's daemon, and returns whether the removal completed in time."""
         return self._remove_until(lambda: all(peer.name != name for peer in self.monitor.unremoved()))
 
     def repair(self) -> None:
-        """End all transient faults and downgrades, and start the daemons of all hosts that are not lost."""
+        """Ends all transient faults and downgrades, and starts the daemons of all hosts that are not lost."""
         faults.end(self._trouble)
         for machine in self._world.machines.values():
             if machine.settings.wire is PREVIOUS:
@@ -161,18 +165,18 @@ class RecordStage:
 
     def recover(self) -> bool:
         """
-        Repair the cluster, remove the lost identities, and wait until all earlier statements are replicated.
+        Repairs the cluster, removes the lost identities, and waits until all earlier changes are replicated.
 
         Returns whether the cluster became healthy in time.
         """
         began = self._world.now
         self.repair()
-        if len(self._world.running()) == 1:  # nothing can be replicated
+        if len(self._world.running()) == 1:  # a single daemon has nowhere to replicate to
             return self._remove_until(lambda: not self.monitor.unremoved())
         return self._remove_until(lambda: self.monitor.replicated_until >= began)
 
     def _remove_until(self, holds: Callable[[], bool]) -> bool:
-        """Remove lost identities until a condition holds. It is a violation if that takes too long."""
+        """Removes lost identities until a condition holds, or reports a violation and returns False."""
         until, removals = self._world.now + RECOVERY_S, self._trouble.removals
         while self._world.now < until:
             self._run(CHECK_S)
@@ -184,7 +188,7 @@ class RecordStage:
         return False
 
     def finish(self) -> None:
-        """Check all records once more, and then release them, so that the final checks find no leak."""
+        """Checks all records once more, and then releases them, so that the final checks find no leak."""
         if self.recover():
             self.repeat_all()
             self.recover()

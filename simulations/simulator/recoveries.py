@@ -1,8 +1,8 @@
 """
-Damaged and restored stores. The daemon's own code chooses the records that the next start finds.
+Simulates damaged and restored stores, using the daemon's own code to choose the records that survive.
 
-A real daemon recovers its store while it starts. Here that happens while the daemon is down, which no other
-member can distinguish.
+A real daemon recovers its store during startup. Here the recovery happens while the daemon is down, which
+makes no difference to the other members.
 """
 
 from __future__ import annotations
@@ -23,21 +23,21 @@ from weaveipam.daemon.restored import renewal_effects
 from weaveipam.daemon.salvage import Row, Salvage
 
 PAGE_ROWS_MAX = 30
-"""The most rows that are lost with one page."""
+"""The most rows that are lost with one database page."""
 UNREADABLE = 0.1
-"""Chance that nothing can be read from a damaged store."""
+"""The probability that a damaged store is completely unreadable."""
 LOST_PAGE = 0.4
-"""Chance that damage destroys a page, and not only single rows."""
+"""The probability that the damage destroys a whole page rather than individual rows."""
 
 
 def salvage(machine: Machine, rng: Random, kinds: tuple[str, ...] | None = None) -> None:
     """
-    Damage the store of a daemon that is down, and replace it with what the daemon would recover.
+    Damages the store of a daemon that is down, and replaces it with what the daemon would recover.
 
     Args:
-        machine: The host.
-        rng: Chooses the damage, and the random bits of the new identity.
-        kinds: Corrupt exactly the records of these kinds, as in `RecordKey`. None: random damage.
+        machine: The daemon's host.
+        rng: The source of the damage, and of the random bits of the new identity.
+        kinds: The values of `RecordKey.kind` whose records are corrupted, or None for random damage.
     """
     snapshot = machine.disk.snapshot()
     if snapshot.damaged or (kinds is None and rng.random() < UNREADABLE):
@@ -59,18 +59,18 @@ def salvage(machine: Machine, rng: Random, kinds: tuple[str, ...] | None = None)
             rows[place] = _corrupted(rows[place])
     recovery = choose_records(Salvage(tuple(rows), unread_pages), machine.incarnation_now, rng)
     machine.disk.replace_store(recovery.records)
-    machine.lives_count += identity_record(recovery.records) is not None  # otherwise the start counts it
+    machine.lives_count += identity_record(recovery.records) is not None  # otherwise `start` counts it
     machine.disk.counters["salvaged"] += 1
 
 
 def _corrupted(row: Row) -> Row:
-    """The row with one bit of its record flipped."""
+    """Returns the row with one bit of its record flipped."""
     kind, key, value, *owner = row
     return kind, key, value[:-1] + bytes([value[-1] ^ 1]), *owner
 
 
 def mark_restored(machine: Machine, rng: Random) -> None:
-    """Give the store of a daemon that is down a new identity, as a start after `weaveipam restored` does."""
+    """Gives a stopped daemon's store a new identity, as the first start after `weaveipam restored` does."""
     records = machine.disk.open().records
     if (identity := identity_record(records)) is not None:
         settings = replace(machine.settings, session=bytes(SESSION_BYTES))
@@ -82,7 +82,11 @@ def mark_restored(machine: Machine, rng: Random) -> None:
 
 
 def is_witnessed(world: World, machine: Machine, witnesses: int) -> bool:
-    """Whether this many other running daemons know everything that a daemon allocated to its clients."""
+    """
+    Returns whether at least `witnesses` running peers know of all of a daemon's allocations.
+
+    A peer knows of them if it has the daemon's latest rollback mark, and can then detect a rollback.
+    """
     mine = _stored_mark(machine, machine.life)
     knowing = sum(
         _stored_mark(other, machine.life) == mine for other in world.running() if other is not machine
@@ -91,7 +95,7 @@ def is_witnessed(world: World, machine: Machine, witnesses: int) -> bool:
 
 
 def _stored_mark(machine: Machine, peer: Peer) -> int:
-    """The rollback mark of an identity on a host's disk; 0 if the disk has none."""
+    """Returns the rollback mark that a host's disk has for an identity, or 0 if it has none."""
     value = machine.disk.snapshot().records.get(RollbackMark(peer, 0).record_key)
     record = None if value is None else decode_record(value)
     return record.mark if isinstance(record, RollbackMark) and record.peer == peer else 0

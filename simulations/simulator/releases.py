@@ -1,8 +1,9 @@
 """
-Releases to upgrade and downgrade between.
+The wire formats of the simulated releases, for testing upgrades and downgrades.
 
-`RELEASES` differ as this release and the next one would: the newer one has another message, some more fields,
-and its own version, which the older one ignores. `PREVIOUS` is the wire format of the previous release.
+The two `RELEASES` differ as this release and the next one might: the newer one has a higher wire version, an
+extra message and a few extra fields. The older one ignores packets of the higher version. `PREVIOUS` is the
+wire format of the actual previous release.
 """
 
 from __future__ import annotations
@@ -24,10 +25,10 @@ _SINCE = {
 
 
 class Strict(Wire):
-    """A wire format that accepts only what it would have encoded itself."""
+    """A wire format that asserts that each packet contains only what the packet's version allows."""
 
     def decode_content(self, content: bytes) -> tuple[Header, tuple[Message, ...]]:
-        """As of `Wire`; raises an AssertionError for contents that its version does not have."""
+        """Decodes a packet, and raises `AssertionError` unless encoding it again gives the same bytes."""
         header, told = super().decode_content(content)
         dialect = self.own if content[0] == self.own.version else self.common
         assert dialect.encode_content(header, told) == content, f"{told} is not of version {content[0]}"

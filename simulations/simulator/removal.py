@@ -1,8 +1,11 @@
 """
-An operator who has lost machines removed, and repeats the command until that is done.
+Simulated operators who remove the daemons of lost machines.
 
-The operator uses `weaveipam peer remove` as a person does: ask one daemon, read the answer, ask again, and
-switch to another daemon if that one is gone or does not know the named one.
+An operator uses `weaveipam peer remove` as a person would: ask one daemon, read the response, and ask again
+until the removal is done. If that daemon is down or does not know the member, the operator tries another
+daemon.
+
+A member is specified either by its name or, for one particular identity, as `NAME#INCARNATION`.
 """
 
 from __future__ import annotations
@@ -22,55 +25,57 @@ from weaveipam.core.protocol.requests.membership import DecisionProgress, Remove
 from weaveipam.core.protocol.requests.status import GetStatus, Status
 
 REPEAT_S = 0.5
-"""Seconds between two progress checks, as in the command."""
+"""Seconds between two progress checks, as in the real command."""
 TURN = 0.2
-"""Chance to ask another daemon when one does not answer."""
+"""The probability of switching to another daemon when the current one does not respond."""
 
 
 class Surroundings(Protocol):
-    """What an operator knows and can do besides."""
+    """The part of `FaultState` that an operator uses."""
 
     world: World
     gone: set[str]
-    """Machines that do not come back; all others survive."""
+    """The machines that are permanently lost. All others survive."""
     removed: set[str]
-    """Those of them whose removal has been confirmed."""
+    """The lost machines whose removal has been confirmed."""
     off: set[str]
-    """Those of them that nobody removes."""
+    """The lost machines that no operator removes."""
 
     removals: list[Removal]
-    """Every command so far."""
+    """All removals that operators have started."""
 
     def empty(self, machine: Machine) -> None:
-        """End all pods that use allocations of the machine's earlier identities."""
+        """Ends all pods that use allocations from the machine's earlier identities."""
         ...
 
     def remove(self, names: Collection[str], at: str, rng: Random) -> Removal:
-        """Give a command to a daemon."""
+        """Starts a removal through the daemon `at`."""
         ...
 
     def count(self, landmark: str) -> None:
-        """Count a landmark."""
+        """Counts one occurrence of a landmark."""
         ...
 
 
 COMMAND = re.compile(r"weaveipam peer remove ([^;]*?)(?= --survivors|;|$)")
-"""The names in a removal command that a daemon recommends."""
+"""Extracts the names from a removal command that a daemon recommends."""
 PATIENCE = 5
-"""After so many checks of a daemon that is not admitted, lost electors are removed even if others run."""
+"""The number of checks after which lost electors are removed, even if a daemon also waits for live ones."""
 
 
 class Attendant:
-    """Waits until faults are over, then removes lost electors that keep daemons from being admitted."""
+    """An operator who, after the faults have ended, removes lost electors that block a daemon's admission."""
 
     def __init__(self, around: Surroundings, rng: Random) -> None:
         self._around = around
         self._rng = rng
         self._waits: dict[str, int] = {}
-        """By daemon that is not admitted: how often it reported this while some electors were gone."""
+        """
+        For each daemon that is not admitted, the number of checks at which it was waiting for lost electors.
+        """
 
     def look(self) -> None:
-        """Read the status of every daemon, now and every second from now on."""
+        """Checks the status of every daemon now, and then once per second."""
         world = self._around.world
         for machine in world.running():
             if all(removal.is_resting for removal in self._around.removals) and world.serving(machine):
@@ -94,7 +99,7 @@ class Attendant:
             self._around.remove(hopeless, self._rng.choice(others or [machine.name]), self._rng)
 
     def _advised(self) -> set[str]:
-        """The daemons that `weaveipam check` recommends to remove, on any daemon."""
+        """Returns the members whose removal `weaveipam check` recommends on any daemon."""
         checks = [machine.show(GetCheck()) for machine in self._around.world.running()]
         details = [
             problem.detail for check in checks if isinstance(check, Check) for problem in check.problems
@@ -103,48 +108,50 @@ class Attendant:
 
 
 def _missing(why: str) -> list[str]:
-    """Electors that have not answered a new daemon, by its status."""
+    """Extracts from a new daemon's status the electors that have not responded to it."""
     names = why.partition("not heard yet: ")[2].partition(";")[0]
     return names.split(", ") if names else []
 
 
 class Removal:
-    """One command, repeated until all named daemons are removed."""
+    """One removal command, which is repeated until all specified members have been removed."""
 
     def __init__(
         self, around: Surroundings, names: Collection[str], at: str, rng: Random, *, force: bool = False
     ) -> None:
         self.done = False
         self.told = ""
-        """What the removal waits for, by the last answer."""
+        """What the removal is waiting for, according to the latest response."""
         self._awaited: set[str] = set()
-        """The members that it waits for, if it waits for nothing else."""
+        """The members that the removal is waiting for, or empty if it is also waiting for something else."""
         self._around = around
         self._world = around.world
         self._names = sorted(name for name in names if "#" not in name)
+        """The names of the lost machines that still have to be removed."""
         self._asked: list[str] = []
-        """The named daemons, without those that the daemon asked last does not know."""
+        """The entries of `_names` in the latest request, which omits those that the daemon does not know."""
         self._earlier: set[str] = set()
-        """Earlier identities of running machines that had to be removed as well."""
+        """The specific identities that also have to be removed, such as earlier ones of running machines."""
         self._asked_earlier: set[str] = set()
-        """As `_asked`, of these."""
+        """The entries of `_earlier` in the latest request."""
         self._at = at
         self._rng = rng
         self._force = force
         self._survivors = False
+        """Whether the request must list all surviving daemons, because a daemon has asked for that."""
         self._lives = {name: self._world.machines[name].life for name in self._names}
         self._unknown: dict[str, set[str]] = {name: set() for name in self._names}
-        """By lost machine: the daemons that do not know its last identity."""
+        """For each member to be removed, the daemons that do not know it."""
         for name in sorted(names):
             self._include(name)
 
     @property
     def is_resting(self) -> bool:
-        """Whether it is done, or waits only for machines that nobody removes."""
+        """Whether the removal is done, or is only waiting for lost machines that no operator removes."""
         return self.done or (bool(self._awaited) and self._awaited <= self._around.off)
 
     def ask(self) -> None:
-        """Give the command, for the first time or again."""
+        """Sends the command, and keeps repeating it until the removal is done."""
         if self.done:
             return
         machine = self._world.machines[self._at]
@@ -155,7 +162,7 @@ class Removal:
         self._asked = [name for name in self._names if self._at not in self._unknown[name]]
         self._asked_earlier = {name for name in self._earlier if self._at not in self._unknown.get(name, ())}
         if not self._asked and not self._asked_earlier:
-            self._not_known(())  # daemons that knew them may be gone since
+            self._not_known(())  # the daemons that knew these members may have been lost since
             self._turn(1.0, self._refusers())
             self._again()
             return
@@ -170,12 +177,12 @@ class Removal:
         self._world.timeline.after(REPEAT_S, self.ask)
 
     def _refusers(self) -> set[str]:
-        """The daemons that know none of the named ones. A person would not ask them again."""
+        """Returns the daemons that know none of the members, which a person would not ask again."""
         unknown = [self._unknown.get(name, set()) for name in (*self._names, *self._earlier)]
         return set.intersection(*unknown) if unknown else set()
 
     def _turn(self, chance: float, avoided: Collection[str] = ()) -> None:
-        """Switch to another daemon, with this chance."""
+        """Switches to another running daemon with the probability `chance`."""
         skipped = {*self._names, *avoided}
         up = [machine.name for machine in self._world.running() if machine.name not in skipped]
         if up and self._rng.random() < chance:
@@ -188,7 +195,7 @@ class Removal:
             case DecisionProgress():
                 self._read(response)
             case Refusal(cause=Cause.UNKNOWN_MEMBER) if response.subject in (*self._names, *self._earlier):
-                # The error names one unknown member. A person deletes it from the command, and tries again.
+                # The error specifies one unknown member. A person would drop it and try again.
                 self.told = response.detail
                 self._not_known([response.subject])
                 self._world.timeline.after(REPEAT_S / 10, self.ask)
@@ -216,21 +223,21 @@ class Removal:
         self._around.removed.update(over.intersection(self._around.gone).union(self._asked).difference(late))
         self._names = [name for name in self._names if name not in self._asked]
         self._world.hear(Removed(self._world.now, view.removed))
-        # While a daemon seems to run, its name means an earlier identity, which was removed; so name the last
-        # one.
+        # While a daemon appears to be running, its name refers to an earlier identity, and only that one has
+        # been removed. So specify the latest identity explicitly.
         self._earlier -= self._asked_earlier
         self._earlier.update(str(self._lives[name]) for name in late)
-        self._not_known(())  # others may be named that no remaining daemon knows
+        self._not_known(())  # the command may still list members that no remaining daemon knows
         self.done = not self._names and not self._earlier
         if not self.done:
             self._turn(1.0)
 
     def _include(self, awaited: str) -> None:
-        """Add a daemon that will never answer to the command, once that is certain."""
+        """Adds an awaited member to the command, if it is certain that the member will never respond."""
         if awaited in self._around.off:
             return
         if awaited in self._unknown or awaited in self._around.gone:
-            self._unknown[awaited] = set()  # the daemon that waits for it knows it by now
+            self._unknown[awaited] = set()  # the daemon that is waiting for this member evidently knows it
         if awaited in self._around.gone:
             if awaited not in self._names:
                 self._names.append(awaited)
@@ -243,7 +250,7 @@ class Removal:
             self._earlier.add(awaited)
 
     def _not_known(self, names: Sequence[str]) -> None:
-        """Drop identities that were never part of the cluster, as far as any remaining daemon knows."""
+        """Records that the current daemon does not know `names`, and drops members that no survivor knows."""
         for name in names:
             self._unknown.setdefault(name, set()).add(self._at)
         left = self._left()

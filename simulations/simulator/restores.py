@@ -1,8 +1,8 @@
 """
-The fault `restore`: an elector is restored from a snapshot, while all others that know a decision are off.
+The `restore` fault: an elector is rolled back while all other daemons that know of a decision are down.
 
-The rest of the cluster then asks for a decision that contradicts it. Daemons have a long `sync_wait`, as the
-manual demands for restores.
+The rest of the cluster is then asked for a decision that contradicts the forgotten one. All daemons have a
+long `sync_wait`, as the manual requires for restoring snapshots.
 """
 
 from __future__ import annotations
@@ -18,17 +18,17 @@ from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.pools import PoolChanged
 
 QUIET_S = 1.5
-"""Seconds without new clients before the snapshot. Witnesses then know all that the elector has allocated."""
+"""Seconds without new clients before the snapshot, so that peers learn of all the elector's allocations."""
 OFF_S = 6.0
-"""Seconds for which the members that know the decision stay off."""
+"""Seconds for which the members that know of the decision stay powered off."""
 ASK_S = 2.5
-"""Seconds after the restore at which the second decision is requested."""
+"""Seconds from the restore until the second decision is requested."""
 RIVALS = (("before-restore", "10.70.0.0/29"), ("after-restore", "10.70.0.0/28"))
-"""The pools of the two decisions."""
+"""The name and range of the pool that each decision creates. The ranges overlap."""
 
 
 def restore_elector(state: FaultState, rng: Random) -> str:
-    """As `Fault.begin`. It happens once."""
+    """Starts the `restore` fault, which occurs at most once, and returns its description."""
     state.wait_for_members()
     chosen: list[Machine] = []
 
@@ -59,7 +59,11 @@ class _Restore:
         self._life = elector.life
 
     def begin(self) -> bool:
-        """Have a bare majority decide. Returns False if there is none with this daemon and another one."""
+        """
+        Powers off all but a bare quorum that includes the elector, and asks that quorum for a decision.
+
+        Returns False, and does nothing, if the cluster is not in a suitable state for that.
+        """
         elector, running = self._elector, self._world.running()
         shown = progress_of(elector) if elector.idle and is_ready(elector) else None
         if shown is None or elector.life not in shown.electors or self._trouble.kept_off:

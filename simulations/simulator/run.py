@@ -1,4 +1,13 @@
-"""Perform one run, from its plan to its outcome."""
+"""
+Executes one run, from its `Plan` to its `Outcome`.
+
+There are three kinds of run. A *scenario* follows a script from `simulations.scenarios`. In a *swarm* run,
+the seed chooses the cluster, the clients and the faults. A *record run* is a random run that concentrates on
+durable records and lost disks.
+
+Most random choices have their own generator, derived from the seed and a label, so that adding a choice does
+not change the others.
+"""
 
 from __future__ import annotations
 
@@ -40,61 +49,61 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
 from weaveipam.core.state.settings import AllocationSettings
 
 CLOCKS = frozenset({"clock-jump"})
-"""Faults after which the cooldown of an address cannot be checked."""
+"""The faults that make it impossible to check cooldowns and TTLs."""
 QUICK_MAX = 12
-"""Up to this many machines, a run may use the quick preset; larger runs use a network's preset."""
+"""The largest cluster that can use the fast `test` preset. Larger clusters use `lan`."""
 STEPWISE = 0.3
-"""Chance of a machine to perform one effect after the other."""
+"""The probability that a machine performs its effects one at a time instead of in batches."""
 SEALED = 0.5
-"""Chance of a run whose packets are sealed."""
+"""The probability that a run's gossip is encrypted."""
 AGREEING = 0.25
-"""Chance of a run whose daemons form their cluster by agreement, if none of them loses its disk."""
+"""The probability that a cluster forms by consensus instead of from seeds, if the run loses no disks."""
 RESTORING = frozenset({"roll-back", "restore"})
-"""Faults with which a restarted daemon waits long for the other members."""
+"""The faults that restore snapshots, with which a restarted daemon waits a long time for other members."""
 FORGETTING = RESTORING | {"disk-loss"}
-"""Faults after which a daemon has lost its promises."""
+"""The faults that make a daemon forget its Paxos promises."""
 CHOOSY = (0.2, 0.6)
-"""Chances of a client to use the policies of pools in its requests, if they have any."""
+"""The possible values of `Habits.choosy` in a run whose pools have policies."""
 NAMING = 1 / 3
-"""Chance of a run whose clients use names."""
+"""The probability that a run's clients use sticky names."""
 PREPARED = 0.5
-"""Chance of such a run to begin with a pool for names. In the others, the daemons create it."""
+"""The probability that a run with sticky names starts with a pool for names, instead of creating it later."""
 STICKY = 0.3
-"""Chance of a client in such a run to use a name."""
+"""The probability that a client uses a name, in a run with sticky names."""
 INSPECTED = 0.1
-"""Chance of a run whose operators check the network, and of one in which they ask for the history."""
+"""The probability that operators run network checks and, independently, that they query the history."""
 CLUSTER_KEYS = 2 / 3
-"""Chance of such a run to have cluster-wide keys and shared addresses as well."""
+"""The probability that a run with sticky names also has cluster-wide keys and shared addresses."""
 BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
-"""Chances of a run that its first pool has one of these settings."""
+"""The block settings that a run's first pool can have, each with its probability."""
 BLOCKS_POOL_MIN = 64
-"""Smaller pools have no blocks."""
+"""The size of the smallest pool that can have a block setting."""
 CORES = 0.4
-"""Chance of a run to end with only some of its machines."""
+"""The probability that only a subset of the machines, the *core*, survives at the end of a run."""
 REMOVED_CORES = 0.5
-"""Chance that such a run has the other machines removed."""
+"""The probability that the machines outside the core are removed."""
 WAITING = RESTORING | {"pools"}
-"""Faults after which the remaining daemons rightly wait for lost ones for ever."""
+"""The faults after which the surviving daemons can legitimately wait forever for lost ones."""
 NEGLECTED = 0.75
-"""Chance that machines which are off are not removed at the end either, if the others can do without them."""
+"""The probability that the `off` fault's machines are never removed, as long as the others have a quorum."""
 CORE = "core"
-"""Used instead of a fault's name: at the end only some machines are repaired, and the others are lost."""
+"""The name of a pseudo-fault: at the end, only some machines are repaired, and the others are lost."""
 RECORDS = "records"
-"""Used instead of a fault's name: the run is about durable records and lost disks, as in `record_runs`."""
+"""The name of a pseudo-fault that selects a record run. See `record_runs`."""
 RECORD_RUNS = 0.25
-"""Chance of such a run, if the plan lists no faults. No other run depends on it."""
+"""The probability of a record run if the plan lists no faults. Changing it does not alter the other runs."""
 
 
 def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outcome:
     """
-    The outcome of a plan; equal for equal plans, apart from the seconds that the run took.
+    Runs a plan and returns its outcome. Equal plans have equal outcomes, apart from the wall-clock time.
 
     Args:
-        plan: What to run.
-        watch: Called now and then with the share that is done, 0 to 1.
+        plan: The plan to run.
+        watch: Called periodically with the progress, from 0 to 1.
 
     Raises:
-        KeyError: no such scenario.
+        KeyError: the scenario does not exist.
     """
     began = time.monotonic()
     if plan.scenario == SWARM and _is_record_run(plan):
@@ -107,7 +116,7 @@ def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outc
 
 
 def pools_of(tables: Sequence[tuple[str, str]], **keys: str) -> tuple[Pool, ...]:
-    """Pools from names and ranges (`10.32.0.0/24`, or several joined by commas), with the same other keys."""
+    """Builds pools from pairs of a name and comma-separated ranges. `keys` are settings for all the pools."""
     problems: list[str] = []
     given = {key: value for key, value in keys.items() if value}
     named = [{"name": name, "ranges": ranges.split(","), **given} for name, ranges in tables]
@@ -235,7 +244,7 @@ def _swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, 
 def _live(
     stage: SimulatedStage, seed: str, nodes: int, drawn: list[str], habits: Habits, plan: Plan
 ) -> dict[str, str]:
-    """Play a run with random faults: start during faults, continue under faults, repair, judge."""
+    """Runs a cluster under random faults, then repairs and checks it. Returns the fault intensities."""
     world, state = stage.world, stage.fault_state
     rng = Random(f"{seed}/life")
     names = [f"n{number + 1}" for number in range(nodes)]
@@ -270,7 +279,7 @@ def _live(
     if core is not None:
         removes = removes or Random(f"{seed}/last-word").random() < REMOVED_CORES
         strengths[CORE] = f"only {', '.join(core)} are healed"
-        if "readdress" in strengths:  # two that have both moved cannot meet if they join only lost ones
+        if "readdress" in strengths:  # two readdressed daemons cannot find each other through lost peers
             rely_on(stage.fault_state, stage.world.machines[core[0]])
         _abandon(stage, core)
     faults.end(state)
@@ -289,13 +298,13 @@ def _live(
 
 
 def _monitor_health(stage: SimulatedStage, habits: Habits) -> None:
-    """Let the checkers know when releases of durable keys are replicated, if the cluster is small."""
+    """Lets the checkers know when releases of durable keys are replicated, if the cluster is small."""
     if habits.durable and len(stage.names) <= QUICK_MAX:
         HealthMonitor(stage.fault_state).start()
 
 
 def _try_out(stage: SimulatedStage, seed: str, drawn: Sequence[str]) -> None:
-    """Make the trials that belong to the faults of a run, as long as everything holds."""
+    """Runs the final trials for the run's faults, and stops at the first violation."""
     world, state = stage.world, stage.fault_state
     is_away = bool(state.gone - state.removed) or world.forgetful
     if is_away and not stage.checkers.violations and has_majority(world):
@@ -306,7 +315,11 @@ def _try_out(stage: SimulatedStage, seed: str, drawn: Sequence[str]) -> None:
 
 
 def _core(stage: SimulatedStage, rng: Random) -> list[str] | None:
-    """Machines that go on alone: all serve, and one of them has met the others. None: all machines."""
+    """
+    Chooses the machines that survive, or returns None if all survive.
+
+    All the chosen machines are ready, and at least one of them knows all the others.
+    """
     machines = stage.world.machines
     gone = stage.fault_state.gone
     served = [
@@ -333,7 +346,7 @@ def _abandon(stage: SimulatedStage, core: Sequence[str]) -> None:
 
 
 def _remove_all(stage: SimulatedStage, rng: Random) -> None:
-    """Have all lost daemons removed, but for those that nobody removes."""
+    """Starts the removal of all lost daemons, except those of the `off` fault."""
     state, machines = stage.fault_state, stage.world.machines
     left = [name for name in machines if name not in state.gone]
     if state.gone - state.off:
@@ -341,7 +354,7 @@ def _remove_all(stage: SimulatedStage, rng: Random) -> None:
 
 
 def _caretaker(stage: SimulatedStage, rng: Random) -> Callable[[Machine, str], None]:
-    """Restart ended daemons after a while, as service managers do."""
+    """Returns a callback that restarts an exited daemon after a random delay, as a service manager would."""
 
     def care(machine: Machine, _how: str) -> None:
         delay_s = rng.expovariate(1 / stage.fault_state.downtime_s)
@@ -351,7 +364,7 @@ def _caretaker(stage: SimulatedStage, rng: Random) -> Callable[[Machine, str], N
 
 
 def guarded(stage: SimulatedStage, play: Callable[[], None]) -> None:
-    """Run `play`: an exception of a node becomes a violation and ends the run; others propagate."""
+    """Calls `play`, and records a `NodeError` as a violation. Other exceptions propagate."""
     try:
         play()
     except NodeError as error:
@@ -368,18 +381,18 @@ def _stage(
 
 
 def _preset(nodes: int, wanted: str) -> str:
-    """The preset for this many daemons: the quick one is for few."""
+    """Returns the preset to use, which is `lan` instead of `test` if the cluster is large."""
     return "lan" if wanted == "test" and nodes > QUICK_MAX else wanted
 
 
 def _keyring(seed: str) -> KeyRing:
-    """One key or none: without a key the daemons also receive duplicated packets, which a seal rejects."""
+    """Returns one key or none. Only daemons without a key see duplicated packets, as `Seal` rejects them."""
     rng = Random(f"{seed}/keyring")
     return KeyRing((Key(rng.randbytes(16)),)) if rng.random() < SEALED else UNSEALED
 
 
 def _agrees(seed: str, drawn: Sequence[str]) -> bool:
-    """Whether daemons form their cluster by agreement; this requires that none loses its disk before that."""
+    """Returns whether the cluster forms by consensus, which requires that no daemon loses its disk first."""
     return Random(f"{seed}/birth").random() < AGREEING and not FORGETTING & set(drawn)
 
 
@@ -403,7 +416,7 @@ def _draw_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
 
 
 def _in_blocks(pool: Pool, rng: Random) -> Pool:
-    """The same pool, perhaps with blocks of a quarter or an eighth of its first range."""
+    """Returns the pool, sometimes with blocks that are a quarter or an eighth of its first range."""
     first = pool.ranges[0]
     length = first.family.bits - first.range.size.bit_length() + 1 + rng.choice((2, 3))
     for key, chance in BLOCKS:
@@ -429,7 +442,7 @@ def _draw_habits(rng: Random, size: int) -> Habits:
 
 
 def _for_a_time(seed: str, habits: Habits) -> Habits:
-    """The same habits, but some clients request temporary allocations; drawn independently of all else."""
+    """Returns the habits with random TTL settings, which are independent of all other random choices."""
     rng = Random(f"{seed}/ttl")
     return replace(habits, ttl=rng.choice((0.0, 0.0, 0.3)), ttl_s=rng.choice((6, 20)))
 

@@ -1,4 +1,4 @@
-"""Collect the samples of a run, and make its chart from them."""
+"""Collects the samples of a run, and builds its `Chart` from them."""
 
 from __future__ import annotations
 
@@ -15,20 +15,19 @@ from simulations.simulator.pools import domains_of
 from weaveipam.core.protocol.values import Pool, RingId
 
 NOBODY = -1
-"""In a band: the cell has no owner."""
+"""The value of a cell that has no owner, in `Sample.bands`."""
 
 Rings = Mapping[RingId, Sequence[Run]]
 
 
 class Samples:
-    """Samples of one run, in order; machines may be added between samples."""
+    """The samples of one run, in order. Machines can be added between samples."""
 
     def __init__(self, pools: Iterable[Pool]) -> None:
-        """Start without samples; `pools` are those of the cluster."""
         self.runs_max = 0
-        """Number of runs in the largest ring, over all samples."""
+        """The peak number of runs (contiguous ranges) in any ring."""
         self.runs_final = 0
-        """Runs in the largest ring when the cluster had settled; 0: it never settled."""
+        """The number of runs in the largest ring after convergence, or 0 if the cluster never converged."""
         self._domains = domains_of(pools)
         self._owners: dict[Peer, int] = {}
         self._taken: list[Sample] = []
@@ -43,15 +42,16 @@ class Samples:
         refused: int,
     ) -> None:
         """
-        Add a sample, with fields as in `Sample`.
+        Adds a sample.
 
         Args:
-            at: When.
-            shown: What each machine shows; None: nothing.  New machines come last.
-            drawn: Rings that bands are drawn from; where they differ, by the latest statement.
-            sent_bytes: By machine.
-            given: As in `Sample`.
-            refused: As in `Sample`.
+            at: The time of the sample.
+            shown: The state of each machine's daemon, or None if it is unavailable. New machines come last.
+            drawn: The rings from which the ownership bands are built. Where they differ, the highest token
+                wins.
+            sent_bytes: The bytes that each machine has sent so far.
+            given: The number of successful allocation requests so far.
+            refused: The number of failed allocation requests so far.
         """
         views = shown.values()
         serving = [view for view in views if view is not None and view.serving]
@@ -76,17 +76,17 @@ class Samples:
         )
 
     def settle(self, views: Iterable[View]) -> None:
-        """Record the size of the largest ring; call this when the cluster has settled, with its views."""
+        """Records the size of the largest ring. Call it when the cluster has converged."""
         self.runs_final = _largest(view for view in views if view.serving)
 
     def chart(self, machines: Iterable[str], marks: Iterable[Mark], spells: Iterable[float]) -> Chart:
         """
-        The chart of the run.
+        Returns the chart data of the run.
 
         Args:
-            machines: All machines of the run, in the order of the samples.
-            marks: As in `Chart`.
-            spells: `Chart.convergences`.
+            machines: The names of all machines, in the order in which the samples list them.
+            marks: The events to show.
+            spells: The duration in seconds of each period in which the rings differed.
         """
         names = tuple(machines)
         return Chart(
@@ -108,7 +108,7 @@ class Samples:
 
 
 def _largest(views: Iterable[View]) -> int:
-    """Number of runs in the largest ring."""
+    """Returns the number of runs in the largest ring."""
     return max((len(runs) for view in views for runs in view.rings.values()), default=0)
 
 
@@ -118,7 +118,7 @@ def _at(runs: Sequence[Run], address: int) -> Run | None:
 
 
 def _named(owners: Iterable[Peer]) -> Iterator[str]:
-    """Names as in `Chart.owners`."""
+    """Yields a unique label for each identity, in the format of `Chart.owners`."""
     lives: Counter[str] = Counter()
     for peer in owners:
         lives[peer.name] += 1
@@ -126,7 +126,7 @@ def _named(owners: Iterable[Peer]) -> Iterator[str]:
 
 
 def _nth(domain: Sequence[Range], offset: int) -> int:
-    """An address by its number. Gaps between pools do not count: in IPv6 they far exceed the pools."""
+    """Returns the address at an offset, skipping the gaps between pools, which in IPv6 dwarf the pools."""
     for part in domain:
         if offset < part.size:
             return part.start + offset
@@ -135,13 +135,13 @@ def _nth(domain: Sequence[Range], offset: int) -> int:
 
 
 def _ends(ring: RingId, domain: Sequence[Range]) -> str:
-    """Text as in `Chart.rings`."""
+    """Returns the first and last address of each range, in the format of `Chart.rings`."""
     ends = (address for part in domain for address in (part.start, part.stop - 1))
     return " ".join(format_address(ring.family, address) for address in ends)
 
 
 def _padded(sample: Sample, machines_count: int) -> Sample:
-    """The sample with values for every machine, also for those that were added later."""
+    """Returns the sample with default values for the machines that were added after it was taken."""
     none = (0,) * (machines_count - len(sample.running))
     return replace(
         sample,

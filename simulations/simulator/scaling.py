@@ -1,4 +1,4 @@
-"""The fault `scale-down`: all but some nodes go, as an autoscaler or a market for spot instances has it."""
+"""The `scale-down` fault: many nodes disappear together, as with an autoscaler or spot instances."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from weaveipam.core.protocol.requests.settings import SetJoin
 
 CORDON, CONTROLLER = "cordon", "controller"
 ANNOUNCEMENTS = ((CORDON,), (CONTROLLER,), (CORDON, CONTROLLER))
-"""The daemons that are told of a scale-down: those that go, the one beside the controller, or both."""
+"""The ways to announce a scale-down: cordon the departing daemons, have the controller act, or both."""
 REPEAT_S = 1.0
-"""Seconds between two requests of the controller."""
+"""Seconds between two of the controller's requests to replace the departing electors."""
 
 
 def scale_down(state: FaultState, rng: Random) -> str:
-    """As `Fault.begin`. It happens once, and the nodes that are gone are removed."""
+    """Starts the `scale-down` fault, which occurs at most once. The lost nodes' daemons are then removed."""
     world = state.world
     ways = rng.choice(ANNOUNCEMENTS) if rng.random() < 2 / 3 else ()
     notice_s = rng.choice((0.3, 3.0)) if ways else 0.0
@@ -47,12 +47,12 @@ def scale_down(state: FaultState, rng: Random) -> str:
 
 
 def _knows(machine: Machine, names: Sequence[str]) -> bool:
-    """Whether a daemon serves, and has met these others."""
+    """Returns whether a daemon is ready and knows all the named members."""
     return machine.idle and is_ready(machine) and members_of(machine).issuperset(names)
 
 
 def rely_on(state: FaultState, machine: Machine) -> None:
-    """Make a machine the one that keeps its disk, and by which all others join from now on."""
+    """Makes a machine the only seed, so that it keeps its disk, and adds it to all other join lists."""
     state.seeds = (machine.name,)
     for other in state.world.machines.values():
         join = tuple(dict.fromkeys((*other.settings.join, machine.settings.endpoint)))
@@ -63,7 +63,7 @@ def rely_on(state: FaultState, machine: Machine) -> None:
 
 
 def announce(state: FaultState, going: Sequence[Machine], ways: Sequence[str]) -> None:
-    """Say in these ways that some machines will go, until they are gone or may stay."""
+    """Drains machines and announces their departure in the given ways, until they are lost or uncordoned."""
     world, names = state.world, tuple(sorted(machine.name for machine in going))
     for machine in going if ways else ():
         state.clients.drain(machine)

@@ -1,4 +1,4 @@
-"""Run plans, write the requested files, print the summary, and return the exit status."""
+"""Implements the `run` command: runs plans, reports their outcomes, and returns the exit status."""
 
 from __future__ import annotations
 
@@ -24,19 +24,21 @@ from simulations.simulator.summary import of_many, of_one
 EXIT_HELD, EXIT_VIOLATED, EXIT_CANNOT, EXIT_INTERRUPTED = 0, 1, 2, 130
 
 STDOUT = "-"
-"""Used instead of a file's name."""
+"""The file name that stands for standard output."""
 
 DRAWN_MAX = 20
-"""Number of runs with charts: up to this many failed ones, and up to this many of the first others."""
+"""
+The limit on runs that keep their chart data. It applies separately to failed runs and to the first runs.
+"""
 
 _FAILED_SHOWN_MAX = 5
 
 
 class Run(Protocol):
-    """Runs a plan; a function at the top of a module, so that other processes can import it."""
+    """A function that runs a plan. It must be a module-level function, so that workers can import it."""
 
     def __call__(self, plan: Plan, watch: Callable[[float], None] = ...) -> Outcome:
-        """The outcome; `watch` is called now and then with the share that is done."""
+        """Returns the plan's outcome. `watch` is called periodically with the progress, from 0 to 1."""
         ...
 
 
@@ -49,11 +51,11 @@ class SessionOptions:
     shrink: bool = False
     stop_at_first: bool = False
     jobs: int | None = None
-    """Number of processes; None: one per core."""
+    """The number of worker processes, or None for one per CPU."""
     dask: str | None = None
-    """The scheduler of a Dask cluster; None: this machine."""
+    """The address of a Dask scheduler, or None to run on this machine."""
     faults: Collection[str] = ()
-    """The names of random faults that can be left out."""
+    """The names of the random faults that shrinking can omit."""
 
     @property
     def screen(self) -> TextIO:
@@ -70,15 +72,15 @@ class _Played:
 
 def carry_out(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int:
     """
-    Run all plans, and return the exit status.
+    Runs all plans, reports their outcomes, and returns the exit status.
 
     Args:
-        plans: At least one.
-        run: Runs one of them.
-        options: What else to do.
+        plans: The plans to run. There must be at least one.
+        run: The function that runs one plan.
+        options: How to run the plans, and where to write the outcomes.
 
     Raises:
-        ClusterError: the Dask cluster cannot be used; nothing was run.
+        ClusterError: the Dask cluster cannot be used. Nothing was run.
     """
     played = _play(plans, run, options)
     outcomes = sorted(played.outcomes, key=lambda outcome: outcome.seed)
@@ -100,14 +102,14 @@ def carry_out(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int:
 
 
 def conclude(outcome: Outcome, options: SessionOptions) -> int:
-    """Write and print the outcome of one run that was made elsewhere, and return the exit status."""
+    """Prints and writes the outcome of a run that was executed elsewhere, and returns the exit status."""
     _say(of_one(outcome), options.screen)
     _write([outcome], options)
     return EXIT_HELD if outcome.held else EXIT_VIOLATED
 
 
 def write_json(outcomes: Sequence[Outcome], file: str) -> None:
-    """Write an array with a line for each outcome; to standard output if the file is `STDOUT`."""
+    """Writes the outcomes as a JSON array, one per line, to a file or to standard output (`STDOUT`)."""
     lines = (json.dumps(replace(outcome, chart=None).document(), sort_keys=True) for outcome in outcomes)
     text = "[\n" + ",\n".join(lines) + "\n]\n"
     if file == STDOUT:

@@ -1,8 +1,8 @@
 """
-Start a large cluster as if it had run for long: every daemon owns a share, and knows all others.
+Starts a large cluster in its steady state, in which every daemon owns a share and knows all other members.
 
-Joining a thousand daemons would take longer than most runs that begin with a thousand. So this module writes
-their disks, and tells each daemon once who the members are.
+Letting a thousand daemons join would take longer than most runs of that size. So this module writes their
+disks directly, and sends each daemon one packet that lists all members.
 """
 
 from __future__ import annotations
@@ -36,16 +36,16 @@ from weaveipam.core.protocol.records import (
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, MemberState, Pool, RingId
 
 ACQUAINTANCES = 4
-"""Other daemons that each daemon has on its disk, to find its cluster again."""
+"""The number of peers on each daemon's disk, through which it can rejoin its cluster."""
 
 
 class Settled:
     """
-    What the daemons of a cluster know long after it was formed.
+    The records and the membership gossip of a cluster that formed long ago.
 
     Args:
-        birth: That of the cluster.
-        members: All of them, with their endpoints.
+        genesis: The cluster's genesis.
+        members: All members, with their endpoints.
         owned: The runs of all rings.
     """
 
@@ -53,22 +53,22 @@ class Settled:
         self, genesis: ClusterGenesis, members: Sequence[tuple[Peer, Endpoint]], owned: Iterable[Owned]
     ) -> None:
         self.rumours = tuple(Rumour(peer, endpoint, MemberState.ALIVE, 0) for peer, endpoint in members)
-        """That each member is alive."""
+        """For each member, the rumour that it is alive."""
         self.known = [KnownPeer(peer, endpoint) for peer, endpoint in members]
-        """The record by which a daemon finds each member."""
+        """For each member, the record through which another daemon can find it."""
         self._roster = [RosterEntry(peer) for peer, _ in members]
         self._electors = next_electors(frozenset(), frozenset(peer for peer, _ in members), {})
         config = ClusterConfig(1, self._electors, genesis.pools, by_majority=True)
         self.common: Sequence[Record] = (Born(genesis), ConfigRecord(config), Admitted(config.number), *owned)
-        """The records on all disks."""
+        """The records that every member has on its disk."""
 
     def own(self, member: Peer) -> list[Record]:
-        """The further records on the disk of one member, without those of `known`."""
+        """Returns the records that are specific to one member's disk, apart from those in `known`."""
         return [Identity(member), *(self._roster if member in self._electors else ())]
 
 
 def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
-    """Start new machines as a cluster that was formed long ago."""
+    """Starts new machines as the members of a cluster that formed long ago."""
     peers = [Peer(machine.name, 1 + rng.getrandbits(40)) for machine in machines]
     endpoints = [machine.settings.endpoint for machine in machines]
     seeds = tuple(sorted(peers[: world.layout.seeds]))
@@ -90,7 +90,7 @@ def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
 
 
 def _written(disk: Disk, records: Sequence[Record]) -> Disk:
-    """The disk, with those records added."""
+    """Writes records to a disk, and returns the disk."""
     disk.open()
     disk.write([Persist(tuple(records), (), Durability.HOST)])
     disk.close()
@@ -98,7 +98,7 @@ def _written(disk: Disk, records: Sequence[Record]) -> Disk:
 
 
 def _shares(pools: Sequence[Pool], owners: Sequence[Peer]) -> Iterator[Owned]:
-    """Every range of every pool, in shares as even as possible."""
+    """Divides every range of every pool among the owners, as evenly as possible."""
     count = len(owners)
     for pool in pools:
         for addresses in pool.ranges:

@@ -1,8 +1,8 @@
 """
-Find a smaller run that still fails: fewest faults, then fewest nodes, then the shortest time.
+Shrinks a failing run: first to fewer faults, then to fewer nodes, and then to a shorter duration.
 
-The search is greedy, so its result is small, but not always the smallest: a run with fewer nodes is another
-run, with other events.
+The search is greedy, so the result is small but not always minimal, because a run with fewer nodes has
+entirely different events.
 """
 
 from __future__ import annotations
@@ -17,10 +17,10 @@ from simulations.simulator.parallel import Runner
 from simulations.simulator.plan import Plan
 
 RUNS_MAX = 200
-"""Maximum number of runs; most take less time than the original."""
+"""The most runs in one search. Most of them are faster than the original run."""
 
 STEP_S = 3
-"""Times are multiples of this: a twentieth of a minute, which a command line shows exactly."""
+"""The granularity of durations. It is a twentieth of a minute, which `--minutes` can express exactly."""
 
 
 class HeldError(Exception):
@@ -28,7 +28,7 @@ class HeldError(Exception):
 
 
 class _ExhaustedError(Exception):
-    """`RUNS_MAX` runs were made."""
+    """The search has reached its maximum number of runs."""
 
 
 def shrink(
@@ -40,14 +40,14 @@ def shrink(
     runs_max: int = RUNS_MAX,
 ) -> Plan:
     """
-    A plan of the same seed and scenario that fails by the same checker, and is no larger.
+    Returns the smallest plan found that has the same seed and scenario, and fails the same checker.
 
     Args:
-        plan: One that fails.
-        failing: Runs a plan; equal plans have equal outcomes.
+        plan: A plan that fails.
+        failing: The function that runs a plan. It must be deterministic.
         progress: Called with a line of text for each step.
-        faults: The names of faults that a plan can leave out.
-        runs_max: After this many runs the smallest plan so far is returned; at least 1.
+        faults: The names of the faults that a plan can omit.
+        runs_max: The number of runs after which the smallest plan so far is returned. At least 1.
 
     Raises:
         HeldError: the plan does not fail.
@@ -65,7 +65,7 @@ def shrink(
 
 
 class _Runs:
-    """Outcomes by plan; runs each plan once, and stops at the maximum number of runs."""
+    """A cache of outcomes by plan. It raises `_ExhaustedError` instead of exceeding the limit on runs."""
 
     def __init__(self, run: Runner, runs_max: int) -> None:
         self._run = run
@@ -96,7 +96,7 @@ class _Search:
         progress(f"{self._checker} fails with {self._size(first)}: {plan.command()}")
 
     def smaller(self) -> bool:
-        """Search one round; returns whether the plan became smaller."""
+        """Performs one round of the search, and returns whether the plan became smaller."""
         before = self.plan
         self._fewer_faults()
         nodes = self._runs.outcome(self.plan).nodes
@@ -107,7 +107,7 @@ class _Search:
         return self.plan != before
 
     def _fewer_faults(self) -> None:
-        """Delta debugging: leave out ever smaller groups of faults while the plan still fails."""
+        """Omits ever smaller groups of faults as long as the plan still fails (delta debugging)."""
         left = self._drawn(self._runs.outcome(self.plan))
         if left and self._fails(replace(self.plan, faults=())):
             return
@@ -134,10 +134,10 @@ class _Search:
 
     def _least(self, high: int, plan_of: Callable[[int], Plan]) -> None:
         """
-        Find the least number from 1 to `high` that fails; `high` is the plan's present number.
+        Searches for the smallest number from 1 to `high`, the current value, whose plan still fails.
 
-        The search first doubles, because small runs are quick, and then halves the gap.  The result is the
-        least number if all larger ones fail too, else some failing number above a passing one.
+        The search first doubles the number, because small runs are fast, and then bisects. It finds the
+        minimum if all larger numbers fail too, and otherwise some failing number just above a passing one.
         """
         passing, failing = 0, 1
         while failing < high and not self._fails(plan_of(failing)):
@@ -151,7 +151,7 @@ class _Search:
                 passing = middle
 
     def _fails(self, plan: Plan) -> bool:
-        """Whether a plan fails by the same checker; if so, it becomes the smallest one."""
+        """Returns whether a plan fails the same checker. If so, it becomes the smallest plan so far."""
         outcome = self._runs.outcome(plan)
         if self._checker not in {violation.checker for violation in outcome.violations}:
             return False
@@ -169,5 +169,5 @@ class _Search:
 
 
 def _rests(parts: Sequence[Sequence[str]]) -> list[list[str]]:
-    """Everything but one part, for each part."""
+    """Returns, for each part, the names in all the other parts."""
     return [[name for other in parts if other is not part for name in other] for part in parts]

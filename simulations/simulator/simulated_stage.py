@@ -1,4 +1,4 @@
-"""The stage in virtual time: it plays scenarios and random faults, and judges the cluster at the end."""
+"""The implementation of `Stage` in virtual time, and the final checks at the end of a simulated run."""
 
 from __future__ import annotations
 
@@ -37,30 +37,40 @@ from weaveipam.core.protocol.values import Order, Pool
 LEAVE_MAX_S = 60.0
 """Seconds that a daemon may take to leave a healthy cluster."""
 ANSWERS_S = 30.0
-"""Seconds that a burst waits for its answers."""
+"""Seconds to wait for the responses to requests."""
 ANSWER_SLICE_S = 0.01
-"""Virtual seconds between two looks for the answer to a single request."""
+"""Virtual seconds between two polls for the response to a single request."""
 SLICE_S = 1.0
-"""Virtual seconds between two checks of a condition."""
+"""Virtual seconds that the timeline advances in one step."""
 DRAIN_MAX = 4096
-"""Addresses that are requested at the end, to check that all can be allocated."""
+"""The most free addresses for which the final check tries to allocate every one."""
 FORMED_MAX = 500
-"""Up to this many machines, a cluster forms as the run begins; a larger one was formed long ago."""
+"""The largest cluster that forms during the run. A larger cluster starts in its steady state."""
 ASKERS_MAX = 8
-"""Number of daemons that get the final requests."""
+"""The most daemons that get the final requests."""
 IN_TURN = 4
-"""Addresses that are requested one by one before that, from each pool with sequential allocation."""
+"""The number of addresses that the final check first requests one at a time from each sequential pool."""
 SETTLE_ROUNDS = 150.0
 """
-Rounds of probes within which a repaired cluster agrees.
+The number of probe rounds within which a repaired cluster must converge.
 
-A member that was declared dead is pinged once in `dead_probe_rounds`, so each side finds the other within a
-few times ten rounds, and anti-entropy follows; the rest is for suspicions in progress.
+A member that was declared dead is pinged once every `dead_probe_rounds`, so the two sides of a partition find
+each other within a few dozen rounds, and anti-entropy follows. The remaining rounds allow for suspicions that
+are still in progress.
 """
 
 
 class SimulatedStage:
-    """A `Stage` over a `World`."""
+    """
+    Implements `Stage` on a simulated `World`. The methods of the protocol are documented there.
+
+    Args:
+        world: The simulated machines and their network.
+        checkers: The checkers that receive the world's facts and collect the violations.
+        rng: The source of randomness for clients and operators.
+        seconds: The planned duration of the scenario or of the fault injection.
+        watch: Called periodically with the progress, from 0 to 1.
+    """
 
     def __init__(
         self, world: World, checkers: AllCheckers, rng: Random, seconds: float, watch: Callable[[float], None]
@@ -81,21 +91,18 @@ class SimulatedStage:
 
     @property
     def seconds(self) -> float:
-        """As `Stage.seconds`."""
         return self._seconds
 
     @property
     def names(self) -> Sequence[str]:
-        """As `Stage.names`."""
         return tuple(self.world.machines)
 
     @property
     def pool_size(self) -> int:
-        """As `Stage.pool_size`."""
         return size_of(self.world.pools)
 
     def form(self, nodes: int, *, wait: bool = True) -> None:
-        """Start the first daemons, and wait until they serve; a violation if they do not in time."""
+        """Starts the initial daemons. If `wait` is set, they must converge in time, as in `settle`."""
         machines = self.world.found([f"n{number + 1}" for number in range(nodes)])
         if nodes > FORMED_MAX:
             season(self.world, machines, self._rng)
@@ -107,7 +114,6 @@ class SimulatedStage:
             self.settle()
 
     def run(self, seconds: float) -> None:
-        """As `Stage.run`."""
         until = self.world.now + seconds
         while self.world.now < until:
             self.world.timeline.run(min(until, self.world.now + SLICE_S))
@@ -116,12 +122,10 @@ class SimulatedStage:
     # Clients
 
     def load(self, adds_per_s: float, hold_s: float, at: Sequence[str] = ()) -> None:
-        """As `Stage.load`."""
         self.observer.mark("load", f"{adds_per_s:g} ADDs/s, held for {hold_s:g} s", at)
         self.clients.load(Habits(adds_per_s=adds_per_s, hold_s=hold_s), at)
 
     def burst(self, count: int, at: Sequence[str]) -> int:
-        """As `Stage.burst`."""
         self.observer.mark("load", f"{count} ADDs at once", at)
         up = [self.world.machines[name] for name in at if self.world.machines[name].running]
         pools = self.clients.open_pools()
@@ -134,14 +138,12 @@ class SimulatedStage:
         return sum(bool(client.size) for client in asked)
 
     def release(self, at: Sequence[str] = ()) -> None:
-        """As `Stage.release`."""
         for client in list(self.clients.here.values()):
             if not at or client.machine.name in at:
                 self.clients.leave(client)
         self.run(SLICE_S)
 
     def use_name(self, name: str, at: str, pool: str = "default") -> bool:
-        """As `Stage.use_name`."""
         wish = RequestOptions(wants=(Want(pools=(pool,)),), name=name, sticky=True)
         client = self.clients.wish(self.world.machines[at], wish)
         self.wait(partial(_told, [client]), ANSWERS_S, ANSWER_SLICE_S)
@@ -151,13 +153,11 @@ class SimulatedStage:
         return is_served
 
     def use_key(self, key: str, at: str) -> None:
-        """As `Stage.use_key`."""
         self._keys = self._keys or NameClients(self.clients, self._rng)
         self._keys.ask_for(key, self.world.machines[at])
         self.run(SLICE_S)
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
-        """As `Stage.set_pool`."""
         machine, waiting = self.world.machines[at], self.fault_state.changing
         self.wait(lambda: machine.idle, ANSWERS_S, ANSWER_SLICE_S)
         base = next((pool for pool in pools_of(machine) if pool.name == name), None)
@@ -169,7 +169,6 @@ class SimulatedStage:
     # The network
 
     def split(self, *groups: Sequence[str]) -> None:
-        """As `Stage.split`."""
         named = {name for group in groups for name in group}
         alone = [[name] for name in self.names if name not in named]
         parts = [*groups, *alone]
@@ -180,12 +179,10 @@ class SimulatedStage:
         self.observer.mark("cut", text, [name for part in parts for name in part])
 
     def cut(self, sources: Sequence[str], targets: Sequence[str]) -> None:
-        """As `Stage.cut`."""
         self.world.network.cut(sources, targets)
         self.observer.mark("cut", f"{', '.join(sources)} to {', '.join(targets)}", [*sources, *targets])
 
     def heal(self) -> None:
-        """As `Stage.heal`."""
         self.world.network.heal()
         self.world.network.impair(self.names, None)
         self.observer.mark("cut", "healed")
@@ -193,7 +190,6 @@ class SimulatedStage:
     def impair(
         self, at: Sequence[str], *, delay_s: float = 0.0, loss: float = 0.0, bytes_per_s: float = 0.0
     ) -> None:
-        """As `Stage.impair`."""
         quality = Quality(delay_s=delay_s, loss=loss)
         if bytes_per_s:
             quality = Quality(delay_s=delay_s, loss=loss, bytes_per_s=bytes_per_s)
@@ -203,7 +199,6 @@ class SimulatedStage:
     # Machines
 
     def join(self, count: int) -> Sequence[str]:
-        """As `Stage.join`."""
         names = []
         for _ in range(count):
             up = [machine.name for machine in self.world.running()]
@@ -214,19 +209,16 @@ class SimulatedStage:
         return names
 
     def kill(self, *names: str) -> None:
-        """As `Stage.kill`."""
         self.observer.mark("crash", "kill -9", names)
         for machine in self._those(names):
             machine.kill()
 
     def stop(self, *names: str) -> None:
-        """As `Stage.stop`."""
         self.observer.mark("stop", "stopped in good order", names)
         for machine in self._those(names):
             machine.stop()
 
     def start(self, *names: str) -> None:
-        """As `Stage.start`."""
         self.observer.mark("start", "started", names)
         self.fault_state.gone.difference_update(names)
         for machine in self._those(names):
@@ -234,7 +226,6 @@ class SimulatedStage:
                 self._boot(machine)
 
     def leave(self, *names: str) -> None:
-        """As `Stage.leave`."""
         self.observer.mark("stop", "told to leave", names)
         machines = self._those(names)
         self.fault_state.retired.update(names)
@@ -245,82 +236,69 @@ class SimulatedStage:
             self.checkers.report("claim", self.world.now, f"{still} did not leave within {LEAVE_MAX_S:g} s")
 
     def set_zone(self, zone: str, *names: str) -> None:
-        """As `Stage.set_zone`."""
         for machine in self._those(names):
             self.world.set_zone(machine, zone)
 
     def drain(self, *names: str) -> None:
-        """As `Stage.drain`."""
         self.observer.mark("stop", "drained", names)
         self._kubernetes.drain(names)
 
     def delete(self, *names: str) -> None:
-        """As `Stage.delete`."""
         self.observer.mark("crash", "deleted, and switched off", names)
         self._kubernetes.delete(names)
 
     @cached_property
     def _kubernetes(self) -> NodePool:
-        """The Kubernetes model with its controller, created at the first use."""
+        """The model of the Kubernetes Nodes and their controller, which is created on first use."""
         return NodePool(self.fault_state)
 
     @cached_property
     def records(self) -> RecordStage:
-        """Clients of durable records, and faults of disks. The first use starts the health monitor."""
+        """The operations on durable records and disks. The first use starts the health monitor."""
         return RecordStage(self.fault_state, self._rng, self.run, self.claim)
 
     def install(self, release: Release, *names: str) -> None:
-        """As `Stage.install`."""
         self.observer.mark("start", f"the {release} release is installed", names)
         for machine in self._those(names):
             machine.settings = replace(machine.settings, wire=RELEASES[release])
 
     def power_cut(self, *names: str) -> None:
-        """As `Stage.power_cut`."""
         self.observer.mark("power-cut", "no power", names)
         self.fault_state.cut_power(self._those(names))
 
     def lose(self, *names: str) -> None:
-        """As `Stage.lose`."""
         self.observer.mark("crash", "lost for good", names)
         self.fault_state.lose(self._those(names))
 
     def remove(self, names: Sequence[str], at: str, wait_s: float, *, force: bool = False) -> bool:
-        """As `Stage.remove`."""
         removal = self.fault_state.remove(names, at, self._rng, force=force)
         self.wait(lambda: removal.done, wait_s)
         return removal.done
 
     def slow_down(self, names: Sequence[str], times: float) -> None:
-        """As `Stage.slow_down`."""
         self.observer.mark("slow", f"work takes {times:g} times as long", names)
         for machine in self._those(names):
             machine.processor.slowness = times
 
     def pause(self, *names: str) -> None:
-        """As `Stage.pause`."""
         self.observer.mark("pause", "stopped for a while", names)
         for machine in self._those(names):
             machine.pause()
 
     def resume(self, *names: str) -> None:
-        """As `Stage.resume`."""
         self.observer.mark("pause", "goes on", names)
         for machine in self._those(names):
             machine.resume()
 
     def snapshot(self, name: str) -> None:
-        """As `Stage.snapshot`."""
         self.observer.mark("disk", "a snapshot", [name])
         self._snapshots[name] = self.fault_state.snapshot(self.world.machines[name])
 
     def roll_back(self, name: str, *, apart: bool = False) -> None:
-        """As `Stage.roll_back`."""
         self.observer.mark("disk", "back to the snapshot", [name])
         self.fault_state.roll_back(self.world.machines[name], self._snapshots[name], apart=apart)
 
     def clone(self, name: str) -> str:
-        """As `Stage.clone`."""
         machine = self.world.machines[name]
         copied = f"n{len(self.world.machines) + 1}"
         self.observer.mark("join", f"a copy of {name}", [name, copied])
@@ -328,25 +306,21 @@ class SimulatedStage:
         return copied
 
     def scrap(self, name: str) -> None:
-        """As `Stage.scrap`."""
         self.fault_state.gone.add(name)
         self.kill(name)
 
     # Conflicts
 
     def used_twice(self) -> int:
-        """As `Stage.used_twice`."""
         return sum(view.twice for view in self.observer.views().values())
 
     def unreachable(self, at: str) -> int:
-        """As `Stage.unreachable`."""
         self.wait(lambda: self.world.machines[at].idle, ANSWERS_S, ANSWER_SLICE_S)
         return self.observer.views()[at].unreachable
 
     # Keys
 
     def set_keys(self, at: Sequence[str], *keys: Key) -> None:
-        """As `Stage.set_keys`."""
         ring = KeyRing(keys)
         self.observer.mark("phase", f"keys {', '.join(key.id for key in keys)}", at)
         for machine in self._those(at):
@@ -355,29 +329,25 @@ class SimulatedStage:
     # Judging
 
     def reported(self, events: Collection[str]) -> int:
-        """As `Stage.reported`."""
         return sum(machine.reports[event] for machine in self.world.machines.values() for event in events)
 
     def processor_s(self) -> float:
-        """As `Stage.processor_s`."""
         return sum(machine.processor.worked_s for machine in self.world.machines.values())
 
     def claim(self, text: str, held: object) -> None:
-        """As `Stage.claim`."""
         if not held:
             self.checkers.report("claim", self.world.now, text)
 
     def expect_majority(self) -> None:
-        """As `Stage.expect_majority`."""
         self.expect_healthy_disks()
         self.world.hear(Connected(self.world.now))
 
     def expect_healthy_disks(self) -> None:
-        """Let no disk stall for seconds from now on. That would be another fault."""
+        """Limits the duration of all future commits, because a stalled disk would be another fault."""
         self.world.limit_commits(HEALTHY_COMMIT_S)
 
     def recall_names(self) -> None:
-        """Start the pods of all StatefulSets anew, on any nodes. Then delete them, and release all names."""
+        """Restarts the pods of all StatefulSets on random nodes, then deletes them and releases all names."""
         stateful = self.fault_state.stateful
         self.wait(partial(self._are_gone, stateful.delete_pods()), ANSWERS_S)
         self.wait(partial(_told, stateful.start_pods()), ANSWERS_S)
@@ -388,7 +358,7 @@ class SimulatedStage:
         return not any(client.key in self.clients.here for client in clients)
 
     def settle(self) -> None:
-        """As `Stage.settle`; the deadline is `SETTLE_ROUNDS` rounds after slow links have drained."""
+        """Ends all faults, and waits up to `SETTLE_ROUNDS` after slow links have drained for convergence."""
         self.world.hear(Connected(self.world.now, holds=False))
         faults.end(self.fault_state)
         self.observer.mark("cut", "healed")
@@ -400,7 +370,7 @@ class SimulatedStage:
         wait_s = SETTLE_ROUNDS * self.world.gossip.probe_interval_s
         is_agreed = self.wait(self._agreed, self._drains_s + wait_s, self.world.gossip.probe_interval_s)
         if not is_agreed and not any(machine.idle and is_ready(machine) for machine in self.world.running()):
-            wait_s += self.world.allocation.sync_wait_s  # the last member rightly waits for the lost ones
+            wait_s += self.world.allocation.sync_wait_s  # the last member is right to wait for lost ones
             is_agreed = self.wait(self._agreed, wait_s, self.world.gossip.probe_interval_s)
         if not is_agreed:
             state = "; ".join(self._open_ends()) or "they go on changing"
@@ -411,14 +381,15 @@ class SimulatedStage:
             self.observer.mark("phase", f"agreed after {self.world.now - began:.1f} s")
 
     def judge(self) -> None:
-        """Judge the cluster at the end: settle, wait for cooldowns, check all views, use up every address."""
+        """Waits for convergence and cooldowns, checks the final state, and allocates every address."""
+        # `records` is a cached property, so this tests whether it was used without creating it.
         if "records" in vars(self):
             self.records.finish()
         self.clients.stay()
         if self._keys is not None:
             self._keys.stop()
         self.settle()
-        self.run(OVER * self.clients.ttl_s_max)  # nobody renews all of these
+        self.run(OVER * self.clients.ttl_s_max)  # let the allocations that are no longer renewed expire
         self.recall_names()
         self.clients.release_inherited()
         # An owner that has missed the release of a lent address keeps it until the loan ends.
@@ -427,26 +398,25 @@ class SimulatedStage:
         self.run(self._drains_s + quiet_s(self.world.allocation))
         if self.clients.release_inherited():  # an operator has removed lost electors meanwhile
             self.run(quiet_s(self.world.allocation))
-        # A commit or a grant may be in progress now; daemons that disagree are found below.
+        # Wait for any commit or grant in progress. If daemons still disagree, the checkers report it below.
         self.wait(self._agreed, ANSWERS_S, self.world.gossip.probe_interval_s)
         self.clients.follow()
         self.observer.observe(settled=True, gone=frozenset(self.fault_state.gone))
-        if (
-            len(self.world.machines) <= FORMED_MAX
-        ):  # a larger cluster takes longer for this than for everything else
+        # In a larger cluster, allocating every address would take longer than the rest of the run.
+        if len(self.world.machines) <= FORMED_MAX:
             self._drain()
 
     @property
     def _drains_s(self) -> float:
-        """Seconds until slow links have sent everything that waits for them now."""
+        """Seconds until slow links have sent all the datagrams that are queued now."""
         return max(0.0, self.world.network.drained_at - self.world.now)
 
     def _drain(self) -> None:
-        """Check that every free address can be allocated, and that no address is in use without a user."""
+        """Checks that every free address can be allocated, and that no allocation has leaked or been lost."""
         views = {name: view for name, view in self.observer.views().items() if view.serving}
         if not views:
             return
-        # A client that never got its answer may have two allocations, if the daemon left in between.
+        # A client that never got its response may have two allocations, if its daemon left before the retry.
         twice = {key for key, client in self.clients.here.items() if client.durable and self.world.departed}
         for name, view in views.items():
             keys = {client.key for client in self.clients.here.values() if client.machine.name == name}
@@ -463,7 +433,7 @@ class SimulatedStage:
         used = sum(view.used.get(name, 0) for view in views.values() for name in pools)
         fenced = sum(min(view.withheld, view.lent) for view in views.values())
         kept = sum(view.reserved for view in views.values())
-        away = max(view.unreachable for view in views.values())  # only receivers know a leaver's last ranges
+        away = max(view.unreachable for view in views.values())  # only heirs know a leaver's last ranges
         expected = first.size - away - used - fenced - kept
         if (
             expected > DRAIN_MAX
@@ -482,7 +452,7 @@ class SimulatedStage:
             self.checkers.report("work", self.world.now, text)
 
     def _holders(self, name: str) -> set[str]:
-        """Keys of clients that got an allocation from the present identity of a machine's daemon."""
+        """Returns the keys of the clients that hold an allocation from a daemon's current identity."""
         return {
             client.key
             for client in self.clients.here.values()
@@ -494,13 +464,13 @@ class SimulatedStage:
         }
 
     def _may_be_lost(self, client: Client) -> bool:
-        """Whether a client's allocation may have been transferred to a machine that then lost its disk."""
+        """Returns whether a client's allocation may have been transferred to a machine that lost its disk."""
         handed = client.durable and client.machine.reports["space-bequeathed"] > 0
         lost = bool(self.fault_state.gone) or self.world.forgetful
         return handed and HANDED in client.tags and lost
 
     def _use_in_turn(self, names: list[str]) -> int:
-        """Request some addresses with sequential allocation, one by one; returns how many were allocated."""
+        """Requests a few addresses, one at a time, from each sequential pool. Returns how many it got."""
         given = 0
         for pool in self.clients.open_pools():
             for _ in range(IN_TURN if pool.order is Order.SEQUENTIAL else 0):
@@ -510,7 +480,7 @@ class SimulatedStage:
         return given
 
     def _use_up(self, names: list[str]) -> int:
-        """Request addresses everywhere until all daemons refuse; returns how many were allocated."""
+        """Allocates from the named daemons until all pools are exhausted, and returns the count."""
         given = 0
         for pool in self.clients.open_pools():
             asked: list[Client] = []
@@ -527,7 +497,7 @@ class SimulatedStage:
         return given
 
     def _use_kept(self, names: list[str]) -> int:
-        """Request each reserved or pre-allocated address as a client that may have it; how many succeeded."""
+        """Requests each reserved or pre-allocated address as an entitled client. Returns how many it got."""
         asked = [
             self.clients.wish(self.world.machines[self._rng.choice(names)], wish)
             for pool in self.world.pools
@@ -543,12 +513,13 @@ class SimulatedStage:
         return not self._open_ends()
 
     def _open_ends(self) -> list[str]:
-        """Reasons why the running daemons do not agree yet."""
+        """Returns the reasons why the cluster has not converged, and tells leaving daemons to stay."""
         removing = [removal.told for removal in self.fault_state.removals if not removal.is_resting]
         if removing:
             return [f"a removal {name}" for name in removing]
         lost = bool(self.fault_state.gone - self.fault_state.removed) or self.world.forgetful
-        if self.fault_state.changing and not lost:  # else the change may wait for a lost daemon
+        # After a loss, the change may be waiting for the lost daemon.
+        if self.fault_state.changing and not lost:
             return ["a change of a pool is not decided"]
         deleted = self._kubernetes.pending if "_kubernetes" in vars(self) else ()
         if deleted:
@@ -577,7 +548,7 @@ class SimulatedStage:
         return [self.world.machines[name] for name in names]
 
     def wait(self, holds: Callable[[], bool], seconds: float, slice_s: float = 0.2) -> bool:
-        """Let at most `seconds` pass until a condition holds; returns whether it does."""
+        """Advances time until a condition holds, for at most `seconds`, and returns whether it holds."""
         until = self.world.now + seconds
         while not holds():
             if self.world.now >= until:
@@ -587,10 +558,10 @@ class SimulatedStage:
 
 
 def _is_usable(pool: Pool) -> bool:
-    """Whether clients can request all of its addresses."""
+    """Returns whether plain requests can allocate all of a pool's addresses."""
     return not (is_mixed(pool) or pool.disabled or pool.node_limit is not None or pool.per_node)
 
 
 def _told(clients: Sequence[Client]) -> bool:
-    """Whether each client has an allocation, or gave up."""
+    """Returns whether every client has either received an allocation or given up."""
     return all(client.size or client.leaving for client in clients)

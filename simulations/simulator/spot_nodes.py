@@ -1,4 +1,4 @@
-"""The fault `parked`: one node is cut off for a long time, while spot nodes join, vanish and are removed."""
+"""The `parked` fault: one node is isolated for a long time, while spot nodes join, vanish and are removed."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
 
 OTHERS_MIN = 2
-"""Machines besides the parked one, so that they can be a majority."""
+"""The minimum number of machines besides the parked one, so that they can form a quorum."""
 SPOTS_MAX = 8
 
 
 def park_node(state: FaultState, rng: Random) -> str:
-    """As `Fault.begin`."""
+    """Starts the `parked` fault, and returns a description of its intensity."""
     parking = _Parking(state, rng)
     state.strike(1.0, rng, parking.park)
     state.every(2 * parking.life_s, rng, parking.add_spot)
@@ -22,11 +22,15 @@ def park_node(state: FaultState, rng: Random) -> str:
 
 
 class _Parking:
+    """The state of the `parked` fault: the isolated node, and the spot nodes that come and go meanwhile."""
+
     def __init__(self, state: FaultState, rng: Random) -> None:
         self._trouble, self._world, self._rng = state, state.world, rng
         self.apart_s, self.life_s = rng.choice((8.0, 30.0)), rng.choice((1.0, 4.0))
         self.is_hidden = rng.random() < 1 / 2
-        """If not, spot nodes reach the parked node, and only they would know of a transfer to it."""
+        """
+        Whether spot nodes are also isolated from the parked node. If not, only they know of transfers to it.
+        """
         self._parked: list[str] = []
 
     def park(self, machine: Machine) -> None:

@@ -1,7 +1,7 @@
 """
-What a scenario may do to a cluster, whether its daemons are simulated or real.
+The interface through which a scenario controls a cluster of simulated or real daemons.
 
-Scenarios use only `Stage`, so the same file plays in virtual time and on real hosts.
+Scenarios use only `Stage`, so the same scenario runs both in virtual time and on real hosts.
 """
 
 from __future__ import annotations
@@ -13,200 +13,214 @@ from simulations.simulator.releases import Release
 from weaveipam.core.protocol.keyring import Key
 
 UNOPENED = frozenset({"unsealed-packet", "unknown-key", "forged-packet"})
-"""Reports of packets that a daemon cannot open, except replayed ones."""
+"""The events that a daemon reports for packets that it cannot decrypt. Replayed packets are not included."""
 
 
 class CannotError(Exception):
-    """This stage cannot do it; the message says what is missing.  The run goes on without it."""
+    """
+    The stage does not support an action or a scenario. The message says what is missing.
+
+    If only an action is unsupported, the run continues without it.
+    """
 
 
 class Stage(Protocol):
-    """A cluster, its time, and the means to cause faults."""
+    """
+    A running cluster, with operations that advance time, generate load and inject faults.
+
+    Machines are identified by name. A parameter called `at` specifies the daemons that an operation applies
+    to.
+    """
 
     @property
     def seconds(self) -> float:
-        """Duration of the whole scenario; scenarios divide it."""
+        """The planned duration of the scenario, which the scenario divides into its phases."""
         ...
 
     @property
     def names(self) -> Sequence[str]:
-        """Machines that were ever started, in order; at first as many as the scenario requested."""
+        """The names of all machines that were ever started, in order. Initially, the requested number."""
         ...
 
     @property
     def pool_size(self) -> int:
-        """Addresses that can be allocated in the whole cluster."""
+        """The number of allocatable addresses in the whole cluster."""
         ...
 
     def run(self, seconds: float) -> None:
-        """Let time pass."""
+        """Lets time pass."""
         ...
 
     # Clients
 
     def load(self, adds_per_s: float, hold_s: float, at: Sequence[str] = ()) -> None:
-        """From now on clients request and hold addresses, at random daemons or at these; 0 stops that."""
+        """Starts a stream of clients on the daemons in `at`, or on all daemons. A rate of 0 stops it."""
         ...
 
     def burst(self, count: int, at: Sequence[str]) -> int:
-        """Send this many requests at once, spread over these daemons; returns how many got an address."""
+        """Sends concurrent requests, spread over the daemons in `at`. Returns how many got an address."""
         ...
 
     def release(self, at: Sequence[str] = ()) -> None:
-        """Release everything that clients hold at these daemons, or at all."""
+        """Releases all addresses that clients hold on the daemons in `at`, or on all daemons."""
         ...
 
     def use_name(self, name: str, at: str, pool: str = "default") -> bool:
-        """Start a pod with this sticky name, and end it after the response. Returns if it was served."""
+        """Starts a pod with a sticky name, then deletes it, and returns whether it got an address."""
         ...
 
     def use_key(self, key: str, at: str) -> None:
-        """Ask a daemon for a cluster-wide key, and give it a moment. The key stays until the end."""
+        """Requests a cluster-wide key, and waits briefly. The key stays allocated until the run ends."""
         ...
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
-        """Ask a daemon to create or change a manual pool, so that it has these ranges; waits for that."""
+        """Asks a daemon to create or change a manual pool with these ranges, and waits for the response."""
         ...
 
     # The network
 
     def split(self, *groups: Sequence[str]) -> None:
-        """Block all traffic between groups; a machine in no group is alone."""
+        """Blocks all traffic between the groups. A machine that is in no group is isolated."""
         ...
 
     def cut(self, sources: Sequence[str], targets: Sequence[str]) -> None:
-        """Block all traffic from `sources` to `targets`, but not the other way."""
+        """Blocks all traffic from `sources` to `targets`, but not in the other direction."""
         ...
 
     def heal(self) -> None:
-        """End every cut and every impairment."""
+        """Ends all partitions and link impairments."""
         ...
 
     def impair(
         self, at: Sequence[str], *, delay_s: float = 0.0, loss: float = 0.0, bytes_per_s: float = 0.0
     ) -> None:
-        """Make links from and to these machines slower and lossier; 0 bytes/s: no limit of bandwidth."""
+        """Adds delay, loss and a bandwidth limit to all links of these machines. A limit of 0 means none."""
         ...
 
     # Machines
 
     def join(self, count: int) -> Sequence[str]:
-        """Start this many new daemons, which join by any running one; returns their names."""
+        """Starts new daemons, which join through a running daemon, and returns their names."""
         ...
 
     def kill(self, *names: str) -> None:
-        """`kill -9` the daemons; their hosts go on."""
+        """Kills the daemons, like `kill -9`. Their hosts keep running."""
         ...
 
     def stop(self, *names: str) -> None:
-        """Stop the daemons cleanly, as a service manager does."""
+        """Stops the daemons gracefully, as a service manager does."""
         ...
 
     def leave(self, *names: str) -> None:
-        """Drain hosts, have their daemons leave for good, and wait until they have exited."""
+        """Drains the hosts, tells their daemons to leave the cluster, and waits until they have exited."""
         ...
 
     def start(self, *names: str) -> None:
-        """Start daemons that are down, from their disks."""
+        """Starts daemons that are down, with the state on their disks."""
         ...
 
     def power_cut(self, *names: str) -> None:
-        """Cut the power of these hosts at once: their daemons, pods and unsynced data are lost."""
+        """Powers off the hosts immediately, so that their daemons, pods and unsynced data are lost."""
         ...
 
     def lose(self, *names: str) -> None:
-        """Lose these hosts for good, with all their pods; only `start` brings daemons back, from disk."""
+        """Permanently loses the hosts and their pods. Only `start` brings a daemon back, with its disk."""
         ...
 
     def remove(self, names: Sequence[str], at: str, wait_s: float, *, force: bool = False) -> bool:
         """
-        Ask a daemon to remove lost daemons, or paused ones without pods; returns whether that is done.
+        Asks a daemon to remove lost daemons, or paused daemons that have no pods.
 
-        It waits at most `wait_s`; an unfinished removal goes on.
+        Returns whether the removal completed within `wait_s`. If it did not, it continues in the background.
         """
         ...
 
     def set_zone(self, zone: str, *names: str) -> None:
-        """Give these nodes the label of a zone."""
+        """Sets the zone label of the nodes."""
         ...
 
     def drain(self, *names: str) -> None:
-        """Have Kubernetes end the pods on these nodes, and start no new ones there."""
+        """Makes Kubernetes evict the pods from the nodes, and schedule no new pods there."""
         ...
 
     def delete(self, *names: str) -> None:
-        """Delete these nodes from Kubernetes and switch their hosts off, for good, without any command."""
+        """Deletes the Nodes and permanently powers off their hosts, without any weaveipam command."""
         ...
 
     def install(self, release: Release, *names: str) -> None:
-        """Install a release on hosts whose daemons are down; the next start uses it."""
+        """Installs a release on hosts whose daemons are down. It takes effect at the next start."""
         ...
 
     def slow_down(self, names: Sequence[str], times: float) -> None:
-        """Make these daemons take this many times as long for their work as on an idle core."""
+        """Makes the daemons take `times` times as long for their work as they would on an idle core."""
         ...
 
     def pause(self, *names: str) -> None:
-        """Stop the processes without ending them."""
+        """Suspends the daemons' processes."""
         ...
 
     def resume(self, *names: str) -> None:
-        """Let paused processes go on."""
+        """Resumes paused processes."""
         ...
 
     def snapshot(self, name: str) -> None:
-        """Take a snapshot of the host, disk and pods."""
+        """Takes a snapshot of a host, including its disk and its pods."""
         ...
 
     def roll_back(self, name: str, *, apart: bool = False) -> None:
         """
-        Restore the host's snapshot, disk and pods, and start its daemon.
+        Restores a host's disk and pods from its snapshot, and starts its daemon.
 
-        `apart` says that no daemon that it can reach has newer records: two daemons may own one address.
+        Set `apart` if the host can reach no daemon that has newer records. The checkers then tolerate that
+        two daemons own the same address.
         """
         ...
 
     def clone(self, name: str) -> str:
-        """Start another host, with another address, from a copy of this one's disk; returns its name."""
+        """Starts a new host with a different address and a copy of this host's disk, and returns its name."""
         ...
 
     def scrap(self, name: str) -> None:
-        """Switch the host off, for good."""
+        """Permanently shuts down a host."""
 
     # Conflicts
 
     def used_twice(self) -> int:
-        """Addresses that daemons show as used by two keys; an address that two daemons show counts twice."""
+        """Returns the number of duplicate IPs that the daemons report, summed over all daemons."""
         ...
 
     def unreachable(self, at: str) -> int:
-        """Addresses whose owners this daemon cannot reach."""
+        """Returns the number of addresses whose owners a daemon cannot reach."""
         ...
 
-    # Keys
+    # Encryption keys
 
     def set_keys(self, at: Sequence[str], *keys: Key) -> None:
-        """Make these daemons use the first of these keys, and accept all of them, now and after restarts."""
+        """Makes the daemons encrypt with the first key and accept all the keys, also after a restart."""
         ...
 
-    # Judging
+    # Checks
 
     def reported(self, events: Collection[str]) -> int:
-        """How often the daemons have reported these events so far."""
+        """Returns how often the daemons have reported these events so far."""
         ...
 
     def processor_s(self) -> float:
-        """Seconds of processor time that the daemons have used; in virtual time only after `slow_down`."""
+        """Returns the CPU seconds that the daemons have used. Simulated ones count only after `slow_down`."""
         ...
 
     def claim(self, text: str, held: object) -> None:
-        """State a sentence that must be true; it is a violation if `held` is false."""
+        """Asserts a condition. If `held` is false, `text` is reported as a violation."""
         ...
 
     def expect_majority(self) -> None:
-        """State that most electors stay connected: until `settle`, no request may fail or take long."""
+        """Declares that a quorum stays connected, so that no request may fail or be slow until `settle`."""
         ...
 
     def settle(self) -> None:
-        """End faults, start daemons that are down and not lost, wait for agreement; else a violation."""
+        """
+        Ends all faults, starts the daemons that are down but not lost, and waits for convergence.
+
+        If the cluster does not converge in time, that is a violation.
+        """
         ...

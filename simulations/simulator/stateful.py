@@ -1,7 +1,8 @@
 """
-Simulated StatefulSets: sticky names that begin, move from node to node, and are released for good.
+Simulated StatefulSets, whose sticky names are created, move between nodes, and are permanently released.
 
-A new name often asks for the address of one that has ended, as happens by itself in a pool that is well used.
+A new name often requests the address of a released name, to provoke the reuse that happens naturally in a
+nearly full pool.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from weaveipam.core.protocol.requests.allocation import (
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Allocation, RingId
 
 NAMES_MAX = 6
-"""Names that are in use at one time."""
+"""The most names that are in use at one time."""
 ACTIONS_PER_S = 6.0
 
 
@@ -35,12 +36,12 @@ class _Name:
     text: str
     pool: str
     pod: Client | None = None
-    """The last pod that asked for it."""
+    """The latest pod that requested the name."""
     is_ending: bool = False
 
 
 class StatefulSets:
-    """The names of one world. Each has at most one pod at a time."""
+    """Drives the sticky names of one world. Each name has at most one pod at a time."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
@@ -49,11 +50,11 @@ class StatefulSets:
         self._numbers = count(1)
         self._names: list[_Name] = []
         self._freed: list[Allocation] = []
-        """The addresses of names at their release."""
+        """The allocations of released names, whose addresses new names can request."""
         self._is_started = False
 
     def start(self, rng: Random, until: float) -> None:
-        """Begin, move and end names until a time. Only the first call counts."""
+        """Creates, moves and releases names until the time `until`. Repeated calls have no effect."""
         if self._is_started:
             return
         self._is_started, self._rng = True, rng
@@ -71,19 +72,19 @@ class StatefulSets:
         act()
 
     def pods_at(self, machine: Machine) -> list[str]:
-        """The keys of the pods on a machine."""
+        """Returns the keys of the pods on a machine."""
         pods = (name.pod for name in self._names if name.pod is not None and self._has_pod(name))
         return [pod.key for pod in pods if pod.machine is machine]
 
     def delete_pods(self) -> list[Client]:
-        """Delete the pod of each name, and return these pods."""
+        """Deletes the pod of each name, and returns the deleted pods."""
         pods = [name.pod for name in self._names if name.pod is not None and self._has_pod(name)]
         for pod in pods:
             self._clients.leave(pod)
         return pods
 
     def start_pods(self) -> list[Client]:
-        """Start a pod for each name that has none and is to stay, and return these pods."""
+        """Starts a pod for each name that has none and is not being released, and returns the new pods."""
         idle = [name for name in self._names if not name.is_ending and not self._has_pod(name)]
         return [pod for name in idle if (pod := self._start_pod(name)) is not None]
 
@@ -121,7 +122,7 @@ class StatefulSets:
             self._start_pod(name)
 
     def _end(self, name: _Name) -> None:
-        """Delete the pod of a name, and then release the name at the daemon that shows it."""
+        """Deletes a name's pod, and then releases the name on the daemon that has it."""
         name.is_ending = True
         self._names.remove(name)
         if name.pod is not None:
@@ -129,7 +130,7 @@ class StatefulSets:
         self._world.timeline.after(RETRY_S / 10, self._release, name, 10)
 
     def _release(self, name: _Name, tries: int) -> None:
-        """After some tries, the name is left to the operator who releases all names at the end."""
+        """Releases a name once its pod is gone. After `tries` retries, leaves it to the final cleanup."""
         key = kept_key(name.text)
         machine = next((host for host in self._world.running() if self._keeps(host, key)), None)
         if machine is not None and not self._has_pod(name):

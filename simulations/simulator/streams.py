@@ -1,7 +1,7 @@
 """
-Packets on simulated streams, as one process sends them.
+The simulated TCP connections of one process.
 
-Replaces `weaveipam.daemon.streams` and the kernels below it, with the same limits.
+This module replaces `weaveipam.daemon.streams` and the kernel below it, and enforces the same limits.
 """
 
 from __future__ import annotations
@@ -16,21 +16,21 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.streams import StreamLimits
 
 COUNTERS = (*connections.COUNTERS, "stream.oversize", "stream.nobody")
-"""Names of counters; `nobody`: packets to an endpoint where no process ever listened."""
+"""The counter names. `nobody` counts packets to an endpoint at which no process has ever listened."""
 
 
 class Streams:
-    """The connections that one process opens, and its side of connections from others."""
+    """The outgoing connections of one process, and its end of the incoming connections."""
 
     def __init__(self, medium: Medium, listener: Listener, limits: StreamLimits) -> None:
         self._medium = medium
         self._listener = listener
         self._limits = limits
-        # The longest idle connection first.
+        # Ordered from the least to the most recently used.
         self._outgoing: OrderedDict[Endpoint, Connection] = OrderedDict()
 
     def send(self, packet: bytes, target: Endpoint) -> None:
-        """Queue one packet; drops empty and oversized packets, and packets to an unknown endpoint."""
+        """Queues a packet. Empty and oversized packets, and packets to an unknown endpoint, are dropped."""
         if not 0 < len(packet) <= STREAM_BYTES_MAX:
             self._medium.counters["stream.oversize"] += 1
             return
@@ -48,13 +48,13 @@ class Streams:
         connection.offer(packet)
 
     def close(self) -> None:
-        """Send waiting packets, and close; peers get a reset from now on."""
+        """Closes the outgoing connections gracefully, and resets the incoming ones."""
         for connection in self._outgoing.values():
             connection.finish()
         self._forget_peers(tell=True)
 
     def abort(self, *, silent: bool) -> None:
-        """Close at once; peers get a reset unless the machine has lost power."""
+        """Closes all connections immediately. Peers get a reset unless `silent` indicates a power failure."""
         for connection in self._outgoing.values():
             connection.abandon(powerless=silent)
         self._forget_peers(tell=not silent)
@@ -70,7 +70,7 @@ class Streams:
         return connection.idle and self._medium.timeline.now - connection.used_at >= self._limits.idle_s
 
     def _make_room(self) -> None:
-        """Forget closed connections, and close the longest idle one if there are too many."""
+        """Discards ended connections, and closes the least recently used idle one if there are too many."""
         for target in [target for target, connection in self._outgoing.items() if connection.over]:
             del self._outgoing[target]
         idle = (target for target, connection in self._outgoing.items() if connection.idle)

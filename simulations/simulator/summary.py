@@ -1,4 +1,4 @@
-"""The printed summary of runs: the verdict, the main numbers, and how to repeat a failure."""
+"""Formats the summary of one or more runs: the verdict, the key figures, and how to reproduce a failure."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from simulations.report.formatting import count, duration, moment, noun, size
 from simulations.simulator.outcome import Outcome
 
 TOLD_MAX = 1
-"""Of many runs, number of failed ones that are printed in full; the others have a line each."""
+"""The number of failed runs that are printed in full. The others get one line each."""
 
 VIOLATIONS_MAX = 10
-"""Violations of one run that are printed; JSON has all of them."""
+"""The most violations that are printed for one run. The JSON output has all of them."""
 
 _LABEL_COLUMNS = 15
 _COLUMNS_MIN, _COLUMNS_MAX = 60, 110
 
 
 def of_one(outcome: Outcome) -> list[str]:
-    """The verdict of a run and its numbers; if it failed, the violations and the command that repeats it."""
+    """Returns the summary lines for one run. For a failed run, they include the lines from `of_failure`."""
     head = f"{outcome.scenario}, seed {outcome.seed}, {noun(outcome.nodes, 'node')}"
     took = f"{duration(outcome.virtual_seconds)} in {duration(outcome.wall_seconds)}"
     lines = [f"{_verdict(outcome)}: {head}, {took}, {noun(outcome.events, 'event')}"]
@@ -43,11 +43,11 @@ def of_one(outcome: Outcome) -> list[str]:
 
 def of_many(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
     """
-    The verdict of many runs, sums over all of them, and the failures.
+    Returns the summary lines for several runs: the verdict, the totals and the failures.
 
     Args:
-        outcomes: At least one.
-        wall_s: How long all of them took together.
+        outcomes: The outcomes of the runs. There must be at least one.
+        wall_s: The wall-clock time that all runs took together.
     """
     failures = [outcome for outcome in outcomes if not outcome.held]
     verdict = (
@@ -81,7 +81,7 @@ def of_many(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
 
 
 def of_failure(outcome: Outcome) -> list[str]:
-    """Everything that is needed to repeat the failure, and the events before it."""
+    """Returns the lines that describe a failure: the replay command, the violations and the last events."""
     lines = [f"seed {outcome.seed} failed, commit {outcome.commit or 'unknown'}; to replay it:", ""]
     lines += [f"  {outcome.replay}", "", "violations:"]
     for violation in outcome.violations[:VIOLATIONS_MAX]:
@@ -108,7 +108,7 @@ def _runs(number: int) -> str:
 
 
 def _reached(reached: Mapping[str, int]) -> list[str]:
-    """The rare situations that were reached, and how many there are."""
+    """Returns the row that lists the rare situations that were reached, with their counts."""
     often = [f"{name} {count(times)}" for name, times in sorted(reached.items()) if times]
     return _row("reached", f"{len(often)} of {len(reached)}: {', '.join(often) or 'none'}" if reached else "")
 
@@ -120,7 +120,7 @@ def _never_reached(reached: Mapping[str, int]) -> list[str]:
 
 
 def _sums(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:
-    """Sums by name, including zeros."""
+    """Returns the sum of the counts for each name. Unlike the addition of `Counter`s, it keeps zeros."""
     sums: dict[str, int] = {}
     for each in counts:
         for name, number in each.items():
@@ -129,12 +129,12 @@ def _sums(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:
 
 
 def _checkers(failures: Sequence[Outcome]) -> dict[str, int]:
-    """For how many runs each checker failed first, the most frequent one first."""
+    """Returns the number of runs in which each checker was the first to fail, in descending order."""
     return dict(Counter(failure.violations[0].checker for failure in failures).most_common())
 
 
 def _row(label: str, text: str) -> list[str]:
-    """A label and its text, wrapped to the screen; empty if there is no text."""
+    """Returns a label and its text, wrapped to the terminal width, or no lines if the text is empty."""
     if not text:
         return []
     columns = min(max(shutil.get_terminal_size().columns, _COLUMNS_MIN), _COLUMNS_MAX)

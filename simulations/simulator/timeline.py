@@ -1,7 +1,7 @@
 """
-Virtual time: one heap of all planned events.
+Virtual time, implemented as one heap of all scheduled events.
 
-Events at the same moment happen in the order in which they were planned.
+Events that are due at the same time run in the order in which they were scheduled.
 """
 
 from __future__ import annotations
@@ -13,26 +13,26 @@ from typing import Any
 
 
 class Timeline:
-    """Virtual time, which advances to the next event as soon as the present one is done."""
+    """The event queue. Time jumps to the next event as soon as the current event has finished."""
 
     def __init__(self) -> None:
         self.now = 0.0
-        """Virtual seconds since the beginning."""
+        """Virtual seconds since the start of the run."""
         self.events_count = 0
-        """Number of events so far."""
+        """The number of events that have run so far."""
         self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
         self._numbers = count()
 
     def at(self, when: float, act: Callable[..., None], *args: Any) -> None:
-        """Call `act(*args)` at that time, or now if it has passed."""
+        """Schedules `act(*args)` for the time `when`, or for the current time if `when` has passed."""
         heapq.heappush(self._heap, (max(when, self.now), next(self._numbers), act, args))
 
     def after(self, delay_s: float, act: Callable[..., None], *args: Any) -> None:
-        """Call `act(*args)` after this many seconds."""
+        """Schedules `act(*args)` to run after a delay."""
         self.at(self.now + delay_s, act, *args)
 
     def run(self, until: float) -> None:
-        """Let all events happen that are due until then, inclusive; then set the time to `until`."""
+        """Runs all events that are due up to and including `until`, and then advances the time to `until`."""
         heap = self._heap
         while heap and heap[0][0] <= until:
             self.now, _, act, args = heapq.heappop(heap)

@@ -1,7 +1,8 @@
 """
-A hash over all events of a run, and the last of them as readable lines.
+The trace of a run: a hash of all its events, and the latest events as readable lines.
 
-A line is `seconds machine event details`.
+The hash shows whether two runs are identical, and the lines are printed when a run fails. Each line has the
+format `seconds machine event details`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from weaveipam.core.protocol.requests.routing import RoutingView
 from weaveipam.errors import PeerError
 
 TAIL_EVENTS = 60
-"""Events that a failing run prints."""
+"""The number of events that are printed for a failed run."""
 _DETAIL_CHARACTERS_MAX = 240
 _TIME = Struct("<d")
 
@@ -32,7 +33,9 @@ _IMPLIED: dict[type, tuple[str, ...]] = {
     DecisionProgress: ("needs_survivors",),
     RoutingView: ("missing",),
 }
-"""Fields that the hash leaves out, because a sentence in the same answer says the same."""
+"""
+The fields that are omitted from the hash, because a message in the same response has the same information.
+"""
 
 
 class Trace:
@@ -41,17 +44,17 @@ class Trace:
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
         self.keyring = UNSEALED
-        """The keys that open packets for the readable lines."""
+        """The keys with which packets are decrypted for the readable lines."""
         self._hash = blake2b(digest_size=16)
         self._tail: deque[tuple[float, str, str, object]] = deque(maxlen=TAIL_EVENTS)
         self._frozen: tuple[str, ...] = ()
 
     def note(self, machine: str, event: str, detail: object = "") -> None:
         """
-        Record one event.
+        Records one event.
 
-        `detail`: a packet as bytes, or values that are the same in every process.  The hash covers their
-        content, not the names of classes and fields, so renaming these does not change it.
+        `detail` is either a packet as bytes, or a value that is the same in every process. The hash covers
+        only its content, so renaming a class or a field does not change the hash.
         """
         now = self._now()
         content = detail if isinstance(detail, bytes) else json.dumps(detail, default=_plain).encode()
@@ -59,22 +62,22 @@ class Trace:
         self._tail.append((now, machine, event, detail))
 
     def freeze(self) -> None:
-        """Keep the last events as they are now; only the first call counts."""
+        """Saves the latest events as `tail`. Repeated calls have no effect."""
         if not self._frozen:
             self._frozen = tuple(_line(*entry, self.keyring) for entry in self._tail)
 
     @property
     def tail(self) -> tuple[str, ...]:
-        """The lines kept by `freeze`, oldest first."""
+        """The lines that `freeze` has saved, oldest first."""
         return self._frozen
 
     def digest(self) -> str:
-        """The hash over all events so far, as 32 hexadecimal digits."""
+        """Returns the hash of all events so far, as 32 hexadecimal digits."""
         return self._hash.hexdigest()
 
 
 def _plain(value: object) -> object:
-    """A replacement for a value that JSON cannot encode."""
+    """Converts a value that JSON cannot encode into one that it can."""
     if isinstance(value, bytes):
         return value.hex()
     if is_dataclass(value):
@@ -95,7 +98,7 @@ def _line(at: float, machine: str, event: str, detail: object, ring: KeyRing) ->
 
 
 def _packet(packet: bytes, ring: KeyRing) -> str:
-    """The sender of a packet, and its messages."""
+    """Returns a description of a packet: its size, its sender and its messages."""
     try:
         content, _ = Seal(ring, bytes(SESSION_BYTES)).open(packet)
         header, messages = codec.decode_content(content)

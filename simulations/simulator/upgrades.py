@@ -1,4 +1,4 @@
-"""The fault `upgrade`: daemons are restarted with other releases."""
+"""The `upgrade` fault: daemons are restarted with a different release."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from weaveipam.core.protocol.codec import Wire
 
 
 def change_releases(state: FaultState, rng: Random) -> str:
-    """Upgrade and downgrade daemons, as `Fault.begin`."""
+    """Starts the `upgrade` fault, which also downgrades, and returns a description of its intensity."""
     mean_s, world = rng.choice((3.0, 10.0)), state.world
     older, newer = RELEASES["older"], RELEASES["newer"]
-    world.layout = replace(world.layout, wire=rng.choice((older, newer)))  # in force from the next start on
+    world.layout = replace(world.layout, wire=rng.choice((older, newer)))  # takes effect at the next start
     for machine in world.machines.values():
         machine.settings = replace(machine.settings, wire=world.layout.wire)
     goals = rng.choice(((older, newer), (older, newer, newer, newer)))
@@ -31,7 +31,7 @@ def change_releases(state: FaultState, rng: Random) -> str:
 
 
 def install(state: FaultState, machine: Machine, wire: Wire) -> None:
-    """Stop a daemon, and install the release that its next start uses."""
+    """Stops a daemon, and installs the release that it will use at its next start."""
     text = f"{machine.name} gets the release with wire version {wire.own.version}"
     state.observer.mark("stop", text, [machine.name])
     machine.stop()

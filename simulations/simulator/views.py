@@ -1,4 +1,8 @@
-"""What daemons show: answers to read-only requests, in the form that facts and samples need."""
+"""
+Queries a simulated daemon with read-only requests, and converts the responses for facts and samples.
+
+The queries go through `Machine.show`, so they do not affect the run.
+"""
 
 from __future__ import annotations
 
@@ -25,55 +29,55 @@ from weaveipam.core.protocol.values import Allocation, MemberState, Order, Pool,
 
 
 def addresses_of(allocation: Allocation) -> tuple[tuple[RingId, Range], ...]:
-    """The addresses of an allocation, in the form that facts use."""
+    """Returns the addresses of an allocation as pairs of ring ID and range, as facts represent them."""
     return tuple(
         (RingId(allocation.network, assigned.family), assigned.range) for assigned in allocation.given
     )
 
 
 def runs_of(machine: Machine, ring: RingId) -> tuple[Run, ...]:
-    """The runs that a daemon shows; empty while it belongs to no cluster."""
+    """Returns the runs in a daemon's copy of a ring, or none if the daemon belongs to no cluster."""
     response = machine.show(GetRing(ring))
     return response.runs if isinstance(response, RingView) else ()
 
 
 def is_ready(machine: Machine) -> bool:
-    """Whether a daemon says that it serves."""
+    """Returns whether a daemon reports that it is ready to serve requests."""
     response = machine.show(GetStatus())
     assert isinstance(response, Status)
     return response.ready
 
 
 def pools_of(machine: Machine) -> tuple[Pool, ...]:
-    """The pools that a daemon shows."""
+    """Returns the pools that a daemon knows."""
     response = machine.show(GetPools())
     assert isinstance(response, PoolList)
     return tuple(pool.pool for pool in response.pools)
 
 
 def owns(machine: Machine) -> bool:
-    """Whether a daemon confirms the ownership that it shows: it serves, or is leaving."""
+    """Returns whether a daemon stands by the ownership that it reports, because it is ready or leaving."""
     response = machine.show(GetStatus())
     assert isinstance(response, Status)
     return response.ready or response.state == "leaving"
 
 
 def members_of(machine: Machine) -> frozenset[str]:
-    """The names of all members that a daemon knows, in whatever state, itself included."""
+    """Returns the names of all members that a daemon knows, in any state, including its own name."""
     response = machine.show(GetMembers())
     assert isinstance(response, MemberList)
     return frozenset(member.peer.name for member in response.members)
 
 
 def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tuple[Run, ...]] | None:
-    """The runs that a daemon shows as its own, by ring; None while it does not serve."""
+    """Returns the runs that a daemon claims to own, by ring, or None if it is neither ready nor leaving."""
     if not owns(machine):
         return None
     return {ring: tuple(run for run in runs_of(machine, ring) if run.owner == machine.life) for ring in rings}
 
 
 def progress_of(machine: Machine, names: Iterable[str] = ()) -> DecisionProgress | None:
-    """What a daemon shows of decisions, and of the removals of some daemons; None without a cluster."""
+    """Returns a daemon's progress with decisions and with removing `names`, or None if it has no cluster."""
     response = machine.show(GetDecisionProgress(tuple(names)))
     return response if isinstance(response, DecisionProgress) else None
 
@@ -90,10 +94,11 @@ def _configuration_of(
 
 def free_for(machine: Machine, request: Allocate) -> int | None:
     """
-    Free addresses that a daemon shows for a request for any one address; None: it does not show that.
+    Returns how many free addresses a daemon has for a request, or None if its counters cannot tell.
 
-    It shows none for other requests and for pools of both families. Nor does it show how near it is to a
-    pool's limit, or whether other daemons have a lower address of a pool with sequential allocation.
+    The counters apply only to a plain request for any one address from pools that have a single family. They
+    also do not reveal how close the daemon is to a pool's per-node limit, or whether another daemon has a
+    lower address of a sequential pool.
     """
     if len(request.wants) != 1 or not is_ready(machine):
         return None
@@ -119,9 +124,12 @@ def _is_hidden(pool: Pool) -> bool:
 
 def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = ()) -> View:
     """
-    Everything that a daemon shows: of these rings, and of those that it has for names.
+    Returns the complete state that a daemon reports.
 
-    Its configuration has the removals of the daemons that `ended` names.
+    Args:
+        machine: The daemon's host.
+        rings: The rings to query, in addition to those of the daemon's pools for names.
+        ended: The names of the daemons whose removals the configuration should list.
     """
     status = machine.show(GetStatus())
     members = machine.show(GetMembers())

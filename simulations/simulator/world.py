@@ -1,7 +1,9 @@
 """
-Many machines on one network in virtual time, and their observers.
+The simulated world: a set of machines that share one network and one virtual timeline.
 
-The world knows where everything is and states facts about it; it decides nothing.
+The world creates the machines and passes client requests to their daemons. It reports what happens to the
+checkers as facts (see `facts`), but it makes no decisions: faults, clients and scenarios determine what
+happens.
 """
 
 from __future__ import annotations
@@ -56,49 +58,51 @@ PORT = 6783
 FIRST_HOST = int(IPv4Address("172.16.0.1"))
 ZONE_LABEL = "topology.kubernetes.io/zone"
 WATCH_CLOSELY_MAX = 12
-"""Up to this many machines, ownership and free space are checked with every change and request."""
+"""The largest cluster in which ownership is checked after every change, and free space on every request."""
 SMALL_PAGES = 0.4
-"""The share of runs with pages of two names. No run has enough names for pages of the real size."""
+"""The probability that a run uses pages of two names, because no run has enough names to fill a real page."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layout:
-    """How the cluster is set up."""
+    """The initial configuration of a simulated cluster."""
 
     pools: tuple[Pool, ...]
     preset: str = "test"
-    """Name of the preset of gossip and allocation settings."""
+    """The name of the preset for the gossip and allocation settings."""
     probe_interval_s: float = 0.0
-    """Seconds between two rounds of probes, instead of the preset's; 0: the preset's."""
+    """Seconds between two probe rounds, or 0 to use the preset's interval."""
     seeds: int = 3
-    """Number of daemons that form the cluster; the others join."""
+    """The number of seeds, which form the cluster. The other daemons join it."""
     consensus: bool = False
-    """Whether instead all daemons form it by agreement, and are told only how many they are."""
+    """
+    Whether all daemons form the cluster by consensus, knowing only their number, instead of using seeds.
+    """
     wire: Wire = WIRE
-    """The wire format of the first release."""
+    """The wire format of the release that new machines run."""
     keyring: KeyRing = UNSEALED
-    """The keys with which every daemon starts."""
+    """The encryption keys with which every daemon starts."""
     node_labels: tuple[tuple[tuple[str, str], ...], ...] = ()
-    """Labels of the first daemon, of the second and so on, repeated if there are more; may be empty."""
+    """The label sets that are assigned to the machines in turn. Empty if the nodes have no labels."""
     subnet_length: int = 0
-    """Prefix length of each machine's own subnet, which its clients request; 0: they request none."""
+    """The prefix length of the per-machine subnet from which clients request addresses, or 0 for none."""
     clocks_set: bool = False
-    """Whether the wall clock of each new machine is right; else it is off by up to a day."""
+    """Whether the wall clocks of new machines are correct. Otherwise they are off by up to about a day."""
 
 
 Heard = Callable[[Response | None], None]
-"""Called once with the answer to a request; None: there will be none."""
+"""A callback that is called once, with the response to a request or with None if there will be none."""
 
 
 def _block_bits(want: Want) -> int:
-    """Exponent of two: size of the requested block."""
+    """Returns the base-2 logarithm of the size of the requested block."""
     if want.prefix_length is None or want.family is None:
         return 0
     return want.family.bits - want.prefix_length
 
 
 def _only_adds(change: ChangePool) -> bool:
-    """As `Changing.only_adds`."""
+    """Returns whether a change only creates a pool that is not nested, or only adds ranges to such a pool."""
     base, wanted = change.base, change.wanted
     if wanted is None or wanted.kind:
         return False
@@ -108,7 +112,14 @@ def _only_adds(change: ChangePool) -> bool:
 
 
 class World:
-    """Everything that is simulated."""
+    """
+    The machines, network and timeline of one run.
+
+    Args:
+        seed: The seed from which the random generators of the network and the machines are derived.
+        layout: The initial configuration of the cluster.
+        hear: Called with each fact. Other modules also report their facts through `World.hear`.
+    """
 
     def __init__(self, seed: str, layout: Layout, hear: Callable[[Fact], None]) -> None:
         self.timeline = Timeline()
@@ -117,41 +128,46 @@ class World:
         self.network = Network(self.timeline, Random(f"{seed}/network"), Quality())
         self.layout = layout
         self.keyring = layout.keyring
-        """The keys for new machines."""
+        """The encryption keys with which new machines start."""
         self.rings = rings_of(layout.pools)
-        """All rings that are observed."""
+        """The IDs of the rings that are observed."""
         self.pools = layout.pools
-        """The existing pools, as daemons showed them last."""
+        """The pools that existed when the daemons were last observed."""
         self.machines: dict[str, Machine] = {}
         self.hear = hear
         self.on_end: Callable[[Machine, str], None] = lambda _machine, _how: None
-        """Called when a daemon is gone, with the reason."""
+        """Called with the machine and the reason when a daemon's process exits."""
         self.on_ownership: Callable[[], None] = lambda: None
         """Called when any daemon's ring may have changed."""
         self.on_name_given: Callable[[Machine], None] = lambda _machine: None
-        """Called when a daemon has answered a request for a sticky name."""
+        """Called when a daemon has served a request for a sticky name."""
         self.on_name_granted: Callable[[Machine], None] = lambda _machine: None
         """Called when a daemon has begun to transfer a sticky name."""
         self.zones: dict[str, str] = {}
-        """By machine, if it has one."""
+        """The zone of each machine that has one, by machine name."""
         self._longest_commit_s = math.inf
         self.forgetful = False
-        """Whether a daemon has lost its records."""
+        """Whether any daemon has lost stored records, because its disk was lost or rolled back."""
         self.departed: set[Peer] = set()
-        """Identities that have left the cluster."""
+        """The identities that have left the cluster."""
         self.sure_part = 1.0
-        """Share of a TTL that surely passes before the allocation expires, by any clock."""
+        """The fraction of a TTL for which an allocation is guaranteed to last, however the clocks behave."""
         self.given_count = 0
+        """The number of successful allocation requests."""
         self.counters: Counter[str] = Counter()
-        """Results of requests: `waited`, `rested-given`."""
+        """
+        The number of allocations that had to wait (`waited`), or reused a cooling address (`rested-given`).
+        """
         self.failures: dict[str, int] = {}
-        """Requests for addresses that got none, by reason."""
+        """The number of failed allocation requests, by reason."""
         self._seed = seed
         self._requests = count(1)
+        # The generations of the owned ranges and the decision number that each machine last reported.
         self._shown: dict[str, object] = {}
+        # The identity and the decision number for which each machine's electors were last reported.
         self._elected: dict[str, object] = {}
+        # The time of the latest release of each range of addresses.
         self._released: dict[tuple[RingId, Range], float] = {}
-        """When addresses were last released."""
         self.gossip = GossipSettings.preset(layout.preset)
         if layout.probe_interval_s:
             self.gossip = replace(self.gossip, probe_interval_s=layout.probe_interval_s)
@@ -162,21 +178,21 @@ class World:
 
     @property
     def now(self) -> float:
-        """Virtual seconds since the beginning."""
+        """Virtual seconds since the start of the run."""
         return self.timeline.now
 
     def running(self) -> list[Machine]:
-        """Machines whose daemon runs and is not paused, in the order in which they were added."""
+        """Returns the machines whose daemons are running and not paused, in order of creation."""
         return [machine for machine in self.machines.values() if machine.running and not machine.paused]
 
     def serving(self, machine: Machine) -> bool:
-        """Whether its daemon answers clients: it shows something, and what it shows is on its disk."""
+        """Returns whether a daemon can be queried: it is not paused, and its state is committed."""
         return machine.idle and not machine.paused
 
     # Machines
 
     def found(self, names: Sequence[str]) -> list[Machine]:
-        """The machines that form the cluster according to `Layout`; none is started."""
+        """Creates the machines that form the cluster, as the layout specifies, without starting them."""
         endpoints = {name: self._endpoint(number) for number, name in enumerate(names)}
         if self.layout.consensus:
             join, agreed = tuple(endpoints.values()), Init(consensus=len(names))
@@ -188,7 +204,7 @@ class World:
         ]
 
     def add(self, name: str, join: Sequence[str]) -> Machine:
-        """Add a machine, without starting it, whose daemon joins by these."""
+        """Creates a machine whose daemon will join through the machines in `join`, without starting it."""
         endpoints = tuple(self.machines[name].settings.endpoint for name in join)
         return self._add(name, self._endpoint(len(self.machines)), endpoints, NOT_TO_FORM)
 
@@ -229,13 +245,13 @@ class World:
         return machine
 
     def limit_commits(self, seconds: float) -> None:
-        """From now on no disk takes longer for a commit, including those of later machines."""
+        """Limits the duration of all future commits, including those on machines that are added later."""
         self._longest_commit_s = seconds
         for machine in self.machines.values():
             machine.disk.longest_s = seconds
 
     def clone(self, machine: Machine, name: str) -> Machine:
-        """Add a host, without starting it, with a copy of this one's disk, and so with its daemon's name."""
+        """Creates a machine with a copy of `machine`'s disk, and thus its identity, without starting it."""
         endpoint = self._endpoint(len(self.machines))
         settings = replace(machine.settings, endpoint=endpoint)
         copied = self._watched(
@@ -245,7 +261,7 @@ class World:
         return copied
 
     def set_keys(self, machine: Machine, ring: KeyRing) -> None:
-        """Give a machine's daemon another key ring, now if it runs, and at later starts."""
+        """Sets a daemon's encryption keys, both for the running process and for later starts."""
         machine.settings = replace(machine.settings, keyring=ring)
         known = self.trace.keyring.keys
         fresh = [key for key in ring.keys if key not in known]
@@ -254,7 +270,7 @@ class World:
             machine.ask(self.next_request(), SetKeyring(ring), lambda _answered: None)
 
     def set_zone(self, machine: Machine, zone: str) -> None:
-        """Give the Node of a machine the label of a zone. Its daemon knows it now, and at later starts."""
+        """Sets the zone label of a machine's Node, both for the running daemon and for later starts."""
         self.zones[machine.name] = zone
         labels = ((ZONE_LABEL, zone),)
         allocation = replace(machine.settings.allocation, object_labels=labels)
@@ -273,14 +289,14 @@ class World:
             self.hear(Departed(self.now, machine.name, machine.life))
 
     def _reported(self, machine: Machine, report: Report) -> None:
-        if report.event == "next-life":  # the new identity shows nothing until it serves
+        if report.event == "next-life":  # the new identity reports no ranges until it is ready
             self._shown.pop(machine.name, None)
             self.hear(Owns(self.now, machine.name, machine.life, {}, 0, {}))
         if report.event == "name-moved":
             self.on_name_granted(machine)
 
     def _owns(self, machine: Machine) -> None:
-        """State the ranges that a daemon shows as its own, and its electors, if they have changed."""
+        """Reports a daemon's owned ranges and its electors to the checkers, if they have changed."""
         self.on_ownership()
         if len(self.machines) > WATCH_CLOSELY_MAX or not self.serving(machine):
             return
@@ -307,7 +323,11 @@ class World:
     # Clients
 
     def ask(self, machine: Machine, request: Allocate | Release, then: Heard) -> int:
-        """Send a client's request to a running daemon and state the facts of it; returns its number."""
+        """
+        Sends a client request to a running daemon, and returns the request number.
+
+        The request and its result are also reported to the checkers.
+        """
         number = self.next_request()
         key = request.key or ""
         give = isinstance(request, Allocate)
@@ -328,7 +348,7 @@ class World:
         return number
 
     def change(self, machine: Machine, request: ChangePool, then: Heard) -> None:
-        """Send an operator's change of a pool to a running daemon and state the facts of it."""
+        """Sends a pool change to a running daemon, and reports the request and its result to the checkers."""
         number = self.next_request()
         is_repeat = request.base == request.wanted
         self.hear(Changing(self.now, number, request.name, request.wanted, _only_adds(request), is_repeat))
@@ -346,20 +366,20 @@ class World:
         machine.ask(number, request, heard)
 
     def moved(self, machine: Machine, key: str, to: Machine) -> None:
-        """State that a key's allocation has moved from one machine to another."""
+        """Reports to the checkers that a key's allocation has moved from one machine to another."""
         self.hear(Moved(self.now, machine.name, key, to.name))
 
     def next_request(self) -> int:
-        """A number that no earlier request has had."""
+        """Returns a request number that is unique in the run."""
         return next(self._requests)
 
     def cancel(self, machine: Machine, number: int) -> None:
-        """Disconnect the client of a request."""
+        """Disconnects the client that is waiting for a request."""
         machine.cancel(number)
         self.hear(Vanished(self.now, number))
 
     def forgot(self, machine: Machine, *, older: bool = False, apart: bool = False, cause: str = "") -> None:
-        """State that a machine's disk was lost, or restored to an earlier time; see `Forgot`."""
+        """Reports to the checkers that a disk was lost or rolled back. `Forgot` describes the arguments."""
         self.forgetful = True
         self.hear(Forgot(self.now, machine.name, older, apart, cause))
 
@@ -390,7 +410,7 @@ class World:
         then(answered.response)
 
     def _count_early(self, addresses: Sequence[tuple[RingId, Range]]) -> None:
-        """Count an answer that allocates addresses before their cooldown has ended."""
+        """Counts an allocation that reuses an address during the first half of its cooldown."""
         rested_s = [self.now - self._released.get(address, -math.inf) for address in addresses]
         self.counters["rested-given"] += any(seconds < self.allocation.cooldown_s / 2 for seconds in rested_s)
 

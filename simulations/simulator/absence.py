@@ -24,19 +24,19 @@ PATIENCE_S = 5
 
 def switch_off(state: FaultState, rng: Random) -> str:
     """Starts the `off` fault, and returns a description of its intensity."""
-    mean_s, most = rng.choice((2.0, 8.0)), rng.choice((1, 1, 2, 3))
+    mean_s, limit = rng.choice((2.0, 8.0)), rng.choice((1, 1, 2, 3))
 
     def lose(machine: Machine) -> None:
-        left = state.world.machines.keys() - state.gone
-        is_needed = machine.name in state.seeds[:1] or len(left) <= LEFT_MIN
-        if state.all_served and not is_needed and len(state.off) < most:
+        survivors = state.world.machines.keys() - state.gone
+        is_needed = machine.name in state.seeds[:1] or len(survivors) <= LEFT_MIN
+        if state.all_served and not is_needed and len(state.off) < limit:
             state.observer.mark("crash", f"{machine.name} is off, and nobody removes it", [machine.name])
             state.count("off")
             state.off.add(machine.name)
             state.lose([machine])
 
     state.strike(mean_s, rng, lose)
-    return f"{most} at most, one every {mean_s:g} s"
+    return f"{limit} at most, one every {mean_s:g} s"
 
 
 def has_majority(world: World) -> bool:
@@ -58,15 +58,15 @@ def has_majority(world: World) -> bool:
         for record in disk
         if isinstance(record, Voted)
     ]
-    lives = {machine.life for machine in running}
-    return all(2 * len(lives.intersection(each)) > len(each) for each in (config.electors, *proposed))
+    identities = {machine.life for machine in running}
+    return all(2 * len(identities.intersection(each)) > len(each) for each in (config.electors, *proposed))
 
 
 def has_all_electors(world: World) -> bool:
     """Returns whether all electors are running."""
     running = world.running()
-    shown = [progress_of(machine) for machine in running if machine.idle]
-    electors = {elector for progress in shown if progress is not None for elector in progress.electors}
+    progresses = [progress_of(machine) for machine in running if machine.idle]
+    electors = {elector for progress in progresses if progress is not None for elector in progress.electors}
     return bool(electors) and electors <= {machine.life for machine in running}
 
 

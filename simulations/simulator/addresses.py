@@ -20,14 +20,14 @@ def readdress(world: World, machine: Machine, number: int) -> None:
 
     Real peers join by host name, so the join lists of the other machines are updated with the new address.
     """
-    before = machine.settings.endpoint
-    after = Endpoint(str(IPv4Address(FIRST_SPARE + number)), before.port)
-    machine.move(after)
+    old = machine.settings.endpoint
+    new = Endpoint(str(IPv4Address(FIRST_SPARE + number)), old.port)
+    machine.move(new)
     if machine.running:
-        machine.ask(world.next_request(), SetEndpoint(after), lambda _answered: None)
+        machine.ask(world.next_request(), SetEndpoint(new), lambda _result: None)
     for other in world.machines.values():
-        join = tuple(after if endpoint == before else endpoint for endpoint in other.settings.join)
+        join = tuple(new if endpoint == old else endpoint for endpoint in other.settings.join)
         if join != other.settings.join:
             other.settings = replace(other.settings, join=join)
             if other.running:
-                other.ask(world.next_request(), SetJoin(join), lambda _answered: None)
+                other.ask(world.next_request(), SetJoin(join), lambda _result: None)

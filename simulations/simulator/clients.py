@@ -133,7 +133,7 @@ class Clients:
         """The keys that belong to other kinds of clients, which garbage collection must keep."""
         self._rng = rng
         self._habits = Habits()
-        self._at: tuple[str, ...] = ()
+        self._machine_names: tuple[str, ...] = ()
         self._generation = 0
         """Incremented by each call to `load`, which invalidates the arrival that was already scheduled."""
         self._staying = False
@@ -141,10 +141,10 @@ class Clients:
 
     def load(self, habits: Habits, at: Sequence[str] = ()) -> None:
         """Starts a stream of new clients on the machines in `at`, or on all. A rate of 0 stops arrivals."""
-        self._habits, self._at = habits, tuple(at)
+        self._habits, self._machine_names = habits, tuple(at)
         self._generation += 1
         if habits.adds_per_s > 0:
-            self._next(self._generation)
+            self._schedule_arrival(self._generation)
 
     def add(self, machine: Machine, habits: Habits, pool: str = "") -> Client:
         """Adds a client on a machine with a running daemon. The client stays until `leave` is called."""
@@ -162,28 +162,28 @@ class Clients:
             length = family.bits - rng.randint(1, BLOCK_BITS_MAX)
             wants = (Want(family=family, pools=(client.pool,), prefix_length=length),)
         elif rng.random() < habits.pair:
-            mine = [candidate for candidate in pools.values() if candidate.network == network]
-            wants = tuple(Want(pools=(candidate.name,), kind=kind_for(candidate)) for candidate in mine)
+            in_network = [candidate for candidate in pools.values() if candidate.network == network]
+            wants = tuple(Want(pools=(candidate.name,), kind=kind_for(candidate)) for candidate in in_network)
         if self.world.layout.subnet_length:
-            wants = (self._in_subnet(machine, pools[pool]),)
-        wish = RequestOptions(network, wants)
+            wants = (self._subnet_want(machine, pools[pool]),)
+        options = RequestOptions(network, wants)
         if habits.choosy and rng.random() < habits.choosy:
-            wish = drawn_wish(tuple(pools.values()), rng)
+            options = drawn_wish(tuple(pools.values()), rng)
         if habits.sticky and rng.random() < habits.sticky:
-            wish = self._in_a_name(rng.randrange(NAMES_COUNT))
+            options = self._sticky_request(rng.randrange(NAMES_COUNT))
         if habits.ttl and rng.random() < habits.ttl:
             client.ttl_s, client.lapses = habits.ttl_s, rng.random() < habits.lapse
             self.ttl_s_max = max(self.ttl_s_max, habits.ttl_s)
-        return self._first(client, wish, habits)
+        return self._send_first_request(client, options, habits)
 
-    def _in_subnet(self, machine: Machine, pool: Pool) -> Want:
+    def _subnet_want(self, machine: Machine, pool: Pool) -> Want:
         """Returns a `Want` for a machine's own subnet. Subnets are assigned downwards from the pool's end."""
-        one = pool.ranges[0]
-        size = 1 << (one.family.bits - self.world.layout.subnet_length)
-        stop = one.range.stop - size * list(self.world.machines).index(machine.name)
-        return Want(one.family, (pool.name,), within=(Range(stop - size, stop),))
+        first_range = pool.ranges[0]
+        size = 1 << (first_range.family.bits - self.world.layout.subnet_length)
+        stop = first_range.range.stop - size * list(self.world.machines).index(machine.name)
+        return Want(first_range.family, (pool.name,), within=(Range(stop - size, stop),))
 
-    def _in_a_name(self, number: int) -> RequestOptions:
+    def _sticky_request(self, number: int) -> RequestOptions:
         """Returns the request for a sticky name. The same number always gives the same name."""
         pools = self.open_pools()
         pool = pools[number % len(pools)]
@@ -197,12 +197,12 @@ class Clients:
     def forget_names(self) -> None:
         """Releases all idle sticky names, as an operator would."""
         for machine in self.world.running():
-            shown = machine.show(GetAllocations())
-            for allocation in shown.allocations if isinstance(shown, Allocations) else ():
+            listing = machine.show(GetAllocations())
+            for allocation in listing.allocations if isinstance(listing, Allocations) else ():
                 if allocation.waits:
                     self.counters["name-forgotten"] += 1
                     self.world.ask(
-                        machine, Release(allocation.key, network=allocation.network), lambda _answer: None
+                        machine, Release(allocation.key, network=allocation.network), lambda _response: None
                     )
 
     def release_inherited(self) -> bool:
@@ -215,38 +215,38 @@ class Clients:
         self.follow()
         before = self.counters["inherited-released"]
         for machine in self.world.running():
-            shown = machine.show(GetAllocations())
-            for allocation in shown.allocations if isinstance(shown, Allocations) else ():
+            listing = machine.show(GetAllocations())
+            for allocation in listing.allocations if isinstance(listing, Allocations) else ():
                 client = self.here.get(allocation.key)
                 is_used = allocation.cluster_wide or (client is not None and client.machine is machine)
                 if KEPT_FROM_LABEL in dict(allocation.labels) and not is_used and machine.running:
                     self.counters["inherited-released"] += 1
                     release = Release(allocation.key, network=allocation.network)
-                    self.world.ask(machine, release, lambda _answer: None)
+                    self.world.ask(machine, release, lambda _response: None)
         return self.counters["inherited-released"] > before
 
     def wish(self, machine: Machine, wish: RequestOptions) -> Client:
         """Adds a client like `add`, but with the given request instead of a random one."""
         client = Client(machine, f"k{next(self._numbers)}", durable=False, pool="", network=wish.network)
         self.here[client.key] = client
-        return self._first(client, wish, Habits())
+        return self._send_first_request(client, wish, Habits())
 
-    def _first(self, client: Client, wish: RequestOptions, habits: Habits) -> Client:
-        client.network = wish.network
+    def _send_first_request(self, client: Client, options: RequestOptions, habits: Habits) -> Client:
+        client.network = options.network
         request = Allocate(
             client.key,
-            wish.network,
-            wish.wants,
+            options.network,
+            options.wants,
             client.durable,
             wait_s=habits.wait_s,
             ttl_s=client.ttl_s,
-            name=wish.name,
-            sticky=wish.sticky,
-            subject=wish.subject,
-            routed=wish.routed,
+            name=options.name,
+            sticky=options.sticky,
+            subject=options.subject,
+            routed=options.routed,
             at=1 + int(self.world.timeline.now),
         )
-        self._ask(client, request, habits)
+        self._request(client, request, habits)
         return client
 
     def stay(self) -> None:
@@ -256,9 +256,9 @@ class Clients:
 
     def hold(self, client: Client, seconds: float) -> None:
         """Schedules a client to leave after a delay, unless `stay` has been called by then."""
-        self.world.timeline.after(seconds, self._expire, client)
+        self.world.timeline.after(seconds, self._end_hold, client)
 
-    def _expire(self, client: Client) -> None:
+    def _end_hold(self, client: Client) -> None:
         if self._staying and client.size:
             return
         if client.ttl_s and client.size and client.lapses:
@@ -269,7 +269,7 @@ class Clients:
     def follow(self) -> None:
         """Moves each client whose allocation was transferred to its new daemon, if that can be found now."""
         for client in self.here.values():
-            is_missing = (client.size or client.durable) and not self._shows(client.machine, client.key)
+            is_missing = (client.size or client.durable) and not self._has_key(client.machine, client.key)
             if is_missing and not self._may_have_expired(client):
                 client.tags.add(HANDED)
             self._follow(client)
@@ -283,13 +283,13 @@ class Clients:
         reports = client.machine.reports
         return bool(client.ttl_s and reports["lease-expired"] and not reports["space-bequeathed"])
 
-    def _shows(self, machine: Machine, key: str) -> bool:
+    def _has_key(self, machine: Machine, key: str) -> bool:
         """Returns whether a daemon can be queried and lists an allocation for a key."""
         if machine.paused or not self.world.serving(machine):
             return False
-        shown = machine.show(GetAllocations())
-        return isinstance(shown, Allocations) and any(
-            allocation.key == key for allocation in shown.allocations
+        listing = machine.show(GetAllocations())
+        return isinstance(listing, Allocations) and any(
+            allocation.key == key for allocation in listing.allocations
         )
 
     def _lapse(self, client: Client, ttl_s: int) -> None:
@@ -312,8 +312,8 @@ class Clients:
     def emptied(self, machine: Machine, *, for_good: bool = False) -> None:
         """Forgets the pods of a host that lost power. Durable clients survive, unless `for_good` is set."""
         for client in [client for client in self.here.values() if client.machine is machine]:
-            handed = client.durable and HANDED in client.tags  # its allocation is on another machine
-            if not handed and (for_good or not client.durable):
+            transferred = client.durable and HANDED in client.tags  # its allocation is on another machine
+            if not transferred and (for_good or not client.durable):
                 client.leaving = True
                 del self.here[client.key]
 
@@ -335,54 +335,58 @@ class Clients:
         keep = (*pods, *self.other_keys)
         number = self.world.next_request()
 
-        def heard(answered: object) -> None:
-            refused = isinstance(getattr(answered, "response", None), Refusal)
-            if answered is None or refused:
+        def on_result(result: object) -> None:
+            refused = isinstance(getattr(result, "response", None), Refusal)
+            if result is None or refused:
                 self.world.timeline.after(RETRY_S, self._collect, machine, network)
 
-        machine.ask(number, Collect("", keep, network), heard)
+        machine.ask(number, Collect("", keep, network), on_result)
 
     # Arrivals
 
-    def _next(self, generation: int) -> None:
+    def _schedule_arrival(self, generation: int) -> None:
         delay_s = self._rng.expovariate(self._habits.adds_per_s)
-        self.world.timeline.after(delay_s, self._come, generation)
+        self.world.timeline.after(delay_s, self._arrive, generation)
 
-    def _come(self, generation: int) -> None:
+    def _arrive(self, generation: int) -> None:
         if generation != self._generation:
             return
-        up = [host for host in self.world.running() if not self._at or host.name in self._at]
-        up = [host for host in up if host.name not in self.cordoned]
-        if up and self.open_pools():
-            client = self.add(self._rng.choice(up), self._habits)
+        candidates = [
+            host
+            for host in self.world.running()
+            if not self._machine_names or host.name in self._machine_names
+        ]
+        candidates = [host for host in candidates if host.name not in self.cordoned]
+        if candidates and self.open_pools():
+            client = self.add(self._rng.choice(candidates), self._habits)
             self.hold(client, self._rng.expovariate(1 / self._habits.hold_s))
-        self._next(generation)
+        self._schedule_arrival(generation)
 
     def _family(self, pool: str) -> Family:
         ranges = next(candidate.ranges for candidate in self.world.pools if candidate.name == pool)
         return ranges[0].family
 
-    def _ask(self, client: Client, request: Allocate, habits: Habits) -> None:
+    def _request(self, client: Client, request: Allocate, habits: Habits) -> None:
         rng, timeline = self._rng, self.world.timeline
-        number = self._put(client, request)
+        number = self._send(client, request)
         if rng.random() < habits.repeat:
             self.counters["repeated"] += 1
-            timeline.after(rng.choice((0.0, 0.001, 1.0)), self._again, client, request)
+            timeline.after(rng.choice((0.0, 0.001, 1.0)), self._repeat_request, client, request)
         if rng.random() < habits.vanish:
-            timeline.after(rng.choice((0.0, 0.01, 0.3)), self._vanish, client, number)
+            timeline.after(rng.choice((0.0, 0.01, 0.3)), self._disconnect, client, number)
         elif rng.random() < habits.cross:
-            timeline.after(rng.choice((0.0, 0.001, 0.1)), self._cross, client)
+            timeline.after(rng.choice((0.0, 0.001, 0.1)), self._release_early, client)
 
-    def _put(self, client: Client, request: Allocate) -> int:
+    def _send(self, client: Client, request: Allocate) -> int:
         return self.world.ask(
-            client.machine, request, lambda response: self._answered(client, request, response)
+            client.machine, request, lambda response: self._handle_response(client, request, response)
         )
 
-    def _again(self, client: Client, request: Allocate) -> None:
+    def _repeat_request(self, client: Client, request: Allocate) -> None:
         if not client.leaving and self._follow(client) and client.machine.running:
-            self._put(client, request)
+            self._send(client, request)
 
-    def _vanish(self, client: Client, number: int) -> None:
+    def _disconnect(self, client: Client, number: int) -> None:
         """Simulates a runtime that kills the CNI plugin, and releases the pod's key a little later."""
         if client.leaving or client.size or not client.machine.running:
             return
@@ -390,12 +394,12 @@ class Clients:
         self.world.cancel(client.machine, number)
         self.world.timeline.after(self._rng.uniform(0.0, 2.0), self.leave, client)
 
-    def _cross(self, client: Client) -> None:
+    def _release_early(self, client: Client) -> None:
         if not client.size and not client.leaving:
             self.counters["crossed"] += 1
             self.leave(client)
 
-    def _answered(self, client: Client, request: Allocate, response: Response | None) -> None:
+    def _handle_response(self, client: Client, request: Allocate, response: Response | None) -> None:
         self.counters.update(told_by(request, response, self.world.pools))
         if isinstance(response, Allocated):
             if client.ttl_s and not client.size:
@@ -407,14 +411,14 @@ class Clients:
                 self.here[client.key] = client
                 self._release(client)
         elif client.leaving or client.size:
-            self._answered_late(client, response)
-        elif response is None or self._worth_another(response):
+            self._handle_failed_renewal(client, response)
+        elif response is None or self._is_retryable(response):
             self.counters["retried"] += 1
             self.world.timeline.after(RETRY_S, self._retry, client, request)
         else:
             self.leave(client)
 
-    def _answered_late(self, client: Client, response: Response | None) -> None:
+    def _handle_failed_renewal(self, client: Client, response: Response | None) -> None:
         """Handles a failed renewal, which can mean that the allocation was transferred or has expired."""
         if client.leaving or client.ttl_s is None or not isinstance(response, Refusal):
             return
@@ -423,14 +427,14 @@ class Clients:
         elif response.reason in OVER_REASONS:  # this includes the expired allocation of a sticky name
             self.leave(client)
 
-    def _worth_another(self, response: Response) -> bool:
+    def _is_retryable(self, response: Response) -> bool:
         return isinstance(response, Refusal) and response.reason is Reason.NOT_READY
 
     def _retry(self, client: Client, request: Allocate) -> None:
         if client.leaving:
             return
         if self._follow(client) and client.machine.running:
-            self._put(client, request)
+            self._send(client, request)
         else:
             self.world.timeline.after(RETRY_S, self._retry, client, request)
 
@@ -440,7 +444,7 @@ class Clients:
             return
         if self._follow(client) and client.machine.running:
             self.counters["renewed"] += 1
-            self._put(client, request)
+            self._send(client, request)
         elif self._is_lost(client):
             client.leaving = True
             self._forget(client)
@@ -465,10 +469,10 @@ class Clients:
         self.world.ask(
             client.machine,
             Release(key=client.key, network=client.network),
-            lambda response: self._released(client, response),
+            lambda response: self._handle_release_response(client, response),
         )
 
-    def _released(self, client: Client, response: Response | None) -> None:
+    def _handle_release_response(self, client: Client, response: Response | None) -> None:
         if isinstance(response, Released):
             self.here.pop(client.key, None)
             client.size = 0
@@ -494,18 +498,18 @@ class Clients:
         Returns False if the allocation was transferred but cannot be found yet, so that the client must wait.
         """
         departed = self.world.departed
-        handed = client.life in departed or HANDED in client.tags
+        transferred = client.life in departed or HANDED in client.tags
         if client.life is None:
-            handed = any(peer.name == client.machine.name for peer in departed)
+            transferred = any(peer.name == client.machine.name for peer in departed)
         # The daemon may have lost its disk, and its identity, during the transfer.
-        ended = client.life is not None and client.life != client.machine.life
-        if not client.durable or not (handed or ended):
+        identity_changed = client.life is not None and client.life != client.machine.life
+        if not client.durable or not (transferred or identity_changed):
             return True
         for machine in self.world.running():
-            if self._shows(machine, client.key):  # this may be the same machine with a new identity
+            if self._has_key(machine, client.key):  # this may be the same machine with a new identity
                 self.counters["followed"] += 1
                 self.world.moved(client.machine, client.key, machine)
                 client.machine, client.life = machine, machine.life
                 client.tags.discard(HANDED)
                 return True
-        return client.life is None or not handed
+        return client.life is None or not transferred

@@ -14,17 +14,17 @@ class Clock:
     def __init__(self, timeline: Timeline, offset_s: float = 0.0) -> None:
         self._timeline = timeline
         self._rate = 1.0
-        self._since = timeline.now
-        self._then = offset_s
+        self._base_virtual = timeline.now
+        self._base_local = offset_s
         self._wall_offset_s = 0.0
 
     def read(self) -> float:
         """Returns the time on the monotonic clock, in seconds."""
-        return self._then + (self._timeline.now - self._since) * self._rate
+        return self._base_local + (self._timeline.now - self._base_virtual) * self._rate
 
     def when(self, local: float) -> float:
         """Returns the virtual time at which the monotonic clock will read `local`, unless it is adjusted."""
-        return self._since + (local - self._then) / self._rate
+        return self._base_virtual + (local - self._base_local) / self._rate
 
     def wall(self) -> float:
         """Returns the Unix time according to this machine's wall clock."""
@@ -32,12 +32,12 @@ class Clock:
 
     def drift(self, rate: float) -> None:
         """Makes both clocks advance by `rate` seconds per virtual second from now on."""
-        self._then, self._since = self.read(), self._timeline.now
+        self._base_local, self._base_virtual = self.read(), self._timeline.now
         self._rate = rate
 
     def jump(self, seconds: float) -> None:
         """Moves both clocks forward, as when a suspended virtual machine resumes."""
-        self._then += max(0.0, seconds)
+        self._base_local += max(0.0, seconds)
 
     def set_wall(self, seconds: float) -> None:
         """Shifts only the wall clock, forward or backward, by a number of seconds."""

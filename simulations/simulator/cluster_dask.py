@@ -29,7 +29,7 @@ PATIENCE_S = 60.0
 
 _POLL_S = 1.0
 
-_one_at_a_time = threading.Lock()
+_run_lock = threading.Lock()
 
 
 class ClusterError(Exception):
@@ -56,8 +56,8 @@ def run_on(
     """
     client = _connect(scheduler)
     try:
-        _check(client)
-        yield from _results(client, plans, partial(attempt, run=run, draw=draw), patience_s)
+        _check_sources(client)
+        yield from _collect_outcomes(client, plans, partial(attempt, run=run, draw=draw), patience_s)
     finally:
         client.close()
 
@@ -77,7 +77,7 @@ def _connect(scheduler: str) -> Any:
         raise ClusterError(f"no Dask scheduler answers at {scheduler}: {error}") from None
 
 
-def _check(client: Any) -> None:
+def _check_sources(client: Any) -> None:
     """Rejects a cluster whose source code differs from ours, even on the scheduler, which unpickles tasks."""
     responses: dict[str, object] = client.run(identity, on_error="return")
     try:
@@ -91,34 +91,36 @@ def _check(client: Any) -> None:
             raise ClusterError(f"the Dask cluster's {place} has {response}; here are {identity()}")
 
 
-def _results(client: Any, plans: Sequence[Plan], job: Runner, patience_s: float) -> Generator[Outcome]:
-    ended: queue.SimpleQueue[Any] = queue.SimpleQueue()
-    left = {client.submit(_run_there, plan, job, identity(), pure=False): plan for plan in plans}
-    with_killers: list[Plan] = []  # runs whose worker died, possibly because of another run
+def _collect_outcomes(
+    client: Any, plans: Sequence[Plan], job: Runner, patience_s: float
+) -> Generator[Outcome]:
+    finished: queue.SimpleQueue[Any] = queue.SimpleQueue()
+    pending = {client.submit(_run_on_worker, plan, job, identity(), pure=False): plan for plan in plans}
+    to_retry: list[Plan] = []  # runs whose worker died, possibly because of another run
     try:
-        for future in list(left):
-            future.add_done_callback(ended.put)
+        for future in list(pending):
+            future.add_done_callback(finished.put)
         idle_s = 0.0
-        while left and idle_s < patience_s:
+        while pending and idle_s < patience_s:
             try:
-                future = ended.get(timeout=_POLL_S)
+                future = finished.get(timeout=_POLL_S)
             except queue.Empty:
                 idle_s = 0.0 if _has_workers(client) else idle_s + _POLL_S
                 continue
-            plan = left.pop(future)
+            plan = pending.pop(future)
             if len(plans) > 1 and _lost_its_worker(future):
-                with_killers.append(plan)
+                to_retry.append(plan)
             else:
                 yield _outcome(future, plan)
-        if len(left) == len(plans):
+        if len(pending) == len(plans):
             raise ClusterError(f"the Dask cluster has had no worker for {patience_s:g} s")
-        for plan in left.values():
+        for plan in pending.values():
             yield failed(plan, f"the Dask cluster had no worker for {patience_s:g} s")
     finally:
-        client.cancel(list(left))
+        client.cancel(list(pending))
     # Retry each of these runs alone, so that only a run that kills its own worker is reported as failed.
-    for plan in with_killers:
-        yield from _results(client, (plan,), job, patience_s)
+    for plan in to_retry:
+        yield from _collect_outcomes(client, (plan,), job, patience_s)
 
 
 def _lost_its_worker(future: Any) -> bool:
@@ -150,9 +152,9 @@ def _outcome(future: Any, plan: Plan) -> Outcome:
     return failed(plan, f"the Dask cluster has no outcome: {reason}")
 
 
-def _run_there(plan: Plan, job: Runner, sources: str) -> Outcome:
+def _run_on_worker(plan: Plan, job: Runner, sources: str) -> Outcome:
     """Runs one plan on a worker. It checks the source code again, because the worker may have joined late."""
     if sources != identity():
         return failed(plan, f"the Dask worker had {identity()}; asked for were {sources}")
-    with _one_at_a_time:  # a worker may have several threads, but runs in one process share cached values
+    with _run_lock:  # a worker may have several threads, but runs in one process share cached values
         return job(plan)

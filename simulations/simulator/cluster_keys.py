@@ -61,13 +61,19 @@ class NameClients:
         self._rng = rng
         self._numbers = count(1)
         self._keys = [self._new_key() for _ in range(KEYS_COUNT)]
-        self._had: dict[str, Allocation] = {}
+        self._last_allocations: dict[str, Allocation] = {}
         """The latest allocation that each key received."""
         self._stopped = False
 
     def start(self) -> None:
         """Sends random requests until `stop` is called."""
-        actions = (self._ask, self._ask_twice, self._release, self._leave_alone, self._share)
+        actions = (
+            self._request_key,
+            self._request_key_twice,
+            self._release,
+            self._idle_key,
+            self._start_container,
+        )
 
         def act() -> None:
             if self._stopped:
@@ -82,11 +88,11 @@ class NameClients:
         """Stops the requests, and keeps releasing all cluster-wide keys and shared addresses."""
         self._stopped = True
         for machine in self._world.running():
-            shown = machine.show(GetAllocations()) if self._world.serving(machine) else None
-            for allocation in shown.allocations if isinstance(shown, Allocations) else ():
+            listing = machine.show(GetAllocations()) if self._world.serving(machine) else None
+            for allocation in listing.allocations if isinstance(listing, Allocations) else ():
                 if machine.running and (allocation.cluster_wide or allocation.name in VIRTUAL_MACHINES):
                     self._world.hear(NameAsked(self._world.now, 0, machine.name, allocation.name, None))
-                    self._send(machine, Release(allocation.key), lambda _answer: None)
+                    self._send(machine, Release(allocation.key), lambda _response: None)
         self._world.timeline.after(RETRY_S, self.stop)
 
     # Cluster-wide keys
@@ -100,7 +106,7 @@ class NameClients:
         """Requests a durable key, and returns a function that tells whether the key has got its address."""
         self._clients.other_keys.append(key)
         self._allocate(machine, Allocate(key, wants=(Want(pools=(pool,)),), durable=True, cluster_wide=True))
-        return lambda: key in self._had
+        return lambda: key in self._last_allocations
 
     def _new_key(self) -> str:
         key = f"c{next(self._numbers)}"
@@ -113,7 +119,7 @@ class NameClients:
         chosen = [pools[number % len(pools)]] if pools else []
         return tuple(Want(pools=(pool.name,), kind=kind_for(pool)) for pool in chosen)
 
-    def _ask(self, slot: int, key: str = "") -> None:
+    def _request_key(self, slot: int, key: str = "") -> None:
         """Requests `key`, or else the slot's current key, from a random daemon."""
         durable, wait_s = self._rng.random() < DURABLE, self._rng.choice(WAITS_S)
         key, wants = key or self._keys[slot], self._wants(slot)
@@ -121,11 +127,11 @@ class NameClients:
             request = Allocate(key, wants=wants, durable=durable, wait_s=wait_s, cluster_wide=True)
             self._allocate(self._any_machine(), request)
 
-    def _ask_twice(self, slot: int, key: str = "") -> None:
-        self._ask(slot, key)
-        self._ask(slot, key)
+    def _request_key_twice(self, slot: int, key: str = "") -> None:
+        self._request_key(slot, key)
+        self._request_key(slot, key)
 
-    def _leave_alone(self, slot: int) -> None:
+    def _idle_key(self, slot: int) -> None:
         """
         Leaves a slot's key unused for a while, and then requests it again and releases it.
 
@@ -134,8 +140,8 @@ class NameClients:
         key, idle_s = self._keys[slot], self._rng.expovariate(1 / IDLE_S)
         self._keys[slot] = self._new_key()
         for second in range(1, int(idle_s) + 1):
-            self._world.timeline.after(second, self._take, key)
-        self._world.timeline.after(idle_s, self._ask_twice, slot, key)
+            self._world.timeline.after(second, self._request_old_address, key)
+        self._world.timeline.after(idle_s, self._request_key_twice, slot, key)
         self._world.timeline.after(idle_s + STAY_S, self._release, slot, key)
 
     def _release(self, slot: int, key: str = "") -> None:
@@ -147,49 +153,55 @@ class NameClients:
         number = self._world.next_request()
         self._world.hear(NameAsked(self._world.now, number, machine.name, name, key, remote=True))
 
-        def heard(response: Response | None) -> None:
+        def on_response(response: Response | None) -> None:
             complete = isinstance(response, MemberResponses) and not response.silent
             if complete:
                 self._clients.counters["released-elsewhere"] += 1
                 self._world.hear(NameAnswered(self._world.now, number))
-                self._world.timeline.after(0.0, self._take, key)
+                self._world.timeline.after(0.0, self._request_old_address, key)
             # Retire the key if a member has not responded, as the release could still reach it at any time.
             if self._keys[slot] == key and (not complete or self._rng.random() < RETIRED):
                 self._keys[slot] = self._new_key()
 
-        self._send(machine, AskMembers(Release(key)), heard)
+        self._send(machine, AskMembers(Release(key)), on_response)
 
-    def _take(self, key: str) -> None:
+    def _request_old_address(self, key: str) -> None:
         """Adds an ordinary client that requests exactly the address that a key last had."""
-        had = self._had.get(key)
+        previous = self._last_allocations.get(key)
         pools = {pool.name: pool for pool in self._clients.open_pools()}
         machines = [host for host in self._world.running() if host.name not in self._clients.cordoned]
-        if self._stopped or had is None or not machines:
+        if self._stopped or previous is None or not machines:
             return
-        given = had.given[0]
-        want = Want(given.family, (given.pool,), (given.range,), kind=kind_for(pools.get(given.pool)))
+        assigned = previous.given[0]
+        want = Want(
+            assigned.family, (assigned.pool,), (assigned.range,), kind=kind_for(pools.get(assigned.pool))
+        )
         client = self._clients.wish(self._rng.choice(machines), RequestOptions(wants=(want,)))
         self._clients.hold(client, self._rng.expovariate(1 / STAY_S))
 
     # Shared addresses
 
-    def _share(self, number: int) -> None:
+    def _start_container(self, number: int) -> None:
         """Starts a container of a virtual machine, and deletes the container later."""
         machine, name = self._any_machine(), VIRTUAL_MACHINES[number % len(VIRTUAL_MACHINES)]
         wants = self._wants(VIRTUAL_MACHINES.index(name))
         request = Allocate(f"s{next(self._numbers)}", wants=wants, sticky=True, sticky_name=name, shared=True)
         self._allocate(machine, request)
-        self._world.timeline.after(self._rng.expovariate(1 / STAY_S), self._delete, machine, request)
+        self._world.timeline.after(
+            self._rng.expovariate(1 / STAY_S), self._delete_container, machine, request
+        )
 
-    def _delete(self, machine: Machine, request: Allocate) -> None:
+    def _delete_container(self, machine: Machine, request: Allocate) -> None:
         if self._stopped:
             return
-        again = partial(self._world.timeline.after, RETRY_S, self._delete, machine, request)
+        retry = partial(self._world.timeline.after, RETRY_S, self._delete_container, machine, request)
         self._world.hear(NameAsked(self._world.now, 0, machine.name, request.sticky_name, request.key))
         if machine.running:
-            self._send(machine, Release(request.key), lambda told: isinstance(told, Released) or again())
+            self._send(
+                machine, Release(request.key), lambda response: isinstance(response, Released) or retry()
+            )
         else:
-            again()
+            retry()
 
     # Requests
 
@@ -200,19 +212,21 @@ class NameClients:
         world, number = self._world, self._world.next_request()
         world.hear(NameAsked(world.now, number, machine.name, sticky_name_of(request), request.key, request))
 
-        def heard(response: Response | None) -> None:
+        def on_response(response: Response | None) -> None:
             if not isinstance(response, Allocated):
                 world.hear(NameAnswered(world.now, number))
                 return
-            allocation = self._had[request.key] = response.allocation
+            allocation = self._last_allocations[request.key] = response.allocation
             self._clients.counters["key-elsewhere"] += response.node is not None
             self._clients.counters["address-shared"] += request.shared
             world.hear(NameAnswered(world.now, number, addresses_of(allocation), allocation.durable))
 
-        self._send(machine, request, heard)
+        self._send(machine, request, on_response)
 
-    def _send(self, machine: Machine, request: Request, then: Callable[[Response | None], object]) -> None:
-        def heard(answered: Answered | None) -> None:
-            then(None if answered is None else answered.response)
+    def _send(
+        self, machine: Machine, request: Request, callback: Callable[[Response | None], object]
+    ) -> None:
+        def on_result(result: Answered | None) -> None:
+            callback(None if result is None else result.response)
 
-        machine.ask(self._world.next_request(), request, heard)
+        machine.ask(self._world.next_request(), request, on_result)

@@ -56,7 +56,7 @@ EPHEMERAL_PORTS = range(32768, 61000)
 """The source ports for connections, which are used in turn."""
 
 
-class _Flight(NamedTuple):
+class _InFlight(NamedTuple):
     """A packet that the kernel has accepted for sending."""
 
     arrives_at: float
@@ -77,8 +77,8 @@ class Connection:
         self.used_at = medium.timeline.now
         """The time at which the latest packet was offered."""
         self._medium = medium
-        self._here = source.machine
-        self._there = medium.machines[target]
+        self._sender = source.machine
+        self._receiver = medium.machines[target]
         port = EPHEMERAL_PORTS[next(medium.connections) % len(EPHEMERAL_PORTS)]
         self._source = Endpoint(source.endpoint.host, port)
         self._target = target
@@ -86,21 +86,21 @@ class Connection:
         self._peer: Listener | None = None
         self._queue: deque[bytes] = deque()
         self._queue_bytes = 0
-        self._flying: deque[_Flight] = deque()
-        self._unconfirmed_bytes = 0
-        self._confirm_by = inf
+        self._in_flight: deque[_InFlight] = deque()
+        self._unacked_bytes = 0
+        self._ack_deadline = inf
         """The deadline for an overdue acknowledgement, or infinity if none is overdue."""
         self._free_at = 0.0
         """The time at which the link will have transmitted all packets that the kernel has accepted."""
-        self._last = False
+        self._closing = False
         self._powerless = False
-        medium.timeline.after(limits.connect_s, self._give_up)
+        medium.timeline.after(limits.connect_s, self._time_out_connect)
         self._dial(REDIAL_S)
 
     @property
     def idle(self) -> bool:
         """Whether no packet is queued, in flight or unacknowledged."""
-        return not self._queue and not self._flying and self._confirm_by == inf
+        return not self._queue and not self._in_flight and self._ack_deadline == inf
 
     def offer(self, packet: bytes) -> None:
         """Queues a packet for sending. If the queue overflows, the oldest queued packets are dropped."""
@@ -123,7 +123,7 @@ class Connection:
         Queued packets have `close_s` to be passed to the kernel, which continues to send what it has
         accepted.
         """
-        self._last = True
+        self._closing = True
         if self.idle:
             self._end()
         else:
@@ -136,19 +136,19 @@ class Connection:
         Args:
             powerless: Whether the machine has lost power, so that its kernel cannot retransmit either.
         """
-        self._last = True
+        self._closing = True
         self._powerless = powerless
         now = self._medium.timeline.now
-        while self._flying and self._flying[-1].left_at > now:
-            self._flying.pop()
+        while self._in_flight and self._in_flight[-1].left_at > now:
+            self._in_flight.pop()
             self._medium.counters["stream.lost"] += 1
         self._drop_queue()
 
     def refuse(self) -> None:
         """Resets the connection. The process that opened it notices only if the reset reaches it."""
         medium = self._medium
-        if medium.links.reaches(self._there, self._here):
-            medium.timeline.after(medium.delay_s(self._back()), self._refused)
+        if medium.links.reaches(self._receiver, self._sender):
+            medium.timeline.after(medium.delay_s(self._reverse_link()), self._receive_reset)
 
     # Closing
 
@@ -157,43 +157,43 @@ class Connection:
         self._queue.clear()
         self._end_if_done()
 
-    def _refused(self) -> None:
+    def _receive_reset(self) -> None:
         if not self.over:
             self._end("" if self.idle else "stream.reset")
 
-    def _give_up(self) -> None:
+    def _time_out_connect(self) -> None:
         if self._peer is None and not self.over:
             self._end("stream.unreachable")
 
     def _end_if_done(self) -> None:
-        if self._last and self.idle:
+        if self._closing and self.idle:
             self._end()
 
-    def _end(self, why: str = "") -> None:
+    def _end(self, counter: str = "") -> None:
         self.over = True
-        if why:
-            self._medium.counters[why] += 1
-        self._medium.counters["stream.lost"] += len(self._queue) + len(self._flying)
+        if counter:
+            self._medium.counters[counter] += 1
+        self._medium.counters["stream.lost"] += len(self._queue) + len(self._in_flight)
         self._queue.clear()
-        self._flying.clear()
+        self._in_flight.clear()
         if self._peer is not None:
             self._peer.incoming.pop(self, None)
 
     # Reachability
 
-    def _forth(self) -> Quality:
-        return self._medium.links.between(self._here, self._there)
+    def _forward_link(self) -> Quality:
+        return self._medium.links.between(self._sender, self._receiver)
 
-    def _back(self) -> Quality:
-        return self._medium.links.between(self._there, self._here)
+    def _reverse_link(self) -> Quality:
+        return self._medium.links.between(self._receiver, self._sender)
 
-    def _reaches_there(self) -> bool:
-        return self._medium.links.reaches(self._here, self._there)
+    def _reaches_receiver(self) -> bool:
+        return self._medium.links.reaches(self._sender, self._receiver)
 
-    def _reaches_back(self) -> bool:
+    def _reaches_sender(self) -> bool:
         """Returns whether the receiver's replies arrive. A machine that is powered off sends none."""
         medium = self._medium
-        return medium.links.reaches(self._there, self._here) and self._there not in medium.dark
+        return medium.links.reaches(self._receiver, self._sender) and self._receiver not in medium.dark
 
     # Opening
 
@@ -201,21 +201,21 @@ class Connection:
         """Starts an attempt to connect, which takes one round trip."""
         medium = self._medium
         if not self.over:
-            round_trip_s = medium.delay_s(self._forth()) + medium.delay_s(self._back())
-            medium.timeline.after(round_trip_s, self._dialled, medium.timeline.now + wait_s, wait_s)
+            round_trip_s = medium.delay_s(self._forward_link()) + medium.delay_s(self._reverse_link())
+            medium.timeline.after(round_trip_s, self._finish_dial, medium.timeline.now + wait_s, wait_s)
 
-    def _dialled(self, redial_at: float, wait_s: float) -> None:
+    def _finish_dial(self, redial_at: float, wait_s: float) -> None:
         """Completes an attempt to connect, or schedules another attempt if the handshake was lost."""
         medium = self._medium
         if self.over:
             return
-        if not self._reaches_there() or not self._reaches_back() or self._loses_segment():
+        if not self._reaches_receiver() or not self._reaches_sender() or self._loses_segment():
             medium.timeline.at(redial_at, self._dial, 2 * wait_s)
             return
         peer = medium.listeners.get(self._target)
         if peer is None:
             self._end("stream.unreachable")
-        elif not self._admitted(peer):
+        elif not self._admit(peer):
             self._end("stream.crowded")
         else:
             medium.counters["stream.opened"] += 1
@@ -225,9 +225,11 @@ class Connection:
 
     def _loses_segment(self) -> bool:
         random = self._medium.rng.random
-        return any(link.loss and random() < link.loss for link in (self._forth(), self._back()))
+        return any(
+            link.loss and random() < link.loss for link in (self._forward_link(), self._reverse_link())
+        )
 
-    def _admitted(self, peer: Listener) -> bool:
+    def _admit(self, peer: Listener) -> bool:
         """Returns whether the receiver has room, after closing an idle connection if necessary."""
         if len(peer.incoming) < self._limits.incoming_max:
             return True
@@ -243,22 +245,24 @@ class Connection:
     def _write(self) -> None:
         """Passes queued packets to the kernel until the window is full."""
         medium = self._medium
-        while self._queue and self._unconfirmed_bytes < WINDOW_BYTES:
+        while self._queue and self._unacked_bytes < WINDOW_BYTES:
             packet = self._queue.popleft()
             size_bytes = len(packet)
             self._queue_bytes -= size_bytes
-            self._unconfirmed_bytes += size_bytes
-            medium.sent_bytes[self._here] += size_bytes
-            link = self._forth()
+            self._unacked_bytes += size_bytes
+            medium.sent_bytes[self._sender] += size_bytes
+            link = self._forward_link()
             begins_at = max(medium.timeline.now, self._free_at)
-            left_at = begins_at + size_bytes / link.bytes_per_s + self._repeats_s(size_bytes, link)
+            left_at = (
+                begins_at + size_bytes / link.bytes_per_s + self._retransmission_delay_s(size_bytes, link)
+            )
             self._free_at = left_at
             arrives_at = left_at + medium.delay_s(link)
-            self._flying.append(_Flight(arrives_at, left_at, begins_at + self._limits.packet_s, packet))
-            if len(self._flying) == 1:
+            self._in_flight.append(_InFlight(arrives_at, left_at, begins_at + self._limits.packet_s, packet))
+            if len(self._in_flight) == 1:
                 self._await_arrival()
 
-    def _repeats_s(self, size_bytes: int, link: Quality) -> float:
+    def _retransmission_delay_s(self, size_bytes: int, link: Quality) -> float:
         """Returns the delay that lost segments add to a packet. Sampling stops at the packet's deadline."""
         total_s = 0.0
         if link.loss:
@@ -274,38 +278,38 @@ class Connection:
     # Arriving
 
     def _await_arrival(self) -> None:
-        first = self._flying[0]
+        first = self._in_flight[0]
         self._medium.timeline.at(min(first.arrives_at, first.deadline), self._arrive, REPEAT_S)
 
     def _arrive(self, wait_s: float) -> None:
         """Tries to deliver the oldest packet in flight, which is now due."""
-        if self.over or not self._flying:
+        if self.over or not self._in_flight:
             return
-        medium, peer, first = self._medium, self._peer, self._flying[0]
+        medium, peer, first = self._medium, self._peer, self._in_flight[0]
         assert peer is not None
-        link = self._forth()
+        link = self._forward_link()
         if medium.timeline.now >= first.deadline:
             self._end("stream.broken")
-        elif not self._reaches_there():
-            self._repeat(first, wait_s)
+        elif not self._reaches_receiver():
+            self._retransmit(first, wait_s)
         elif link.reset and medium.rng.random() < link.reset:
             self._end("stream.reset")
         elif self in peer.incoming:
-            self._flying.popleft()
+            self._in_flight.popleft()
             del peer.incoming[self]
             peer.incoming[self] = None
-            if self._flying:
+            if self._in_flight:
                 self._await_arrival()
-            self._confirm(first)
+            self._acknowledge(first)
             peer.deliver(first.packet, self._source)  # must come last, as it may send on this connection
         else:
             medium.counters["stream.half-open"] += 1
-            if self._reaches_back():
+            if self._reaches_sender():
                 self.refuse()
             else:
-                self._repeat(first, wait_s)
+                self._retransmit(first, wait_s)
 
-    def _repeat(self, first: _Flight, wait_s: float) -> None:
+    def _retransmit(self, first: _InFlight, wait_s: float) -> None:
         if self._powerless:
             self._end()
             return
@@ -315,32 +319,32 @@ class Connection:
 
     # Acknowledging
 
-    def _confirm(self, arrived: _Flight) -> None:
+    def _acknowledge(self, arrived: _InFlight) -> None:
         """Acknowledges a packet. Without acknowledgements, the sender stalls and eventually times out."""
-        if self._reaches_back():
-            self._confirmed()
-        elif self._confirm_by == inf:
-            self._confirm_by = arrived.deadline
-            self._await_confirmation(REPEAT_S)
+        if self._reaches_sender():
+            self._receive_ack()
+        elif self._ack_deadline == inf:
+            self._ack_deadline = arrived.deadline
+            self._await_ack(REPEAT_S)
 
-    def _await_confirmation(self, wait_s: float) -> None:
-        timeline, deadline = self._medium.timeline, self._confirm_by
-        timeline.at(min(timeline.now + wait_s, deadline), self._reconfirm, deadline, 2 * wait_s)
+    def _await_ack(self, wait_s: float) -> None:
+        timeline, deadline = self._medium.timeline, self._ack_deadline
+        timeline.at(min(timeline.now + wait_s, deadline), self._retry_ack, deadline, 2 * wait_s)
 
-    def _reconfirm(self, deadline: float, wait_s: float) -> None:
-        if self.over or self._confirm_by != deadline:
+    def _retry_ack(self, deadline: float, wait_s: float) -> None:
+        if self.over or self._ack_deadline != deadline:
             return
         if self._medium.timeline.now >= deadline:
             self._end("stream.broken")
-        elif self._reaches_there() and self._reaches_back():  # the retransmission gets through
-            self._confirmed()
+        elif self._reaches_receiver() and self._reaches_sender():  # the retransmission gets through
+            self._receive_ack()
         else:
             self._medium.counters["stream.repeated"] += 1
-            self._await_confirmation(wait_s)
+            self._await_ack(wait_s)
 
-    def _confirmed(self) -> None:
+    def _receive_ack(self) -> None:
         """Marks all delivered packets as acknowledged, which reopens the window."""
-        self._confirm_by = inf
-        self._unconfirmed_bytes = sum(len(flight.packet) for flight in self._flying)
+        self._ack_deadline = inf
+        self._unacked_bytes = sum(len(flight.packet) for flight in self._in_flight)
         self._write()
         self._end_if_done()

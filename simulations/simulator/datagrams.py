@@ -63,22 +63,22 @@ class Datagrams:
         if not 0 < size_bytes <= DATAGRAM_BYTES_MAX:
             counters["datagram.oversize"] += 1
             return
-        here = source.machine
-        medium.sent_bytes[here] += size_bytes
-        there = medium.machines.get(target)
-        if there is None:
+        sender = source.machine
+        medium.sent_bytes[sender] += size_bytes
+        receiver = medium.machines.get(target)
+        if receiver is None:
             counters["datagram.nobody"] += 1
             return
-        link = medium.links.between(here, there)
+        link = medium.links.between(sender, receiver)
         if link.replay and self._random() < link.replay:
             medium.timeline.after(REPLAY_S * self._random(), self._replay, source.endpoint, packet)
-        if not medium.links.reaches(here, there):
+        if not medium.links.reaches(sender, receiver):
             counters["datagram.cut"] += 1
             return
         if size_bytes > link.mtu_bytes:
             counters["datagram.oversize"] += 1
             return
-        wait_s = self._wait_s(here, there, link, size_bytes) if link.bytes_per_s < inf else 0.0
+        wait_s = self._enqueue(sender, receiver, link, size_bytes) if link.bytes_per_s < inf else 0.0
         if wait_s == inf:
             counters["datagram.queue-full"] += 1
             return
@@ -101,7 +101,7 @@ class Datagrams:
             delay_s += self._random() * link.late_s
         if link.corrupt and self._random() < link.corrupt:
             self._counters["datagram.corrupted"] += 1
-            packet = self._corrupted(packet)
+            packet = self._corrupt(packet)
         medium.timeline.after(delay_s, self._arrive, source, target, packet)
 
     def _arrive(self, source: Endpoint, target: Endpoint, packet: bytes) -> None:
@@ -118,22 +118,22 @@ class Datagrams:
             self._counters["datagram.replayed"] += 1
             self._arrive(source, medium.rng.choice(list(medium.machines)), packet)
 
-    def _wait_s(self, here: str, there: str, link: Quality, size_bytes: int) -> float:
+    def _enqueue(self, sender: str, receiver: str, link: Quality, size_bytes: int) -> float:
         """Queues a datagram on a slow link. Returns its delay, or infinity if the queue is full."""
         now = self._medium.timeline.now
-        free_at = max(now, self._free_at.get((here, there), 0.0)) + size_bytes / link.bytes_per_s
+        free_at = max(now, self._free_at.get((sender, receiver), 0.0)) + size_bytes / link.bytes_per_s
         if (free_at - now) * link.bytes_per_s > QUEUE_BYTES_MAX:
             return inf
-        self._free_at[here, there] = free_at
+        self._free_at[sender, receiver] = free_at
         return free_at - now
 
-    def _corrupted(self, packet: bytes) -> bytes:
+    def _corrupt(self, packet: bytes) -> bytes:
         """Returns the packet either truncated or with a few bytes changed."""
         rng = self._medium.rng
         size_bytes = len(packet)
         if rng.random() < 1 / 2:
             return packet[: rng.randrange(size_bytes)]
         changed = bytearray(packet)
-        for place in rng.sample(range(size_bytes), rng.randint(1, min(CORRUPT_BYTES_MAX, size_bytes))):
-            changed[place] ^= rng.randint(1, 255)
+        for index in rng.sample(range(size_bytes), rng.randint(1, min(CORRUPT_BYTES_MAX, size_bytes))):
+            changed[index] ^= rng.randint(1, 255)
         return bytes(changed)

@@ -41,7 +41,7 @@ _HOST_S_MAX = 10.0
 _UNSYNCED_COMMITS_MAX = 200
 """The most commits that stay in the page cache. The kernel automatically writes back older ones."""
 
-_SHARED_MAX = 1 << 16
+_INTERNED_MAX = 1 << 16
 """The number of distinct records that are interned, so that all disks share one copy in memory."""
 
 _PAGES_LOST = "quick_check is b'Tree 2: a page is never used' and should be b'ok'"
@@ -108,7 +108,7 @@ class Disk:
         try:
             records = self._read()
         except StorageError as error:
-            self._forget()
+            self._clear()
             self.counters["damaged"] += 1
             return Opened((), str(error), torn=False)
         if torn:
@@ -168,12 +168,12 @@ class Disk:
 
     def die(self) -> None:
         """Simulates a killed process. Finished commits survive, and the current one is kept whole or lost."""
-        begun = self._end_process()
-        if begun is None:
+        in_progress = self._end_process()
+        if in_progress is None:
             return
         if self._rng.getrandbits(1):
             # The commit reached only the page cache, regardless of the requested durability.
-            self._unsynced.append(begun)
+            self._unsynced.append(in_progress)
             self.counters["unfinished-kept"] += 1
         else:
             self._tear()
@@ -181,16 +181,16 @@ class Disk:
 
     def lose_power(self) -> None:
         """Simulates a power failure, which only a random prefix of the unsynced commits survives."""
-        begun = self._end_process() if self._open else None
+        in_progress = self._end_process() if self._open else None
         finished_count = len(self._unsynced)
-        if begun is not None:
-            self._unsynced.append(begun)
+        if in_progress is not None:
+            self._unsynced.append(in_progress)
         count = len(self._unsynced)
         # Favour the two extremes, so that losing none and losing all stay likely even with many commits.
         kept_count = self._rng.choice((0, self._rng.randint(0, count), count))
         if kept_count < count:
             self._tear()
-        if begun is not None:
+        if in_progress is not None:
             self.counters["unfinished-kept" if kept_count == count else "unfinished-lost"] += 1
         if kept_count < finished_count:
             self.counters["lost-commits"] += finished_count - kept_count
@@ -213,14 +213,14 @@ class Disk:
     def wipe(self) -> None:
         """Replaces the disk with an empty one."""
         assert not self._open, "no process has it open"
-        self._forget()
+        self._clear()
         self._full = False
         self.counters["wiped"] += 1
 
     def replace_store(self, records: Sequence[Record]) -> None:
         """Replaces the contents of the store with these records, as the recovery of a damaged store does."""
         assert not self._open, "no process has it open"
-        self._forget()
+        self._clear()
         _apply(_commit_of([Persist(tuple(records), (), Durability.HOST)]), self._stable)
 
     def snapshot(self) -> Snapshot:
@@ -230,7 +230,7 @@ class Disk:
     def roll_back(self, snapshot: Snapshot) -> None:
         """Restores the contents of a snapshot, as when a virtual machine is rolled back."""
         assert not self._open, "no process has it open"
-        self._forget()
+        self._clear()
         self._stable.update(snapshot.records)
         self._damaged = snapshot.damaged
         self.counters["rolled-back"] += 1
@@ -246,8 +246,8 @@ class Disk:
         """Marks the store as closed, and returns the commit that was in progress, if any."""
         assert self._open, "a process has it open"
         self._open = False
-        begun, self._begun = self._begun, None
-        return None if begun is None else begun[0]
+        in_progress, self._begun = self._begun, None
+        return None if in_progress is None else in_progress[0]
 
     def _tear(self) -> None:
         """Decides at random whether an incomplete commit remains at the end of the log."""
@@ -265,7 +265,7 @@ class Disk:
             _apply(commit, image)
         return image
 
-    def _forget(self) -> None:
+    def _clear(self) -> None:
         """Empties the store."""
         self._stable.clear()
         self._unsynced.clear()
@@ -283,8 +283,8 @@ class Disk:
             if not image or self._rng.getrandbits(1):
                 raise StorageError(_PAGES_LOST)
             hit = self._rng.choice(sorted(image))
-            image[hit] = _flipped(image[hit], self._rng)
-        return tuple(_decoded(image[key]) for key in sorted(image))
+            image[hit] = _flip_bit(image[hit], self._rng)
+        return tuple(_decode_cached(image[key]) for key in sorted(image))
 
 
 def commit_s(durability: Durability, rng: Random, slowness: float) -> float:
@@ -301,7 +301,7 @@ def _commit_of(persists: Sequence[Persist]) -> _Commit:
         last.update(dict.fromkeys(persist.delete))
         last.update({record.record_key: record for record in persist.put})
     return tuple(
-        (key, None) if record is None else _shared(key, encode_record(record)) for key, record in last.items()
+        (key, None) if record is None else _intern(key, encode_record(record)) for key, record in last.items()
     )
 
 
@@ -313,7 +313,7 @@ def _apply(commit: _Commit, image: dict[RecordKey, bytes]) -> None:
             image[key] = value
 
 
-def _flipped(value: bytes, rng: Random) -> bytes:
+def _flip_bit(value: bytes, rng: Random) -> bytes:
     """Returns a copy of the value with one random bit flipped."""
     damaged = bytearray(value)
     bit = rng.randrange(8 * len(value))
@@ -321,13 +321,13 @@ def _flipped(value: bytes, rng: Random) -> bytes:
     return bytes(damaged)
 
 
-@lru_cache(_SHARED_MAX)
-def _shared(key: RecordKey, value: bytes) -> tuple[RecordKey, bytes]:
+@lru_cache(_INTERNED_MAX)
+def _intern(key: RecordKey, value: bytes) -> tuple[RecordKey, bytes]:
     """Interns a key and its value. This saves most of the memory, because many disks hold equal records."""
     return key, value
 
 
-@lru_cache(_SHARED_MAX)
-def _decoded(value: bytes) -> Record:
+@lru_cache(_INTERNED_MAX)
+def _decode_cached(value: bytes) -> Record:
     """Decodes a record. The result is cached, because many disks hold equal records."""
     return decode_record(value)

@@ -52,65 +52,65 @@ class Fault(NamedTuple):
 
 def _loss(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.01, 0.05, 0.2, 0.4))
-    _worsen(state, loss=chance)
+    _degrade_links(state, loss=chance)
     return f"{chance:.0%} of datagrams"
 
 
 def _delay(state: FaultState, rng: Random) -> str:
     delay_s, jitter_s = rng.choice(((0.002, 0.001), (0.02, 0.01), (0.1, 0.05)))
-    _worsen(state, delay_s=delay_s, jitter_s=jitter_s)
+    _degrade_links(state, delay_s=delay_s, jitter_s=jitter_s)
     return f"{1000 * delay_s:g} ms and {1000 * jitter_s:g} ms of jitter"
 
 
 def _far(state: FaultState, rng: Random) -> str:
     round_trip_s = rng.choice((0.4, 1.0, 2.0))
-    _worsen(state, delay_s=round_trip_s / 2)
+    _degrade_links(state, delay_s=round_trip_s / 2)
     return f"round trips of {round_trip_s:g} s"
 
 
 def _late(state: FaultState, rng: Random) -> str:
     chance, late_s = rng.choice((0.02, 0.2)), rng.choice((0.5, 5.0))
-    _worsen(state, late=chance, late_s=late_s)
+    _degrade_links(state, late=chance, late_s=late_s)
     return f"{chance:.0%} of datagrams, by up to {late_s:g} s"
 
 
 def _duplicate(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
-    _worsen(state, duplicate=chance)
+    _degrade_links(state, duplicate=chance)
     return f"{chance:.0%} of datagrams"
 
 
 def _corrupt(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.001, 0.02))
-    _worsen(state, corrupt=chance)
+    _degrade_links(state, corrupt=chance)
     return f"{chance:.1%} of datagrams"
 
 
 def _replay(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
-    _worsen(state, replay=chance)
+    _degrade_links(state, replay=chance)
     return f"{chance:.0%} of datagrams"
 
 
 def _reset(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
-    _worsen(state, reset=chance)
+    _degrade_links(state, reset=chance)
     return f"{chance:.0%} of packets on streams"
 
 
 def _narrow(state: FaultState, rng: Random) -> str:
     bytes_per_s = rng.choice((2_000.0, 20_000.0, 200_000.0))
-    _worsen(state, bytes_per_s=bytes_per_s)
+    _degrade_links(state, bytes_per_s=bytes_per_s)
     return f"{bytes_per_s / 1000:g} kB/s on every link"
 
 
-def _worsen(state: FaultState, **what: Any) -> None:
+def _degrade_links(state: FaultState, **changes: Any) -> None:
     network = state.world.network
-    network.quality = replace(network.quality, **what)
+    network.quality = replace(network.quality, **changes)
 
 
 def _partition(state: FaultState, rng: Random) -> str:
-    apart_s, pause_s = rng.choice((0.5, 3.0, 10.0)), rng.choice((1.0, 5.0))
+    duration_s, pause_s = rng.choice((0.5, 3.0, 10.0)), rng.choice((1.0, 5.0))
     kinds = (_halves, _isolate, _one_way, _partial)
     flaps = rng.random() < 1 / 4
     world = state.world
@@ -120,20 +120,20 @@ def _partition(state: FaultState, rng: Random) -> str:
             return
         names = list(world.machines)
         rng.shuffle(names)
-        seconds = rng.uniform(0.1, 0.5) if flaps else rng.expovariate(1 / apart_s)
+        seconds = rng.uniform(0.1, 0.5) if flaps else rng.expovariate(1 / duration_s)
         text = rng.choice(kinds)(world, names)
         state.observer.mark("cut", text, names, seconds)
         world.timeline.after(seconds, world.network.heal)
 
-    state.every(0.3 if flaps else apart_s + pause_s, rng, cut)
-    return "flapping" if flaps else f"for {apart_s:g} s, every {apart_s + pause_s:g} s"
+    state.every(0.3 if flaps else duration_s + pause_s, rng, cut)
+    return "flapping" if flaps else f"for {duration_s:g} s, every {duration_s + pause_s:g} s"
 
 
 def _halves(world: World, names: list[str]) -> str:
-    one, other = names[: len(names) // 2], names[len(names) // 2 :]
-    world.network.cut(one, other)
-    world.network.cut(other, one)
-    return f"{', '.join(sorted(one))} from the others"
+    first, second = names[: len(names) // 2], names[len(names) // 2 :]
+    world.network.cut(first, second)
+    world.network.cut(second, first)
+    return f"{', '.join(sorted(first))} from the others"
 
 
 def _isolate(world: World, names: list[str]) -> str:
@@ -143,20 +143,20 @@ def _isolate(world: World, names: list[str]) -> str:
 
 
 def _one_way(world: World, names: list[str]) -> str:
-    one, other = names[: len(names) // 2], names[len(names) // 2 :]
-    world.network.cut(one, other)
-    return f"one way, from {', '.join(sorted(one))} to the others"
+    first, second = names[: len(names) // 2], names[len(names) // 2 :]
+    world.network.cut(first, second)
+    return f"one way, from {', '.join(sorted(first))} to the others"
 
 
 def _partial(world: World, names: list[str]) -> str:
-    one, other = names[:1], names[1 : 1 + len(names) // 2]
-    world.network.cut(one, other)
-    world.network.cut(other, one)
-    return f"{names[0]} from {', '.join(sorted(other))}, but from nobody else"
+    first, second = names[:1], names[1 : 1 + len(names) // 2]
+    world.network.cut(first, second)
+    world.network.cut(second, first)
+    return f"{names[0]} from {', '.join(sorted(second))}, but from nobody else"
 
 
 def _one_link(state: FaultState, rng: Random) -> str:
-    apart_s = rng.choice((8.0, 20.0))
+    duration_s = rng.choice((8.0, 20.0))
     world = state.world
 
     def cut() -> None:
@@ -164,12 +164,12 @@ def _one_link(state: FaultState, rng: Random) -> str:
             return
         source, target = rng.sample(list(world.machines), 2)
         world.network.cut([source], [target])
-        state.observer.mark("cut", f"one way, from {source} to {target}", [source, target], apart_s)
-        world.timeline.after(apart_s, world.network.heal)
+        state.observer.mark("cut", f"one way, from {source} to {target}", [source, target], duration_s)
+        world.timeline.after(duration_s, world.network.heal)
 
     if len(world.machines) > 1:
         state.every(2.0, rng, cut)
-    return f"for {apart_s:g} s"
+    return f"for {duration_s:g} s"
 
 
 def _slow_link(state: FaultState, rng: Random) -> str:
@@ -183,26 +183,26 @@ def _slow_link(state: FaultState, rng: Random) -> str:
 
 
 def _drift(state: FaultState, rng: Random) -> str:
-    most = rng.choice((1e-4, 0.01, 0.05))
+    limit = rng.choice((1e-4, 0.01, 0.05))
     for machine in state.world.machines.values():
-        machine.clock.drift(1 + rng.uniform(-most, most))
-    return f"up to {most:.2%} fast or slow"
+        machine.clock.drift(1 + rng.uniform(-limit, limit))
+    return f"up to {limit:.2%} fast or slow"
 
 
 def _clock_jump(state: FaultState, rng: Random) -> str:
-    mean_s, most_s = rng.choice((5.0, 20.0)), rng.choice((0.5, 5.0, 60.0))
+    mean_s, max_s = rng.choice((5.0, 20.0)), rng.choice((0.5, 5.0, 60.0))
 
     def jump(machine: Machine) -> None:
-        machine.clock.jump(rng.uniform(0.0, most_s))
+        machine.clock.jump(rng.uniform(0.0, max_s))
         # Only move the wall clock forward. If it were set back and the disk were then lost, the daemon's next
         # identity would be locked out until an operator intervenes.
-        machine.clock.set_wall(rng.uniform(0.0, most_s))
+        machine.clock.set_wall(rng.uniform(0.0, max_s))
         state.count("clock-jump")
         state.observer.mark("clock", f"the clock of {machine.name} jumps", [machine.name])
         machine.touch()
 
     state.strike(mean_s, rng, jump)
-    return f"by up to {most_s:g} s, every {mean_s:g} s"
+    return f"by up to {max_s:g} s, every {mean_s:g} s"
 
 
 # Machines
@@ -238,45 +238,45 @@ def _mortality(state: FaultState, rng: Random) -> str:
 
 
 def _power_cut(state: FaultState, rng: Random) -> str:
-    mean_s, everybody = rng.choice((5.0, 20.0)), rng.random() < 1 / 3
+    mean_s, all_hosts = rng.choice((5.0, 20.0)), rng.random() < 1 / 3
 
     def cut(machine: Machine) -> None:
-        off = list(state.world.machines.values()) if everybody else [machine]
-        off = [machine for machine in off if machine.name not in state.gone]
-        state.observer.mark("power-cut", "no power", [machine.name for machine in off])
-        state.cut_power(off)
-        for victim in off:
+        victims = list(state.world.machines.values()) if all_hosts else [machine]
+        victims = [machine for machine in victims if machine.name not in state.gone]
+        state.observer.mark("power-cut", "no power", [machine.name for machine in victims])
+        state.cut_power(victims)
+        for victim in victims:
             state.world.timeline.after(rng.expovariate(1 / state.downtime_s), state.settle_down, victim)
 
     state.strike(mean_s, rng, cut)
-    return f"{'of all' if everybody else 'of one'}, every {mean_s:g} s"
+    return f"{'of all' if all_hosts else 'of one'}, every {mean_s:g} s"
 
 
 def _pause(state: FaultState, rng: Random) -> str:
-    mean_s, long_s = rng.choice((2.0, 10.0)), rng.choice((0.3, 3.0, 15.0))
+    mean_s, duration_s = rng.choice((2.0, 10.0)), rng.choice((0.3, 3.0, 15.0))
 
     def pause(machine: Machine) -> None:
-        seconds = rng.expovariate(1 / long_s)
+        seconds = rng.expovariate(1 / duration_s)
         state.observer.mark("pause", f"{machine.name} is stopped for a while", [machine.name], seconds)
         machine.pause()
         state.world.timeline.after(seconds, machine.resume)
 
     state.strike(mean_s, rng, pause)
-    return f"for {long_s:g} s, every {mean_s:g} s"
+    return f"for {duration_s:g} s, every {mean_s:g} s"
 
 
 def _remove(state: FaultState, rng: Random) -> str:
     mean_s, delay_s = rng.choice((3.0, 10.0)), rng.choice((0.1, 2.0, 8.0))
     world = state.world
-    most = rng.randint(1, 3)
+    limit = rng.randint(1, 3)
 
     def lose(machine: Machine) -> None:
-        left = [machine for machine in world.machines.values() if machine.name not in state.gone]
-        others = [other for other in left if other is not machine and other.name not in state.seeds[:1]]
-        if not state.all_served or machine.name in state.seeds[:1] or len(state.gone - state.off) >= most:
+        survivors = [machine for machine in world.machines.values() if machine.name not in state.gone]
+        others = [other for other in survivors if other is not machine and other.name not in state.seeds[:1]]
+        if not state.all_served or machine.name in state.seeds[:1] or len(state.gone - state.off) >= limit:
             return
         lost = [machine, *rng.sample(others, min(len(others), int(rng.random() < 1 / 4)))]
-        if len(left) - len(lost) < LEFT_MIN:
+        if len(survivors) - len(lost) < LEFT_MIN:
             return
         names = [machine.name for machine in lost]
         state.observer.mark("crash", f"{', '.join(names)} is lost", names)
@@ -285,59 +285,63 @@ def _remove(state: FaultState, rng: Random) -> str:
         if rng.random() < 1 / 3:
             state.come_back(machine, rng)
         for _ in range(1 + (rng.random() < 1 / 3)):
-            told = names if rng.random() < 1 / 2 else [rng.choice(names)]
-            world.timeline.after(rng.expovariate(1 / delay_s), remove, told)
+            to_remove = names if rng.random() < 1 / 2 else [rng.choice(names)]
+            world.timeline.after(rng.expovariate(1 / delay_s), remove, to_remove)
 
     def remove(names: list[str]) -> None:
         if not state.gone.issuperset(names):
             return
-        up = [machine.name for machine in world.running() if machine.name not in state.gone]
-        if up:
-            state.remove(names, rng.choice(up), rng, force=rng.random() < 1 / 5)
+        running = [machine.name for machine in world.running() if machine.name not in state.gone]
+        if running:
+            state.remove(names, rng.choice(running), rng, force=rng.random() < 1 / 5)
 
     state.strike(mean_s, rng, lose)
-    return f"{most} at most, one every {mean_s:g} s, after {delay_s:g} s"
+    return f"{limit} at most, one every {mean_s:g} s, after {delay_s:g} s"
 
 
 def _leave(state: FaultState, rng: Random) -> str:
-    mean_s, long_s, regret = rng.choice((5.0, 15.0)), rng.choice((0.3, 3.0)), rng.choice((0.0, 0.0, 0.3))
+    mean_s, duration_s, cancel_chance = (
+        rng.choice((5.0, 15.0)),
+        rng.choice((0.3, 3.0)),
+        rng.choice((0.0, 0.0, 0.3)),
+    )
 
     def leave(machine: Machine) -> None:
         if not state.all_served or machine.name in state.clients.cordoned:
             return
         state.observer.mark("stop", f"{machine.name} is to leave", [machine.name])
         state.tell_to_leave(machine)
-        if rng.random() < regret:
-            state.world.timeline.after(rng.expovariate(1 / long_s), state.tell_to_stay, machine)
+        if rng.random() < cancel_chance:
+            state.world.timeline.after(rng.expovariate(1 / duration_s), state.tell_to_stay, machine)
 
     state.strike(mean_s, rng, leave)
-    return f"one every {mean_s:g} s; {regret:.0%} are told to stay, {long_s:g} s later"
+    return f"one every {mean_s:g} s; {cancel_chance:.0%} are told to stay, {duration_s:g} s later"
 
 
 def _cordon(state: FaultState, rng: Random) -> str:
-    mean_s, long_s = rng.choice((3.0, 10.0)), rng.choice((2.0, 15.0))
-    whom = rng.choice(("one", "one", "one", "all", "all but one"))
+    mean_s, duration_s = rng.choice((3.0, 10.0)), rng.choice((2.0, 15.0))
+    scope = rng.choice(("one", "one", "one", "all", "all but one"))
     world = state.world
 
     def cordon(machine: Machine) -> None:
         """Cordons daemons for a while. Clients still arrive there, as DaemonSet pods do."""
-        seconds = rng.expovariate(1 / long_s)
+        seconds = rng.expovariate(1 / duration_s)
         others = [other for other in world.running() if other is not machine]
-        for victim in {"one": [machine], "all": [machine, *others], "all but one": others}[whom]:
+        for victim in {"one": [machine], "all": [machine, *others], "all but one": others}[scope]:
             state.observer.mark("phase", f"{victim.name} is cordoned", [victim.name])
-            state.cordon(victim, may_stay=whom != "one" or rng.random() < 1 / 2)
+            state.cordon(victim, may_stay=scope != "one" or rng.random() < 1 / 2)
             world.timeline.after(seconds, state.uncordon, victim)
-        if whom == "all but one" and state.all_served:
+        if scope == "all but one" and state.all_served:
             world.timeline.after(seconds * rng.random(), fail, machine)
 
     def fail(machine: Machine) -> None:
         """Powers off the only node that is not cordoned, as in a node pool upgrade that goes wrong."""
         if not state.over and machine.name not in state.gone:
             state.observer.mark("power-cut", "no power", [machine.name])
-            state.keep_off([machine], long_s)
+            state.keep_off([machine], duration_s)
 
     state.strike(mean_s, rng, cordon)
-    return f"of {whom} for {long_s:g} s, every {mean_s:g} s"
+    return f"of {scope} for {duration_s:g} s, every {mean_s:g} s"
 
 
 def _profiles(state: FaultState, rng: Random) -> str:
@@ -346,7 +350,7 @@ def _profiles(state: FaultState, rng: Random) -> str:
     def publish(machine: Machine) -> None:
         if machine.running:
             content = rng.randbytes(rng.choice((0, 1, 300, 3000)))
-            machine.ask(state.world.next_request(), SetProfile(content), lambda _answered: None)
+            machine.ask(state.world.next_request(), SetProfile(content), lambda _result: None)
 
     state.strike(mean_s, rng, publish)
     return f"one changes every {mean_s:g} s"
@@ -359,17 +363,17 @@ def _slow_machine(state: FaultState, rng: Random) -> str:
 
 
 def _join(state: FaultState, rng: Random) -> str:
-    most, mean_s = rng.randint(1, 4), rng.choice((3.0, 10.0))
-    left = [most]
+    limit, mean_s = rng.randint(1, 4), rng.choice((3.0, 10.0))
+    remaining = [limit]
 
     def join() -> None:
-        if not left[0]:
+        if not remaining[0]:
             return
-        left[0] -= 1
+        remaining[0] -= 1
         state.join()
 
     state.every(mean_s, rng, join)
-    return f"{most}, one every {mean_s:g} s"
+    return f"{limit}, one every {mean_s:g} s"
 
 
 def _rekey(state: FaultState, rng: Random) -> str:
@@ -383,11 +387,12 @@ def _rekey(state: FaultState, rng: Random) -> str:
             old, new = world.keyring.used, Key(rng.randbytes(16))
             # The three phases of a key rotation: accept the new key, encrypt with it, and drop the old key.
             steps.extend((KeyRing((old, new)), KeyRing((new, old)), KeyRing((new,))))
-        late = [machine for machine in world.machines.values() if machine.settings.keyring != steps[0]]
-        if late:
-            world.set_keys(late[0], steps[0])
+        outdated = [machine for machine in world.machines.values() if machine.settings.keyring != steps[0]]
+        if outdated:
+            world.set_keys(outdated[0], steps[0])
         elif all(
-            not machine.running or _uses(world, machine, steps[0]) for machine in world.machines.values()
+            not machine.running or _uses_keyring(world, machine, steps[0])
+            for machine in world.machines.values()
         ):
             world.keyring = steps.pop(0)
             if not steps:
@@ -409,12 +414,14 @@ def _readdress(state: FaultState, rng: Random) -> str:
     return f"of one every {mean_s:g} s"
 
 
-def _uses(world: World, machine: Machine, ring: KeyRing) -> bool:
+def _uses_keyring(world: World, machine: Machine, ring: KeyRing) -> bool:
     """Returns whether a daemon reports that it uses exactly this key ring."""
     if not world.serving(machine):
         return False
-    shown = machine.show(GetKeyring())
-    return isinstance(shown, Keyring) and [key.id for key in shown.keys] == [key.id for key in ring.keys]
+    response = machine.show(GetKeyring())
+    return isinstance(response, Keyring) and [key.id for key in response.keys] == [
+        key.id for key in ring.keys
+    ]
 
 
 # Disks
@@ -441,16 +448,16 @@ def _disk_loss(state: FaultState, rng: Random) -> str:
 
 
 def _disk_full(state: FaultState, rng: Random) -> str:
-    mean_s, long_s = rng.choice((5.0, 15.0)), rng.choice((0.5, 5.0))
+    mean_s, duration_s = rng.choice((5.0, 15.0)), rng.choice((0.5, 5.0))
 
     def fill(machine: Machine) -> None:
         machine.disk.fill()
-        seconds = rng.expovariate(1 / long_s)
+        seconds = rng.expovariate(1 / duration_s)
         state.observer.mark("disk", f"the disk of {machine.name} is full", [machine.name], seconds)
         state.world.timeline.after(seconds, machine.disk.free)
 
     state.strike(mean_s, rng, fill)
-    return f"for {long_s:g} s, every {mean_s:g} s"
+    return f"for {duration_s:g} s, every {mean_s:g} s"
 
 
 def _slow_disk(state: FaultState, rng: Random) -> str:
@@ -461,28 +468,28 @@ def _slow_disk(state: FaultState, rng: Random) -> str:
 
 
 def _roll_back(state: FaultState, rng: Random) -> str:
-    mean_s, old_s = rng.choice((5.0, 15.0)), rng.choice((1.0, 5.0))
+    mean_s, age_s = rng.choice((5.0, 15.0)), rng.choice((1.0, 5.0))
     world = state.world
     # Allocations that no other daemon knows about cannot be recovered. See `weaveipam.core.forming.rollback`.
     state.wait_for_members()
 
-    def remember(machine: Machine) -> None:
+    def take_snapshot(machine: Machine) -> None:
         if machine.name != state.seeds[0] and state.all_served:
-            then = state.snapshot(machine)
-            state.world.timeline.after(rng.expovariate(1 / old_s), restore, machine, then)
+            snapshot = state.snapshot(machine)
+            state.world.timeline.after(rng.expovariate(1 / age_s), restore, machine, snapshot)
 
-    def restore(machine: Machine, then: Restorable) -> None:
+    def restore(machine: Machine, snapshot: Restorable) -> None:
         if state.over or machine.name in state.gone:
             return
         if world.network.is_cut or not machine.running or not is_witnessed(world, machine, WITNESSES_MIN):
-            world.timeline.after(AGAIN_S, restore, machine, then)
+            world.timeline.after(AGAIN_S, restore, machine, snapshot)
         else:
             state.calm_until = world.now + CALM_S
             state.observer.mark("disk", f"{machine.name} is restored from a snapshot", [machine.name])
-            state.roll_back(machine, then)
+            state.roll_back(machine, snapshot)
 
-    state.strike(mean_s, rng, remember)
-    return f"by {old_s:g} s, every {mean_s:g} s"
+    state.strike(mean_s, rng, take_snapshot)
+    return f"by {age_s:g} s, every {mean_s:g} s"
 
 
 FAULTS: dict[str, Fault] = {
@@ -534,8 +541,10 @@ FAULTS: dict[str, Fault] = {
 
 def draw(seed: str, only: Sequence[str] | None) -> list[str]:
     """Returns the names of the faults that a seed selects, restricted to `only` unless that is None."""
-    drawn = [name for name, fault in FAULTS.items() if Random(f"{seed}/draw/{name}").random() < fault.chance]
-    return [name for name in drawn if only is None or name in only]
+    selected = [
+        name for name, fault in FAULTS.items() if Random(f"{seed}/draw/{name}").random() < fault.chance
+    ]
+    return [name for name in selected if only is None or name in only]
 
 
 def begin(names: Sequence[str], state: FaultState, seed: str) -> dict[str, str]:

@@ -83,7 +83,7 @@ def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
             stage.clients.wish(busy, RequestOptions(wants=(Want(pools=("fresh",)),)))
         waiting.clear()
 
-    _reachable(stage, 0.0)
+    _expect_reachable(stage, 0.0)
     busy.pause()
     world.timeline.after(BUSY_S, busy.resume)
     stage.fault_state.change_pool(first, new_pool(world, "fresh", "10.61.0.0/28"), use)
@@ -99,7 +99,7 @@ def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
         return
     stage.run(BUSY_S)  # let the cluster's pending requests finish before the partition starts
     outdated, *others = rng.sample(world.running(), len(world.running()))
-    names, waiting = [machine.name for machine in others], state.changing
+    names, changes_before = [machine.name for machine in others], state.changing
     world.network.cut([outdated.name], names)
     world.network.cut(names, [outdated.name])
     for machine, change in (
@@ -107,7 +107,7 @@ def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
         (outdated, ChangePool("missed", None, None, wait_s=BUSY_S)),
     ):
         state.change_pool(machine, change)
-        stage.wait(lambda: state.changing <= waiting, 2 * decision_s(0.0))
+        stage.wait(lambda: state.changing <= changes_before, 2 * decision_s(0.0))
     stage.settle()
 
 
@@ -115,7 +115,7 @@ def compete(stage: SimulatedStage, rng: Random) -> None:
     """Makes all daemons propose a decision concurrently, on a network with long round trips."""
     round_trip_s = rng.choice(ROUND_TRIPS_S[stage.world.layout.preset])
     stage.world.network.quality = Quality(delay_s=round_trip_s / 2)
-    _propose(stage, "rival", 62, round_trip_s)
+    _propose_everywhere(stage, "rival", 62, round_trip_s)
     stage.world.network.quality = Quality()
     stage.fault_state.count("competed")
     stage.settle()
@@ -129,9 +129,9 @@ def lose_zone(stage: SimulatedStage, rng: Random) -> None:
     if sum(sizes) < len(world.running()) or max(sizes) - min(sizes) > 1 or not min(sizes):
         return
     stage.run(NOTICE_CHECKS * world.allocation.member_check_s)
-    off = [machine.name for machine in rng.choice(zones)]
-    stage.power_cut(*off)
-    _propose(stage, "zone", 63, 0.0)
+    victims = [machine.name for machine in rng.choice(zones)]
+    stage.power_cut(*victims)
+    _propose_everywhere(stage, "zone", 63, 0.0)
     stage.fault_state.count("served-without-zone")
     stage.settle()
 
@@ -142,15 +142,15 @@ def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
     running = world.running()
     if len(running) < 2:  # noqa: PLR2004 - one goes, and one stays
         return
-    going = rng.sample(running, rng.randint(1, len(running) - 1))
-    scaling.announce(stage.fault_state, going, rng.choice(scaling.ANNOUNCEMENTS))
+    departing = rng.sample(running, rng.randint(1, len(running) - 1))
+    scaling.announce(stage.fault_state, departing, rng.choice(scaling.ANNOUNCEMENTS))
     stage.run(NOTICE_CHECKS * world.allocation.member_check_s)
-    stage.lose(*(machine.name for machine in going))
-    _propose(stage, "small", 64, 0.0)
+    stage.lose(*(machine.name for machine in departing))
+    _propose_everywhere(stage, "small", 64, 0.0)
     # Restore the default `sync_wait`. With the long one for restored disks, the new daemon would wait until
     # gossip has detected the lost members.
-    usual_s = AllocationSettings.preset(world.layout.preset).sync_wait_s
-    world.allocation = replace(world.allocation, sync_wait_s=usual_s)
+    default_s = AllocationSettings.preset(world.layout.preset).sync_wait_s
+    world.allocation = replace(world.allocation, sync_wait_s=default_s)
     (new,) = stage.join(1)
     is_admitted = stage.wait(lambda: bool(world.machines[new].reports["admitted"]), decision_s(0.0))
     stage.claim("a new daemon is admitted after an announced scale-down", is_admitted)
@@ -180,21 +180,23 @@ def lose_disk(stage: SimulatedStage, rng: Random) -> None:
     state.count("survived-lost-disk")
 
 
-def _reachable(stage: SimulatedStage, round_trip_s: float) -> None:
+def _expect_reachable(stage: SimulatedStage, round_trip_s: float) -> None:
     stage.expect_healthy_disks()
     stage.world.hear(Reachable(stage.world.now, round_trip_s))
 
 
-def _propose(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:
+def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:
     """Asks each running daemon to create a pool, and waits for all responses."""
-    world, waiting = stage.world, stage.fault_state.changing
+    world, changes_before = stage.world, stage.fault_state.changing
     machines: Sequence[Machine] = world.running()
     wait_s = len(machines) * decision_s(round_trip_s)
-    _reachable(stage, round_trip_s)
-    for place, machine in enumerate(machines):
-        change = new_pool(world, f"{prefix}-{place}", f"10.{octet}.{place}.0/29")
+    _expect_reachable(stage, round_trip_s)
+    for index, machine in enumerate(machines):
+        change = new_pool(world, f"{prefix}-{index}", f"10.{octet}.{index}.0/29")
         stage.fault_state.change_pool(machine, replace(change, wait_s=wait_s))
-    stage.wait(lambda: stage.fault_state.changing <= waiting or bool(stage.checkers.violations), wait_s)
+    stage.wait(
+        lambda: stage.fault_state.changing <= changes_before or bool(stage.checkers.violations), wait_s
+    )
     world.hear(Reachable(world.now, holds=False))
 
 

@@ -58,25 +58,25 @@ class Bootstrap:
         self._server = server
         self._timeline = timeline
         self._numbers = count(rng.getrandbits(60))
-        self._turn()
+        self._poll()
 
-    def _turn(self) -> None:
+    def _poll(self) -> None:
         self._ask(GetForming(), self._decide)
 
-    def _ask(self, request: Request, then: Callable[[Answered | None], None]) -> None:
+    def _ask(self, request: Request, callback: Callable[[Answered | None], None]) -> None:
         if self._machine.running and not self.is_over:
-            self._machine.ask(next(self._numbers), request, then)
+            self._machine.ask(next(self._numbers), request, callback)
 
-    def _decide(self, answered: Answered | None) -> None:
-        if answered is None:  # the daemon is taking a new identity
-            self._timeline.after(0.1, self._turn)
+    def _decide(self, result: Answered | None) -> None:
+        if result is None:  # the daemon is taking a new identity
+            self._timeline.after(0.1, self._poll)
             return
-        node = answered.response
+        node = result.response
         assert isinstance(node, Forming)
         step = self.formation.next_step(node)
         endpoints = self.formation.endpoints(node)
         if endpoints:
-            self._ask(SetJoin(endpoints), lambda _answered: self._perform(step, node))
+            self._ask(SetJoin(endpoints), lambda _result: self._perform(step, node))
         else:
             self._perform(step, node)
 
@@ -84,27 +84,27 @@ class Bootstrap:
         formation, server = self.formation, self._server
         match step:
             case Pause(seconds):
-                self._timeline.after(seconds, self._turn)
+                self._timeline.after(seconds, self._poll)
             case FormCluster():
-                self._ask(SetInit((node.peer.name,), is_first=True), lambda _answered: self._turn())
+                self._ask(SetInit((node.peer.name,), is_first=True), lambda _result: self._poll())
             case ReadEntry():
-                server.ask(lambda: server.entry, self._told(formation.entry_read))
+                server.ask(lambda: server.entry, self._result_handler(formation.entry_read))
             case ListAgents():
-                server.ask(server.list_agents, self._told(formation.agents_listed))
+                server.ask(server.list_agents, self._result_handler(formation.agents_listed))
             case CountAgents():
-                server.ask(lambda: server.wanted, self._told(formation.agents_counted))
+                server.ask(lambda: server.wanted, self._result_handler(formation.agents_counted))
             case WriteEntry(entry):
-                server.ask(lambda: server.write(entry), self._told(formation.entry_written))
+                server.ask(lambda: server.write(entry), self._result_handler(formation.entry_written))
 
-    def _told(self, take: Callable[[Any], None]) -> Callable[[Any], None]:
-        def then(result: Any) -> None:
+    def _result_handler(self, consume: Callable[[Any], None]) -> Callable[[Any], None]:
+        def on_result(result: Any) -> None:
             if result is FAILED:
                 self.formation.failed("no answer")
             else:
-                take(result)
-            self._turn()
+                consume(result)
+            self._poll()
 
-        return then
+        return on_result
 
 
 class KubernetesFormation:
@@ -136,15 +136,17 @@ class KubernetesFormation:
     @property
     def settled(self) -> bool:
         """Whether all daemons are running and belong to the same cluster."""
-        runs = all(machine.running for machine in self.machines.values())
-        return runs and self.stored.keys() == self.machines.keys() and len({*self.stored.values()}) == 1
+        all_running = all(machine.running for machine in self.machines.values())
+        return (
+            all_running and self.stored.keys() == self.machines.keys() and len({*self.stored.values()}) == 1
+        )
 
     def run(self) -> None:
         """Injects faults, repairs them, and then follows the advice of `weaveipam status` if needed."""
         while self.timeline.now < FAULTS_S and not self.problems:
             self.timeline.run(self.timeline.now + self.rng.expovariate(0.5))
             if self._faults:
-                self._go_wrong(self.rng.choice(self._faults))
+                self._inject_fault(self.rng.choice(self._faults))
         self.network.heal()
         self.server.is_up = True
         self._settle()
@@ -178,18 +180,18 @@ class KubernetesFormation:
         )
         trace = Trace(lambda: self.timeline.now)
         machine = Machine(name, settings, self.timeline, self.network, trace, f"{self._seed}/{name}")
-        machine.on_report = self._hear
+        machine.on_report = self._on_report
         self.machines[name] = machine
         self._register()
         self.server.wanted = len(self.machines)
-        self.timeline.after(self.rng.uniform(0, 3), self._list, Agent(name, endpoint))
+        self.timeline.after(self.rng.uniform(0, 3), self._publish_agent, Agent(name, endpoint))
 
-    def _list(self, agent: Agent) -> None:
+    def _publish_agent(self, agent: Agent) -> None:
         if agent.name in self.machines:
             self.server.agents = (*self.server.agents, agent)
             self.timeline.after(self.rng.uniform(0.5, 4), self._start, agent.name)
 
-    def _hear(self, machine: Machine, report: Report) -> None:
+    def _on_report(self, machine: Machine, report: Report) -> None:
         if report.event != "cluster-joined" or machine.name not in self.machines:
             return
         self.stored[machine.name] = str(dict(report.fields)["cluster"])
@@ -222,7 +224,7 @@ class KubernetesFormation:
         self.server.hosts = tuple(NodeInfo(name, f"uid-{name}", 0.0) for name in self.machines)
         self.server.register()
 
-    def _go_wrong(self, fault: str) -> None:
+    def _inject_fault(self, fault: str) -> None:
         # Prefer the first node by name, because it is the one that founds a cluster.
         first, *others = sorted(self.machines)
         name = self.rng.choice((first, self.rng.choice((first, *others))))

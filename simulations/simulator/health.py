@@ -31,9 +31,9 @@ class HealthMonitor:
         """Why the cluster was unhealthy at the latest check, or empty if it was healthy."""
         self.is_disturbed = False
         """Set by the caller while it injects random faults, which could start and end between two checks."""
-        self._trouble = state
+        self._state = state
         self._world = state.world
-        self._since = math.inf
+        self._healthy_since = math.inf
         self._starts: tuple[int, ...] = ()
         self._members: set[Peer] = set()
         """Every identity that has ever been ready."""
@@ -44,10 +44,10 @@ class HealthMonitor:
         self._members.update(host.life for host in world.running() if host.idle and _status(host).ready)
         self.problem = self._find_fault() or self._find_unsettled()
         self._starts = self._count_starts()
-        self._since = math.inf if self.problem else min(self._since, world.now)
+        self._healthy_since = math.inf if self.problem else min(self._healthy_since, world.now)
         if self.is_healthy and all(machine.idle for machine in world.running()):
             self.replicated_until = world.now - self.replication_s
-            self._trouble.count("replicated")
+            self._state.count("replicated")
             holdings = tuple(holding for machine in world.running() for holding in holdings_of(machine))
             world.hear(Replicated(world.now, self.replicated_until, holdings))
         world.timeline.after(CHECK_S, self.start)
@@ -55,30 +55,32 @@ class HealthMonitor:
     @property
     def is_healthy(self) -> bool:
         """Whether the cluster is healthy now, and has been for `replication_s`."""
-        return self._world.now >= self._since + self.replication_s and not self._find_fault()
+        return self._world.now >= self._healthy_since + self.replication_s and not self._find_fault()
 
     def unremoved(self) -> list[Peer]:
         """Returns the lost identities that at least one running daemon does not list as removed, sorted."""
         world = self._world
-        current = {host.life for name, host in world.machines.items() if name not in self._trouble.gone}
+        current = {host.life for name, host in world.machines.items() if name not in self._state.gone}
         lost = self._members - current - world.departed
         if not lost:
             return []
         names = sorted({peer.name for peer in lost})
-        shown = [progress_of(machine, names) for machine in world.running() if machine.idle]
-        removed = [set(progress.removed) - set(progress.closed) for progress in shown if progress is not None]
+        progresses = [progress_of(machine, names) for machine in world.running() if machine.idle]
+        removed = [
+            set(progress.removed) - set(progress.closed) for progress in progresses if progress is not None
+        ]
         return sorted(peer for peer in lost if not all(peer in peers for peers in removed))
 
     def _count_starts(self) -> tuple[int, ...]:
         return tuple(machine.starts_count for machine in self._world.machines.values())
 
-    def _expected(self) -> list[Machine]:
-        away = self._trouble.gone | self._trouble.retired
-        return [machine for name, machine in self._world.machines.items() if name not in away]
+    def _expected_machines(self) -> list[Machine]:
+        excluded = self._state.gone | self._state.retired
+        return [machine for name, machine in self._world.machines.items() if name not in excluded]
 
     def _find_fault(self) -> str:
         """Returns a description of a current host or network fault, or an empty string if there is none."""
-        network, machines = self._world.network, self._expected()
+        network, machines = self._world.network, self._expected_machines()
         if self.is_disturbed:
             return "faults are being injected"
         if len(machines) <= 1:
@@ -97,7 +99,7 @@ class HealthMonitor:
 
     def _find_unsettled(self) -> str:
         """Returns what the daemons still have to recover from, or an empty string if they have recovered."""
-        machines = self._expected()
+        machines = self._expected_machines()
         for machine in (machine for machine in machines if machine.idle):
             status = _status(machine)
             if not status.ready:
@@ -117,9 +119,13 @@ def _status(machine: Machine) -> Status:
 
 def holdings_of(machine: Machine) -> list[Holding]:
     """Returns the durable allocations and sticky names of a daemon, which must be `idle`."""
-    shown = machine.show(GetAllocations())
+    listing = machine.show(GetAllocations())
     return [
-        Holding(machine.name, held.key if held.cluster_wide else held.name or held.key, addresses_of(held))
-        for held in (shown.allocations if isinstance(shown, Allocations) else ())
-        if held.durable or held.name
+        Holding(
+            machine.name,
+            allocation.key if allocation.cluster_wide else allocation.name or allocation.key,
+            addresses_of(allocation),
+        )
+        for allocation in (listing.allocations if isinstance(listing, Allocations) else ())
+        if allocation.durable or allocation.name
     ]

@@ -42,60 +42,64 @@ class Investigators:
         self._rng = rng
         self._until = until
         self._complain = complain
-        self._ended: dict[str, list[HistoryEntry]] = {}
+        self._files: dict[str, list[HistoryEntry]] = {}
         """The contents of each machine's history file, by machine name."""
 
     def start(self) -> None:
         """Attaches a simulated history file to every machine, and schedules the next query."""
         for machine in self._world.machines.values():
-            machine.on_history = self._perform
+            machine.on_history = self._perform_history_effect
         if self._world.now < self._until:
-            self._world.timeline.after(self._rng.expovariate(1 / PAUSE_S), self._choose)
+            self._world.timeline.after(self._rng.expovariate(1 / PAUSE_S), self._pick_allocation)
 
-    def _perform(self, machine: Machine, effect: NoteHistory | ReadHistory) -> None:
-        ended = self._ended.setdefault(machine.name, [])
+    def _perform_history_effect(self, machine: Machine, effect: NoteHistory | ReadHistory) -> None:
+        entries = self._files.setdefault(machine.name, [])
         if isinstance(effect, NoteHistory):
-            ended += [HistoryEntry(had, 1, ending.value) for had, ending in effect.transitions if ending]
+            entries += [
+                HistoryEntry(allocation, 1, ending.value)
+                for allocation, ending in effect.transitions
+                if ending
+            ]
         else:
-            found = tuple(entry for entry in ended if _matches(entry.allocation, effect.query))
+            found = tuple(entry for entry in entries if _matches(entry.allocation, effect.query))
             read = HistoryRead(effect, History(effect.present + found, 0))
-            self._world.timeline.after(self._rng.expovariate(1 / READ_S), self._pass_on, machine, read)
+            self._world.timeline.after(self._rng.expovariate(1 / READ_S), self._deliver_read, machine, read)
 
-    def _pass_on(self, machine: Machine, read: HistoryRead) -> None:
+    def _deliver_read(self, machine: Machine, read: HistoryRead) -> None:
         if machine.running:
-            machine.ask(self._world.next_request(), read, lambda _answered: None)
+            machine.ask(self._world.next_request(), read, lambda _result: None)
 
-    def _choose(self) -> None:
+    def _pick_allocation(self) -> None:
         self.start()
         machine = self._rng.choice([*self._world.machines.values()])
-        shown = machine.show(GetAllocations()) if machine.idle else None
-        if isinstance(shown, Allocations) and (
-            used := [held for held in shown.allocations if not held.waits]
+        listing = machine.show(GetAllocations()) if machine.idle else None
+        if isinstance(listing, Allocations) and (
+            used := [held for held in listing.allocations if not held.waits]
         ):
             allocation = self._rng.choice(used)
-            outdated = Release(allocation.key, (allocation.given[0].family, 0))
-            machine.ask(self._world.next_request(), outdated, lambda _answered: None)
+            wrong_release = Release(allocation.key, (allocation.given[0].family, 0))
+            machine.ask(self._world.next_request(), wrong_release, lambda _result: None)
             check = partial(self._check, machine, machine.node, allocation)
-            self._world.timeline.after(self._rng.expovariate(1 / AGE_S), self._ask, allocation, check)
+            self._world.timeline.after(self._rng.expovariate(1 / AGE_S), self._query, allocation, check)
 
-    def _ask(self, allocation: Allocation, check: Callable[[Answered | None], None]) -> None:
-        given = allocation.given[0]
-        by_address = GetHistory(address=(given.family, given.range.stop - 1))
+    def _query(self, allocation: Allocation, check: Callable[[Answered | None], None]) -> None:
+        assigned = allocation.given[0]
+        by_address = GetHistory(address=(assigned.family, assigned.range.stop - 1))
         request = AskMembers(self._rng.choice((GetHistory(allocation.key), by_address)))
         if self._world.now < self._until and (machines := self._world.running()):
             self._rng.choice(machines).ask(self._world.next_request(), request, check)
 
-    def _check(self, machine: Machine, node: object, had: Allocation, answered: Answered | None) -> None:
-        if machine.node is not node or answered is None or not isinstance(answered.response, MemberResponses):
+    def _check(self, machine: Machine, node: object, expected: Allocation, result: Answered | None) -> None:
+        if machine.node is not node or result is None or not isinstance(result.response, MemberResponses):
             return  # a killed daemon may lose its latest entries
         if sum(other.life == machine.life for other in self._world.machines.values()) > 1:
             return  # the response may have come from a clone
-        for member in answered.response.responses:
+        for member in result.response.responses:
             if member.peer == machine.life and isinstance(member.response, History):
                 self._counters["history-shown"] += 1
                 found = [(entry.allocation.key, entry.allocation.given) for entry in member.response.entries]
-                if (had.key, had.given) not in found:
-                    self._complain(f"the history of {machine.name} lacks key {had.key}")
+                if (expected.key, expected.given) not in found:
+                    self._complain(f"the history of {machine.name} lacks key {expected.key}")
 
 
 def _matches(allocation: Allocation, query: GetHistory) -> bool:

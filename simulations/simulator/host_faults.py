@@ -106,20 +106,20 @@ class FaultState:
         """Calls `act` at random intervals with a mean of `mean_s`, until fault injection ends."""
         phase = self.phase
 
-        def again() -> None:
+        def repeat() -> None:
             if not self.over and phase == self.phase:
                 act()
-                self.world.timeline.after(rng.expovariate(1 / mean_s), again)
+                self.world.timeline.after(rng.expovariate(1 / mean_s), repeat)
 
-        self.world.timeline.after(rng.expovariate(1 / mean_s), again)
+        self.world.timeline.after(rng.expovariate(1 / mean_s), repeat)
 
     def strike(self, mean_s: float, rng: Random, act: Callable[[Machine], None]) -> None:
         """Calls `act` with a random running machine at random intervals, until fault injection ends."""
 
         def strike_one() -> None:
-            up = self.world.running()
-            if up:
-                act(rng.choice(up))
+            running = self.world.running()
+            if running:
+                act(rng.choice(running))
 
         self.every(mean_s, rng, strike_one)
 
@@ -138,8 +138,8 @@ class FaultState:
         name = f"n{len(self.world.machines) + 1}"
         self.observer.mark("join", f"{name} joins", [name])
         machine = self.world.add(name, self.seeds)
-        pattern = self.world.machines[self.seeds[0]]
-        machine.mortality, machine.stepwise = pattern.mortality, pattern.stepwise
+        template = self.world.machines[self.seeds[0]]
+        machine.mortality, machine.stepwise = template.mortality, template.stepwise
         machine.start()
         return machine
 
@@ -215,38 +215,45 @@ class FaultState:
         removal.ask()
         return removal
 
-    def change_pool(self, machine: Machine, wanted: ChangePool, then: Heard = lambda _answer: None) -> None:
-        """Asks a daemon to change a pool, after creating its network. `then` is called with the response."""
+    def change_pool(
+        self, machine: Machine, wanted: ChangePool, callback: Heard = lambda _response: None
+    ) -> None:
+        """Asks a daemon to change a pool, after creating its network. `callback` gets the response."""
         network = DEFAULT_NETWORK if wanted.wanted is None else wanted.wanted.network
         if network == DEFAULT_NETWORK:
-            self._change_pool(machine, wanted, then)
+            self._change_pool(machine, wanted, callback)
             return
 
-        def created(response: Response | None) -> None:
+        def on_network_created(response: Response | None) -> None:
             if response is not None and machine.running:
-                self._change_pool(machine, wanted, then)
+                self._change_pool(machine, wanted, callback)
 
-        self.change_network(machine, ChangeNetwork(network, exists=True, wait_s=wanted.wait_s), created)
+        self.change_network(
+            machine, ChangeNetwork(network, exists=True, wait_s=wanted.wait_s), on_network_created
+        )
 
-    def carve(self, machine: Machine, wanted: Allocate) -> None:
+    def carve(self, machine: Machine, request: Allocate) -> None:
         """Asks a daemon to find a free block, and creates a pool in that block."""
 
-        def heard(answered: Answered | None) -> None:
-            if answered is not None and isinstance(answered.response, Allocated) and machine.running:
+        def on_result(result: Answered | None) -> None:
+            if result is not None and isinstance(result.response, Allocated) and machine.running:
                 self.count("block-found")
-                self.change_pool(machine, pool_of_block(answered.response.allocation))
+                self.change_pool(machine, pool_of_block(result.response.allocation))
 
-        machine.ask(self.world.next_request(), wanted, heard)
+        machine.ask(self.world.next_request(), request, on_result)
 
     def change_network(
-        self, machine: Machine, wanted: ChangeNetwork, then: Callable[[Response | None], None] | None = None
+        self,
+        machine: Machine,
+        request: ChangeNetwork,
+        callback: Callable[[Response | None], None] | None = None,
     ) -> None:
         """Asks a daemon to create or delete a network."""
         self.changing += 1
 
-        def heard(answered: Answered | None) -> None:
+        def on_result(result: Answered | None) -> None:
             self.changing -= 1
-            response = None if answered is None else answered.response
+            response = None if result is None else result.response
             match response:
                 case NetworkChanged():
                     self.count("network-changed")
@@ -254,16 +261,16 @@ class FaultState:
                     self.count(f"network-{reason}")
                 case _:
                     pass
-            if then is not None:
-                then(response)
+            if callback is not None:
+                callback(response)
 
-        machine.ask(self.world.next_request(), wanted, heard)
+        machine.ask(self.world.next_request(), request, on_result)
 
-    def _change_pool(self, machine: Machine, wanted: ChangePool, then: Heard) -> None:
-        self.observer.mark("phase", f"{machine.name} is to change pool {wanted.name}", [machine.name])
+    def _change_pool(self, machine: Machine, request: ChangePool, callback: Heard) -> None:
+        self.observer.mark("phase", f"{machine.name} is to change pool {request.name}", [machine.name])
         self.changing += 1
 
-        def heard(response: Response | None) -> None:
+        def on_response(response: Response | None) -> None:
             self.changing -= 1
             match response:
                 case PoolChanged():
@@ -272,36 +279,38 @@ class FaultState:
                     self.count(f"pool-{reason}")
                 case _:
                     pass
-            then(response)
+            callback(response)
 
-        self.world.change(machine, wanted, heard)
+        self.world.change(machine, request, on_response)
 
     def snapshot(self, machine: Machine) -> Restorable:
         """Returns a snapshot of a host's disk and of the clients that hold addresses there."""
-        here = [client for client in self.clients.here.values() if client.machine is machine and client.size]
-        return Restorable(machine.disk.snapshot(), here)
+        clients = [
+            client for client in self.clients.here.values() if client.machine is machine and client.size
+        ]
+        return Restorable(machine.disk.snapshot(), clients)
 
     def roll_back(
-        self, machine: Machine, then: Restorable, *, apart: bool = False, marked_by: Random | None = None
+        self, machine: Machine, snapshot: Restorable, *, apart: bool = False, marked_by: Random | None = None
     ) -> None:
         """
         Restores a host from a snapshot, and starts its daemon. Pods that started later disappear.
 
         Args:
             machine: The host.
-            then: The snapshot.
+            snapshot: The result of an earlier call to `snapshot`.
             apart: Whether the host can reach no daemon that has newer records than the snapshot.
             marked_by: If given, the operator runs `weaveipam restored` first, and this generator supplies the
                 random bits of the new identity.
         """
-        back = [client for client in then.clients if not client.leaving]
+        restored_clients = [client for client in snapshot.clients if not client.leaving]
         self.clients.follow()  # allocations that were transferred here since the snapshot are lost
         self.cut_power([machine])
-        machine.disk.roll_back(then.disk)
+        machine.disk.roll_back(snapshot.disk)
         if marked_by is not None:
             mark_restored(machine, marked_by)
         self.world.forgot(machine, older=True, apart=apart, cause="" if marked_by is None else "restored")
-        for client in back:
+        for client in restored_clients:
             client.leaving = False
             self.clients.here[client.key] = client
         self.settle_down(machine)
@@ -309,54 +318,54 @@ class FaultState:
     def tell_to_leave(self, machine: Machine) -> None:
         """Drains a host, and keeps telling its daemon to leave until it does, or is told to stay."""
         self.wishes[machine.name] = machine.life
-        self._insist(machine)
+        self._repeat_leave(machine)
 
-    def _insist(self, machine: Machine) -> None:
-        wished = self.wishes.get(machine.name)
-        if wished is None:
+    def _repeat_leave(self, machine: Machine) -> None:
+        identity = self.wishes.get(machine.name)
+        if identity is None:
             return
-        if machine.life != wished:  # the daemon has left, and returned with a new identity
+        if machine.life != identity:  # the daemon has left, and returned with a new identity
             self.wishes.pop(machine.name)
             self.clients.cordoned.discard(machine.name)
             return
         self.clients.drain(machine)
         if machine.running and not machine.paused:
-            machine.ask(self.world.next_request(), Leave(), lambda _answered: None)
-        self.world.timeline.after(LEAVE_S, self._insist, machine)
+            machine.ask(self.world.next_request(), Leave(), lambda _result: None)
+        self.world.timeline.after(LEAVE_S, self._repeat_leave, machine)
 
     def tell_to_stay(self, machine: Machine) -> None:
         """Cancels a leave: the host gets new clients again, and its daemon, if running, is told to stay."""
         self.wishes.pop(machine.name, None)
         self.clients.cordoned.discard(machine.name)
         if machine.running and not machine.paused:
-            machine.ask(self.world.next_request(), Stay(), lambda _answered: None)
+            machine.ask(self.world.next_request(), Stay(), lambda _result: None)
 
     def cordon(self, machine: Machine, *, may_stay: bool = False) -> None:
         """Tells a daemon that its host may be shut down soon, and repeats this until `uncordon` is called."""
         is_new = machine.name not in self.cordons
         self.cordons[machine.name] = may_stay and self.cordons.get(machine.name, True)
         if is_new:
-            self._tell_cordon(machine)
+            self._send_cordon(machine)
 
     def uncordon(self, machine: Machine) -> None:
         """Ends a cordon. The daemon is informed shortly afterwards."""
         self.cordons.pop(machine.name, None)
 
-    def _tell_cordon(self, machine: Machine) -> None:
+    def _send_cordon(self, machine: Machine) -> None:
         cordoned = machine.name in self.cordons
         if machine.name in self.gone:
             self.uncordon(machine)
             return
 
-        def heard(answered: Answered | None) -> None:
-            if cordoned or answered is None or isinstance(answered.response, Refusal):
-                self.world.timeline.after(CORDON_S, self._tell_cordon, machine)
+        def on_result(result: Answered | None) -> None:
+            if cordoned or result is None or isinstance(result.response, Refusal):
+                self.world.timeline.after(CORDON_S, self._send_cordon, machine)
 
         if machine.running:
-            told = SetCordoned(cordoned, may_stay=self.cordons.get(machine.name, False))
-            machine.ask(self.world.next_request(), told, heard)
+            request = SetCordoned(cordoned, may_stay=self.cordons.get(machine.name, False))
+            machine.ask(self.world.next_request(), request, on_result)
         elif cordoned:
-            heard(None)
+            on_result(None)
 
     def leaving(self, machine: Machine) -> bool:
         """Returns whether a daemon is leaving or has left, or cannot be queried at the moment."""

@@ -44,31 +44,33 @@ class Inspectors:
         if self._stopped:
             return
         inspection = Inspection(self._rng.choice(list(Depth)), self._rng.getrandbits(63))
-        self._ask(inspection)
+        self._request_reports(inspection)
         for machine in self._world.running():
-            self._world.timeline.after(self._rng.expovariate(1 / WORK_S), self._report, machine, inspection)
-        self._world.timeline.after(2 * WORK_S, self._ask, inspection)
+            self._world.timeline.after(
+                self._rng.expovariate(1 / WORK_S), self._submit_finding, machine, inspection
+            )
+        self._world.timeline.after(2 * WORK_S, self._request_reports, inspection)
         self.start()
 
-    def _ask(self, inspection: Inspection) -> None:
+    def _request_reports(self, inspection: Inspection) -> None:
         if machines := self._world.running():
             self._send(
                 self._rng.choice(machines), AskMembers(GetReport(inspection=inspection, page=PoolPage("", 1)))
             )
 
-    def _report(self, machine: Machine, inspection: Inspection) -> None:
+    def _submit_finding(self, machine: Machine, inspection: Inspection) -> None:
         if machine.running:
             network = NodeNetwork(routes=True, findings=(Problem("forwarding-off", machine.name),))
             self._send(machine, ReportNetwork(network, (inspection,)))
 
     def _send(self, machine: Machine, request: Request) -> None:
         if not self._stopped:
-            machine.ask(self._world.next_request(), request, self._heard)
+            machine.ask(self._world.next_request(), request, self._verify_findings)
 
-    def _heard(self, answered: Answered | None) -> None:
-        if answered is None or not isinstance(answered.response, MemberResponses):
+    def _verify_findings(self, result: Answered | None) -> None:
+        if result is None or not isinstance(result.response, MemberResponses):
             return
-        for member in answered.response.responses:
+        for member in result.response.responses:
             if isinstance(member.response, MemberReport) and member.response.network is not None:
                 for finding in member.response.network.findings:
                     assert finding.detail == member.peer.name, (

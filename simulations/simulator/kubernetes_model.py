@@ -53,15 +53,15 @@ class ApiServer:
         """The number of daemons that the DaemonSet wants."""
         self._timeline = timeline
         self._rng = rng
-        self._history: list[tuple[Entry, NodesConfigMap, tuple[NodeInfo, ...]]] = []
-        self._remember()
+        self._backups: list[tuple[Entry, NodesConfigMap, tuple[NodeInfo, ...]]] = []
+        self._take_backup()
         self._versions = count(2)
         self._starts = 0
         self._listed: tuple[Agent, ...] = ()
 
-    def ask(self, act: Callable[[], object], then: Callable[[Any], None]) -> None:
-        """Runs `act` on the server after a delay, and later calls `then` with its result or with `FAILED`."""
-        self._timeline.after(self._delay_s(), self._arrived, self._starts, act, then)
+    def ask(self, act: Callable[[], object], callback: Callable[[Any], None]) -> None:
+        """Runs `act` on the server after a delay, and then passes its result or `FAILED` to `callback`."""
+        self._timeline.after(self._delay_s(), self._handle_request, self._starts, act, callback)
 
     def write(self, entry: Entry) -> Entry | None:
         """Updates the daemons' ConfigMap and returns it, or returns None on a version conflict."""
@@ -72,13 +72,13 @@ class ApiServer:
     def store(self, entry: Entry) -> Entry:
         """Overwrites the daemons' ConfigMap regardless of its version, and returns it."""
         self.entry = replace(entry, version=str(next(self._versions)))
-        self._remember()
+        self._take_backup()
         return self.entry
 
-    def note(self, noted: NodesConfigMap) -> None:
+    def note(self, config_map: NodesConfigMap) -> None:
         """Stores the controller's ConfigMap."""
-        self.noted = noted
-        self._remember()
+        self.noted = config_map
+        self._take_backup()
 
     def list_agents(self) -> tuple[Agent, ...]:
         """Returns the list of daemons or, half of the time, the previous list, which may be stale."""
@@ -94,25 +94,27 @@ class ApiServer:
         deleted.
         """
         self._starts += 1
-        backup = self._rng.choice((self._history[0], self._rng.choice(self._history)))
+        backup = self._rng.choice((self._backups[0], self._rng.choice(self._backups)))
         self.entry, self.noted, self.nodes = backup
         self._timeline.after(self._rng.uniform(0, 20), self.register)
 
     def register(self) -> None:
         """Updates the Nodes to match the hosts."""
         self.nodes = self.hosts
-        self._remember()
+        self._take_backup()
 
-    def _remember(self) -> None:
-        self._history.append((self.entry, self.noted, self.nodes))
+    def _take_backup(self) -> None:
+        self._backups.append((self.entry, self.noted, self.nodes))
 
-    def _arrived(self, starts: int, act: Callable[[], object], then: Callable[[Any], None]) -> None:
+    def _handle_request(
+        self, starts: int, act: Callable[[], object], callback: Callable[[Any], None]
+    ) -> None:
         result = act() if self.is_up and starts == self._starts else FAILED
         delay_s = self._delay_s() if result is not FAILED else TIMEOUT_S
-        self._timeline.after(delay_s, self._answered, starts, result, then)
+        self._timeline.after(delay_s, self._deliver_response, starts, result, callback)
 
-    def _answered(self, starts: int, result: object, then: Callable[[Any], None]) -> None:
-        then(result if starts == self._starts and self.is_up else FAILED)
+    def _deliver_response(self, starts: int, result: object, callback: Callable[[Any], None]) -> None:
+        callback(result if starts == self._starts and self.is_up else FAILED)
 
     def _delay_s(self) -> float:
         return min(self._rng.paretovariate(1.2) * 0.001, TIMEOUT_S)
@@ -130,56 +132,62 @@ class Controller:
         self._rng = rng
         self._numbers = count(rng.getrandbits(60))
         self._leader = ""
-        self._deletions = RemovalPlanner()
-        self._ending = ClusterEndDetector()
-        self._look()
+        self._removal_planner = RemovalPlanner()
+        self._end_detector = ClusterEndDetector()
+        self._check()
 
-    def _look(self) -> None:
-        self._timeline.after(LOOK_S, self._look)
+    def _check(self) -> None:
+        self._timeline.after(LOOK_S, self._check)
         running = sorted(name for name, machine in self._machines.items() if machine.running and machine.idle)
         if not running:
             return
         if self._leader not in running or not self._rng.randrange(20):
             self._leader = self._rng.choice(running)
-            self._deletions, self._ending = RemovalPlanner(grace_s=GRACE_S), ClusterEndDetector(GRACE_S)
+            self._removal_planner, self._end_detector = (
+                RemovalPlanner(grace_s=GRACE_S),
+                ClusterEndDetector(GRACE_S),
+            )
         machine = self._machines[self._leader]
         node = machine.show(GetForming())
         if isinstance(node, Forming):
-            look = self._look_after if node.cluster_id else self._look_for_end
-            self._server.ask(lambda: (self._server.entry, self._server.noted), lambda read: look(read, node))
+            handle = self._reconcile_members if node.cluster_id else self._detect_cluster_end
+            self._server.ask(
+                lambda: (self._server.entry, self._server.noted),
+                lambda config_maps: handle(config_maps, node),
+            )
 
-    def _look_after(self, read: Any, node: Forming) -> None:
+    def _reconcile_members(self, config_maps: Any, node: Forming) -> None:
         """Records which Node each member runs on, and removes the members whose Nodes were deleted."""
         machine = self._machines.get(node.peer.name)
-        if read is FAILED or machine is None or not machine.running or not machine.idle:
+        if config_maps is FAILED or machine is None or not machine.running or not machine.idle:
             return
-        entry, noted = read
-        if noted.cluster not in {"", node.cluster_id}:
+        entry, config_map = config_maps
+        if config_map.cluster not in {"", node.cluster_id}:
             if entry.cluster != node.cluster_id:
                 return
-            noted = NodesConfigMap()
+            config_map = NodesConfigMap()
         members, now = members_of(machine), self._timeline.now
-        plan = self._deletions.plan(members, self._server.nodes, noted.bindings, now, now)
-        after = NodesConfigMap(
-            node.cluster_id, plan.bindings, unbound=unbound(members, plan.bindings, noted.unbound)
+        plan = self._removal_planner.plan(members, self._server.nodes, config_map.bindings, now, now)
+        updated = NodesConfigMap(
+            node.cluster_id, plan.bindings, unbound=unbound(members, plan.bindings, config_map.unbound)
         )
-        if after != noted:
-            self._server.ask(lambda: self._server.note(after), lambda _result: None)
+        if updated != config_map:
+            self._server.ask(lambda: self._server.note(updated), lambda _result: None)
         if plan.remove:
-            machine.ask(next(self._numbers), RemovePeers(plan.remove), lambda _answered: None)
+            machine.ask(next(self._numbers), RemovePeers(plan.remove), lambda _result: None)
 
-    def _look_for_end(self, read: Any, _node: Forming) -> None:
+    def _detect_cluster_end(self, config_maps: Any, _node: Forming) -> None:
         """Marks the cluster as ended if all its nodes are gone, so that a new cluster can form."""
-        if read is FAILED:
+        if config_maps is FAILED:
             return
-        entry, noted = read
+        entry, config_map = config_maps
 
-        def end(nodes: Any) -> None:
+        def on_nodes(nodes: Any) -> None:
             now = self._timeline.now
-            if nodes is FAILED or not self._ending.seems_over(entry.cluster, noted, nodes, now):
+            if nodes is FAILED or not self._end_detector.seems_over(entry.cluster, config_map, nodes, now):
                 return
-            if self._ending.is_due(now):
+            if self._end_detector.is_due(now):
                 ended = Entry(entry.version, ended=entry.cluster)
                 self._server.ask(lambda: self._server.write(ended), lambda _result: None)
 
-        self._server.ask(lambda: self._server.nodes, end)
+        self._server.ask(lambda: self._server.nodes, on_nodes)

@@ -117,9 +117,9 @@ def reached(counts: Mapping[str, int]) -> dict[str, int]:
     return {name: counts.get(name, 0) for name in LANDMARKS}
 
 
-def added(many: list[dict[str, int]]) -> dict[str, int]:
+def added(runs: list[dict[str, int]]) -> dict[str, int]:
     """Returns the total count of every landmark over several runs."""
     total: Counter[str] = Counter()
-    for landmark in many:
-        total.update(landmark)
+    for counts in runs:
+        total.update(counts)
     return reached(total)

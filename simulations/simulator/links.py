@@ -68,7 +68,7 @@ class Links:
         self._quality = quality
         self._impaired: dict[str, Quality] = {}
         # Cached link qualities by source and target. "" stands for any machine that is not impaired.
-        self._between: dict[tuple[str, str], Quality] = {}
+        self._cache: dict[tuple[str, str], Quality] = {}
         self._cuts: dict[str, list[frozenset[str]]] = {}
         """The groups of machines that each source cannot reach."""
 
@@ -80,7 +80,7 @@ class Links:
     @quality.setter
     def quality(self, quality: Quality) -> None:
         self._quality = quality
-        self._between.clear()
+        self._cache.clear()
 
     def impair(self, names: Collection[str], quality: Quality | None) -> None:
         """Degrades all links of these machines to `quality` or worse. None removes the impairment."""
@@ -89,7 +89,7 @@ class Links:
                 self._impaired.pop(name, None)
             else:
                 self._impaired[name] = quality
-        self._between.clear()
+        self._cache.clear()
 
     def cut(self, sources: Collection[str], targets: Collection[str]) -> None:
         """Blocks all traffic from `sources` to `targets`, in addition to the existing cuts."""
@@ -119,8 +119,8 @@ class Links:
         if not impaired:
             return self._quality
         ends = (source if source in impaired else "", target if target in impaired else "")
-        found = self._between.get(ends)
+        found = self._cache.get(ends)
         if found is None:
             found = reduce(worse, (impaired[end] for end in ends if end), self._quality)
-            self._between[ends] = found
+            self._cache[ends] = found
         return found

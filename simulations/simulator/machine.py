@@ -104,14 +104,14 @@ class Answered:
         """The result of `Machine.measure` just before the request was submitted to the node."""
 
 
-class _Waiting:
+class _PendingRequest:
     """A request whose client is waiting for the response."""
 
     __slots__ = ("free_before", "handed", "request", "then")
 
-    def __init__(self, request: Request, then: Callback) -> None:
+    def __init__(self, request: Request, callback: Callback) -> None:
         self.request = request
-        self.then = then
+        self.then = callback
         self.handed = False
         """Whether the request was submitted to the node, which did not respond immediately."""
         self.free_before: int | None = None
@@ -156,7 +156,7 @@ class Machine:
         """Called when the daemon becomes ready, and after each commit that changes owners or pools."""
         self.on_left: Callable[[Machine], None] = lambda _machine: None
         """Called, possibly more than once, when the disk records that the daemon has left the cluster."""
-        self.on_end: Callable[[Machine, str], None] = lambda _machine, _how: None
+        self.on_end: Callable[[Machine, str], None] = lambda _machine, _reason: None
         """Called with the reason when the daemon's process exits."""
         self.on_history: Callable[[Machine, NoteHistory | ReadHistory], None] = lambda _machine, _effect: None
         """Called to perform the effects that write or read the allocation history."""
@@ -172,16 +172,16 @@ class Machine:
         self._packets = Inbox(clock=self.clock.read)
         # The queued request IDs, each with True for a new request or False for a cancellation.
         self._requests: deque[tuple[int, bool]] = deque()
-        self._waiting: dict[int, _Waiting] = {}
+        self._pending: dict[int, _PendingRequest] = {}
         self._busy = False
         # The action that became due while the process was paused, and that runs when it resumes.
         self._overdue: Callable[[], None] | None = None
         # The local time of the node's last input. `show` reuses it, because a later time could cause effects.
         self._local = -math.inf
         # The virtual time of the scheduled wake-up, or infinity if there is none.
-        self._armed = math.inf
+        self._armed_at = math.inf
         # The local time of the node's next deadline. Only an input can change it.
-        self._due = math.inf
+        self._wake_at = math.inf
         # The local time of the latest wake-up, and the number of wake-ups at that instant.
         self._wakes = (-math.inf, 0)
 
@@ -215,13 +215,13 @@ class Machine:
         """Starts the daemon from its disk. If the disk is empty, the daemon gets a new identity."""
         assert self.node is None, f"{self.name} runs already"
         opened = self.disk.open()
-        held = next((record.peer for record in opened.records if isinstance(record, Identity)), None)
+        identity = next((record.peer for record in opened.records if isinstance(record, Identity)), None)
         if any(isinstance(record, Left) and record.peer == self.life for record in opened.records):
             self.on_left(self)
-        if held is None:
-            held = Peer(self.name, self.incarnation_now | self._rng.getrandbits(10))
+        if identity is None:
+            identity = Peer(self.name, self.incarnation_now | self._rng.getrandbits(10))
             try:
-                self.disk.write([Persist((Identity(held),), (), Durability.HOST)])
+                self.disk.write([Persist((Identity(identity),), (), Durability.HOST)])
             except StorageError:
                 self.disk.die()
                 self._trace.note(self.name, "unstarted", "the disk is full")
@@ -234,11 +234,11 @@ class Machine:
         self.reports["restart-with-resting"] += any(isinstance(record, Cooling) for record in opened.records)
         self.reports["restart-leaving"] += any(isinstance(record, Leaving) for record in opened.records)
         self._starts += 1
-        self._trace.note(self.name, "start", f"{held} {len(opened.records)} {opened.damage}")
+        self._trace.note(self.name, "start", f"{identity} {len(opened.records)} {opened.damage}")
         self._local = self.clock.read()
         self._port = self._network.attach(self.name, self.settings.endpoint, self.deliver)
-        self._make_node(held, opened.records, self.settings.keyring)
-        self._pump()
+        self._make_node(identity, opened.records, self.settings.keyring)
+        self._process_inputs()
 
     def _make_node(self, life: Peer, records: Sequence[Record], keyring: KeyRing) -> None:
         self.life = life
@@ -246,25 +246,25 @@ class Machine:
         session = Random(f"{self.seed}/{self._starts}/session").randbytes(SESSION_BYTES)
         settings = replace(self.settings, session=session, keyring=keyring)
         self.node = self._call(self._restore, life, settings, rng, records, self._local)
-        self._due = self.node.wake_at
+        self._wake_at = self.node.wake_at
 
     def _restart(self, effect: Restart) -> None:
         """Replaces the node with one that has a new identity, while the process keeps running."""
         records = self.disk.read()
         life = next(record.peer for record in records if isinstance(record, Identity))
         self._starts += 1
-        self._armed = math.inf
+        self._armed_at = math.inf
         self._trace.note(self.name, "restart", f"{life} {len(records)}")
         self.lives_count += 1
         self._make_node(life, records, effect.keyring)
-        for request_id in [number for number, waiting in self._waiting.items() if waiting.handed]:
-            self._timeline.after(0.0, self._waiting.pop(request_id).then, None)
+        for request_id in [number for number, pending in self._pending.items() if pending.handed]:
+            self._timeline.after(0.0, self._pending.pop(request_id).then, None)
         self.on_ownership(self)
 
-    def kill(self, how: str = "killed") -> None:
+    def kill(self, reason: str = "killed") -> None:
         """Kills the daemon, like `kill -9`. Does nothing if the daemon is not running."""
         if self.node is not None:
-            self._end(how)
+            self._terminate(reason)
             self.disk.die()
 
     def stop(self) -> None:
@@ -278,23 +278,23 @@ class Machine:
         if self._busy or self.paused:
             self.kill("killed, as it did not stop in time")
             return
-        self._pump()
+        self._process_inputs()
         if self._busy:
             self.kill("killed, as it did not stop in time")
         elif self.node is not None:
             self._exit("stopped")
 
-    def _exit(self, how: str) -> None:
+    def _exit(self, reason: str) -> None:
         if self._port is not None:
             self._port.close()
-        self._end(how)
+        self._terminate(reason)
         self.disk.close()
 
     def lose_power(self) -> None:
         """Powers off the whole host immediately, so that its kernel does not even reset connections."""
         if self._port is not None:
             self._port.abort(silent=True)
-        self._end("lost its power")
+        self._terminate("lost its power")
         self.disk.lose_power()
 
     def move(self, endpoint: Endpoint) -> None:
@@ -319,47 +319,47 @@ class Machine:
         overdue, self._overdue = self._overdue, None
         if overdue is not None:
             overdue()
-        self._pump()
+        self._process_inputs()
 
     def touch(self) -> None:
         """Reschedules the daemon's timer. Call it after changing the clock."""
-        self._armed = math.inf
-        self._pump()
+        self._armed_at = math.inf
+        self._process_inputs()
 
-    def _end(self, how: str) -> None:
+    def _terminate(self, reason: str) -> None:
         if self.node is None:
             return
-        self._trace.note(self.name, "end", how)
+        self._trace.note(self.name, "end", reason)
         self.node = None
         self.paused = self._busy = False
         self._overdue = None
         self._starts += 1  # invalidates all events that were scheduled for this process
-        self._armed = math.inf
+        self._armed_at = math.inf
         self._packets = Inbox(clock=self.clock.read)
         self._requests.clear()
         if self._port is not None:
             self._port.abort()
-        waiting, self._waiting = self._waiting, {}
-        self.on_end(self, how)
-        for client in waiting.values():
+        pending, self._pending = self._pending, {}
+        self.on_end(self, reason)
+        for client in pending.values():
             self._timeline.after(0.0, client.then, None)
 
     # Inputs
 
-    def ask(self, request_id: int, request: Request, then: Callback) -> None:
+    def ask(self, request_id: int, request: Request, callback: Callback) -> None:
         """Sends a request to the daemon, which must be running. `request_id` must be unique in the run."""
         assert self.node is not None
-        self._waiting[request_id] = _Waiting(request, then)
+        self._pending[request_id] = _PendingRequest(request, callback)
         self._requests.append((request_id, True))
         self._trace.note(self.name, "ask", (request_id, request))
-        self._pump()
+        self._process_inputs()
 
     def cancel(self, request_id: int) -> None:
         """Disconnects the client of a request. Does nothing if the request has already been served."""
-        waiting = self._waiting.pop(request_id, None)
-        if waiting is not None and waiting.handed:
+        pending = self._pending.pop(request_id, None)
+        if pending is not None and pending.handed:
             self._requests.append((request_id, False))
-            self._pump()
+            self._process_inputs()
 
     def show(self, request: Request) -> Response:
         """Serves a read-only request without affecting the run. The daemon must be `idle`."""
@@ -375,21 +375,21 @@ class Machine:
     def deliver(self, packet: bytes, source: Endpoint) -> None:
         """Delivers a packet to the daemon, which must be running."""
         self._packets.deliver(packet, source)
-        self._pump()
+        self._process_inputs()
 
     # The driver
 
-    def _pump(self) -> None:
+    def _process_inputs(self) -> None:
         """Processes batches until there are no more inputs or the daemon is busy."""
         while self.node is not None and not self._busy and not self.paused:
             now = max(self._local, self.clock.read())
-            if not (self._due <= now or self._packets or self._requests):
+            if not (self._wake_at <= now or self._packets or self._requests):
                 break
             self._local = now
-            self._take(self._feed(now))
-        self._arm()
+            self._execute_batch(self._submit_batch(now))
+        self._arm_timer()
 
-    def _feed(self, now: float) -> Sequence[Effect]:
+    def _submit_batch(self, now: float) -> Sequence[Effect]:
         """
         Submits one batch to the node (requests, then packets, then the timer) and returns the effects.
 
@@ -401,39 +401,43 @@ class Machine:
         effects: list[Effect] = []
         for _ in range(min(len(self._requests), 1 if self.stepwise else REQUESTS_MAX)):
             self.processor.take_request()
-            effects += self._feed_request(node, now)
-            if _ends(effects):
+            effects += self._submit_request(node, now)
+            if _needs_restart(effects):
                 return effects
         packets_max = int(not effects) if self.stepwise else PACKETS_PER_BATCH_MAX
         for packet, source in self._packets.take(packets_max):
             self.processor.take_packet(packet)
             self._trace.note(self.name, "receive", packet)
             effects += self._call(node.receive, packet, source, now)
-            if _ends(effects):
+            if _needs_restart(effects):
                 return effects
-        self._due = node.wake_at
-        if self._due <= now and not (self.stepwise and effects) and not self._packets.has_before(self._due):
-            self._guard(now)
+        self._wake_at = node.wake_at
+        if (
+            self._wake_at <= now
+            and not (self.stepwise and effects)
+            and not self._packets.has_before(self._wake_at)
+        ):
+            self._check_wake_loop(now)
             self._trace.note(self.name, "wake")
             effects += self._call(node.wake, now)
-            self._due = node.wake_at
+            self._wake_at = node.wake_at
         return effects
 
-    def _feed_request(self, node: StateMachine, now: float) -> Sequence[Effect]:
-        request_id, asked = self._requests.popleft()
-        if not asked:
+    def _submit_request(self, node: StateMachine, now: float) -> Sequence[Effect]:
+        request_id, is_request = self._requests.popleft()
+        if not is_request:
             return self._call(node.cancel, request_id, now)
-        waiting = self._waiting.get(request_id)
-        if waiting is None:
+        pending = self._pending.get(request_id)
+        if pending is None:
             return ()
-        waiting.free_before = self.measure(self, waiting.request)
-        effects = self._call(node.request, request_id, waiting.request, now)
-        waiting.handed = not any(
+        pending.free_before = self.measure(self, pending.request)
+        effects = self._call(node.request, request_id, pending.request, now)
+        pending.handed = not any(
             isinstance(effect, Reply) and effect.request_id == request_id for effect in effects
         )
         return effects
 
-    def _guard(self, now: float) -> None:
+    def _check_wake_loop(self, now: float) -> None:
         at, count = self._wakes
         self._wakes = (now, count + 1 if at == now else 1)
         if self._wakes[1] > WAKES_MAX:
@@ -453,23 +457,23 @@ class Machine:
             where = f"{last.name} ({Path(last.filename).name}:{last.lineno})"
             raise NodeError(f"the daemon at {self.name} raised {error!r} in {where}") from error
 
-    def _take(self, effects: Sequence[Effect]) -> None:
+    def _execute_batch(self, effects: Sequence[Effect]) -> None:
         """Performs the effects of a batch, either immediately or when its commit has finished."""
         if self.stepwise:
             for number, effect in enumerate(effects):
-                if self._dies(effects, number):
+                if self._maybe_kill(effects, number):
                     return
-                self._step(effect)
+                self._perform_effect(effect)
                 if self.node is None:
                     return
-            self._work(effects)
+            self._spend_cpu_time(effects)
             return
         persists = [effect for effect in effects if type(effect) is Persist]
         if not persists:
-            self._perform(effects)
-            self._work(effects)
+            self._perform_outputs(effects)
+            self._spend_cpu_time(effects)
             return
-        if self._dies(effects, effects.index(persists[0])):
+        if self._maybe_kill(effects, effects.index(persists[0])):
             return
         try:
             delay_s = self.disk.begin(persists)
@@ -477,32 +481,32 @@ class Machine:
             self._fail(error)
             return
         self._busy = True
-        self._timeline.after(delay_s, self._committed, self._starts, persists, effects)
+        self._timeline.after(delay_s, self._finish_commit, self._starts, persists, effects)
 
-    def _committed(self, starts: int, persists: Sequence[Persist], effects: Sequence[Effect]) -> None:
+    def _finish_commit(self, starts: int, persists: Sequence[Persist], effects: Sequence[Effect]) -> None:
         if starts != self._starts:
             return
         if self.paused:  # the commit has finished, but a paused process cannot continue
-            self._overdue = partial(self._committed, starts, persists, effects)
+            self._overdue = partial(self._finish_commit, starts, persists, effects)
             return
         self.disk.finish()
         self._busy = False
         self._wrote(persists)
-        self._perform(effects)
-        self._work(effects)
-        self._pump()
+        self._perform_outputs(effects)
+        self._spend_cpu_time(effects)
+        self._process_inputs()
 
-    def _work(self, effects: Sequence[Effect]) -> None:
+    def _spend_cpu_time(self, effects: Sequence[Effect]) -> None:
         """Keeps a slow machine busy for the CPU time that a batch costs."""
         seconds = self.processor.finish(effects)
         if seconds and self.node is not None:
             self._busy = True
-            self._timeline.after(seconds, self._worked, self._starts)
+            self._timeline.after(seconds, self._finish_work, self._starts)
 
-    def _worked(self, starts: int) -> None:
+    def _finish_work(self, starts: int) -> None:
         if starts == self._starts:
             self._busy = False
-            self._pump()
+            self._process_inputs()
 
     def _wrote(self, persists: Sequence[Persist]) -> None:
         for persist in persists:
@@ -521,16 +525,16 @@ class Machine:
         ):
             self.on_left(self)
 
-    def _perform(self, effects: Sequence[Effect]) -> None:
+    def _perform_outputs(self, effects: Sequence[Effect]) -> None:
         for number, effect in enumerate(effects):
             if type(effect) is not Persist:
-                if self._dies(effects, number):
+                if self._maybe_kill(effects, number):
                     return
-                self._step(effect)
+                self._perform_effect(effect)
                 if self.node is None:  # a callback has terminated the daemon
                     return
 
-    def _step(self, effect: Effect) -> None:  # noqa: C901 - a case for each kind of effect
+    def _perform_effect(self, effect: Effect) -> None:  # noqa: C901 - a case for each kind of effect
         match effect:
             case Send():
                 self._trace.note(self.name, "send", effect.packet)
@@ -563,26 +567,26 @@ class Machine:
 
     def _reply(self, reply: Reply) -> None:
         self._trace.note(self.name, "reply", (reply.request_id, reply.response))
-        waiting = self._waiting.pop(reply.request_id, None)
-        if waiting is not None:
-            answered = Answered(reply.response, immediate=not waiting.handed, free_before=waiting.free_before)
+        pending = self._pending.pop(reply.request_id, None)
+        if pending is not None:
+            result = Answered(reply.response, immediate=not pending.handed, free_before=pending.free_before)
             # Defer the callback, because the client may send its next request before this batch is done.
-            self._timeline.after(0.0, waiting.then, answered)
+            self._timeline.after(0.0, pending.then, result)
 
-    def _dies(self, effects: Sequence[Effect], number: int) -> bool:
+    def _maybe_kill(self, effects: Sequence[Effect], number: int) -> bool:
         """Kills the daemon at random before the effect at index `number`, and returns whether it did."""
         if not self.mortality or type(effects[number]) in {HangUp, Notify, NoteHistory}:  # no visible output
             return False
-        told = (
+        follows_output = (
             number
             and type(effects[number]) is Persist
             and type(effects[number - 1]) not in {Persist, NoteHistory}
         )
-        if self._rng.random() >= self.mortality * (HASTE if told else 1):
+        if self._rng.random() >= self.mortality * (HASTE if follows_output else 1):
             return False
         self._trace.note(self.name, "dies", (number, len(effects)))
-        before = "Persist" if type(effects[number]) is Persist else type(effects[number]).__name__
-        self.reports[f"death-before-{before.lower()}"] += 1
+        effect_name = "Persist" if type(effects[number]) is Persist else type(effects[number]).__name__
+        self.reports[f"death-before-{effect_name.lower()}"] += 1
         for effect in effects[number:]:
             if type(effect) is Report:  # the event is missing from the log, but its change is on disk
                 self.on_report(self, effect)
@@ -597,7 +601,7 @@ class Machine:
 
     # Time
 
-    def _arm(self) -> None:
+    def _arm_timer(self) -> None:
         """
         Schedules the next wake-up, unless an earlier one is already scheduled.
 
@@ -605,25 +609,25 @@ class Machine:
         """
         if self.node is None or self.paused or self._busy:
             return
-        due = self._due
+        due = self._wake_at
         if due == math.inf:
             return
         when = max(self.clock.when(due), self._timeline.now)
-        if when < self._armed:
-            self._armed = when
-            self._timeline.at(when, self._timer, self._starts, when)
+        if when < self._armed_at:
+            self._armed_at = when
+            self._timeline.at(when, self._on_timer, self._starts, when)
 
-    def _timer(self, starts: int, when: float) -> None:
-        if starts != self._starts or when != self._armed or self.node is None:
+    def _on_timer(self, starts: int, when: float) -> None:
+        if starts != self._starts or when != self._armed_at or self.node is None:
             return
-        self._armed = math.inf
-        due = self._due
+        self._armed_at = math.inf
+        due = self._wake_at
         # Because of rounding, the clock may read slightly less than the deadline.
         if self.clock.when(due) <= self._timeline.now:
             self._local = max(self._local, due)
-        self._pump()
+        self._process_inputs()
 
 
-def _ends(effects: Sequence[Effect]) -> bool:
+def _needs_restart(effects: Sequence[Effect]) -> bool:
     """Returns whether these effects end with a request to recreate the node with a new identity."""
     return bool(effects) and type(effects[-1]) is Restart

@@ -32,7 +32,7 @@ class NodePool:
     """The Kubernetes Nodes and their controller. Each machine has a Node until `delete` is called."""
 
     def __init__(self, state: FaultState) -> None:
-        self._trouble = state
+        self._state = state
         self._world = state.world
         self._nodes: dict[str, NodeInfo] = {}
         """The existing Nodes, by name."""
@@ -40,16 +40,16 @@ class NodePool:
         self._bindings: Bindings = {}
         self._leader = ""
         self._needs_survivors = False
-        self._deletions = RemovalPlanner()
-        self._look()
+        self._removal_planner = RemovalPlanner()
+        self._check()
 
     def drain(self, names: Collection[str]) -> None:
         """Cordons these Nodes and evicts their pods."""
         self._register()
         for name in names:
             self._nodes[name] = self._nodes[name]._replace(is_leaving=True)
-            self._trouble.cordon(self._world.machines[name])
-            self._trouble.clients.drain(self._world.machines[name])
+            self._state.cordon(self._world.machines[name])
+            self._state.clients.drain(self._world.machines[name])
 
     def delete(self, names: Collection[str]) -> None:
         """Deletes these Nodes, and permanently powers off their hosts."""
@@ -59,32 +59,32 @@ class NodePool:
         for name in names:
             del self._nodes[name]
             self._deleted.add(name)
-        self._trouble.lose(machines)
+        self._state.lose(machines)
 
     @property
     def pending(self) -> list[str]:
         """The machines whose Nodes have been deleted, but whose daemons have not been removed yet."""
-        return sorted(self._deleted - self._trouble.removed)
+        return sorted(self._deleted - self._state.removed)
 
     def _register(self) -> None:
         """Adds the missing Nodes, backdated because a kubelet registers its Node before any daemon starts."""
         for name, machine in self._world.machines.items():
             if name not in self._nodes and name not in self._deleted:
-                born_s = (machine.life.incarnation >> INCARNATION_RANDOM_BITS) / 1000
-                self._nodes[name] = NodeInfo(name, f"uid-{name}", born_s - LOOK_S)
+                created_s = (machine.life.incarnation >> INCARNATION_RANDOM_BITS) / 1000
+                self._nodes[name] = NodeInfo(name, f"uid-{name}", created_s - LOOK_S)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         """Performs one of the leading controller's periodic checks."""
-        self._world.timeline.after(LOOK_S, self._look)
+        self._world.timeline.after(LOOK_S, self._check)
         self._register()
-        leader = self._lead()
+        leader = self._choose_leader()
         if leader is None:
             return
         if leader.name != self._leader:  # a new leader knows only what its predecessor has stored
-            self._leader, self._deletions = leader.name, RemovalPlanner(grace_s=GRACE_S)
+            self._leader, self._removal_planner = leader.name, RemovalPlanner(grace_s=GRACE_S)
         members = members_of(leader)
-        self._note_removed({member.name for member in members if member.is_removed})
-        plan = self._deletions.plan(
+        self._record_removals({member.name for member in members if member.is_removed})
+        plan = self._removal_planner.plan(
             members,
             tuple(self._nodes.values()),
             self._bindings,
@@ -92,9 +92,9 @@ class NodePool:
             (WALL_EPOCH_S + self._world.now) * INCARNATION_RATE,
         )
         self._bindings = plan.bindings
-        self._act(leader, plan, members)
+        self._execute_plan(leader, plan, members)
 
-    def _lead(self) -> Machine | None:
+    def _choose_leader(self) -> Machine | None:
         """Returns the leading controller's machine. If its Node is drained, the newest takes over."""
         ready = {
             machine.name: machine
@@ -106,7 +106,7 @@ class NodePool:
             return ready[self._leader]
         return staying[-1] if staying else next(iter(ready.values()), None)
 
-    def _act(self, leader: Machine, plan: RemovalPlan, members: Collection[MemberInfo]) -> None:
+    def _execute_plan(self, leader: Machine, plan: RemovalPlan, members: Collection[MemberInfo]) -> None:
         if plan.leaving:
             self._ask(leader, ReplaceElectors(plan.leaving))
         if plan.remove:
@@ -116,30 +116,30 @@ class NodePool:
 
     def _ask(self, leader: Machine, request: Request) -> None:
         if leader.running:
-            leader.ask(self._world.next_request(), request, self._heard)
+            leader.ask(self._world.next_request(), request, self._handle_result)
 
-    def _heard(self, answered: Answered | None) -> None:
-        view = None if answered is None else answered.response
-        if isinstance(view, DecisionProgress):
-            self._needs_survivors = view.needs_survivors or (self._needs_survivors and bool(self.pending))
-            self._note_removed({peer.name for peer in view.removed})
+    def _handle_result(self, result: Answered | None) -> None:
+        progress = None if result is None else result.response
+        if isinstance(progress, DecisionProgress):
+            self._needs_survivors = progress.needs_survivors or (self._needs_survivors and bool(self.pending))
+            self._record_removals({peer.name for peer in progress.removed})
 
-    def _note_removed(self, names: Collection[str]) -> None:
+    def _record_removals(self, names: Collection[str]) -> None:
         """Records which deleted Nodes' daemons are removed, assuming one identity per machine."""
-        fresh = sorted(self._deleted.intersection(names) - self._trouble.removed)
-        if fresh:
-            lives = tuple(self._world.machines[name].life for name in fresh)
-            self._world.hear(Removed(self._world.now, lives))
-            self._trouble.removed.update(fresh)
+        newly_removed = sorted(self._deleted.intersection(names) - self._state.removed)
+        if newly_removed:
+            identities = tuple(self._world.machines[name].life for name in newly_removed)
+            self._world.hear(Removed(self._world.now, identities))
+            self._state.removed.update(newly_removed)
 
 
 def members_of(machine: Machine) -> list[MemberInfo]:
     """Returns the members that a daemon lists, as the controller sees them. The daemon must be `idle`."""
-    shown = machine.show(GetMembers())
-    assert isinstance(shown, MemberList)
+    response = machine.show(GetMembers())
+    assert isinstance(response, MemberList)
     return [
         MemberInfo(
             member.peer.name, f"{member.peer.incarnation:016x}", member.state.name.lower(), member.removed
         )
-        for member in shown.members
+        for member in response.members
     ]

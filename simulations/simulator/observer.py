@@ -42,21 +42,21 @@ class Observer:
         """The duration in seconds of each completed period in which the rings differed."""
         self._latest: dict[str, View] = {}
         self._seconds = seconds
-        self._quick, self._interval_s, self._sample_s = True, 1.0, 1.0
+        self._is_small, self._interval_s, self._sample_s = True, 1.0, 1.0
         self._comparing = False
         self._sampled_at = -math.inf
         self._reach: dict[str, frozenset[str]] = {}
-        self._spell_since: float | None = None
+        self._diverged_since: float | None = None
 
     def start(self) -> None:
         """Starts the periodic observations. Their interval grows with the number of machines."""
-        many = len(self.world.machines)
-        self._quick = many <= SMALL
-        often_s = 1.0 if self._quick else many / MACHINES_PER_S
-        self._interval_s = max(often_s, self._seconds / LOOKS_MAX)
+        machine_count = len(self.world.machines)
+        self._is_small = machine_count <= SMALL
+        base_interval_s = 1.0 if self._is_small else machine_count / MACHINES_PER_S
+        self._interval_s = max(base_interval_s, self._seconds / LOOKS_MAX)
         self._sample_s = max(self._interval_s, self._seconds / SAMPLES_MAX)
         self.world.on_ownership = self.ownership_changed
-        self._look()
+        self._poll()
 
     def observe(
         self, *, settled: bool = False, gone: frozenset[str] = frozenset(), replicated: bool = False
@@ -64,11 +64,11 @@ class Observer:
         """Reports the current state of all daemons to the checkers, and returns it by machine name."""
         views = self.views()
         self.world.pools = shown_pools(views, self.world.pools)
-        reach = self._reach_now()
-        held = {name: reach[name] & self._reach.get(name, frozenset()) for name in reach}
+        reach = self._reachability()
+        stable_reach = {name: reach[name] & self._reach.get(name, frozenset()) for name in reach}
         self._reach = reach
         paused = frozenset(name for name, machine in self.world.machines.items() if machine.paused)
-        self.world.hear(Observed(self.world.now, views, settled, gone, held, paused, replicated))
+        self.world.hear(Observed(self.world.now, views, settled, gone, stable_reach, paused, replicated))
         if settled:
             self.samples.settle(views.values())
         return views
@@ -97,37 +97,37 @@ class Observer:
 
     # Observing
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         views = self.observe()
         if self.world.now >= self._sampled_at + self._sample_s:
             self._sampled_at = self.world.now
             self._sample(views)
         if not self._comparing:
             self._comparing = True
-            self._compare(COMPARE_S if self._quick else self._interval_s)
-        self.world.timeline.after(self._interval_s, self._look)
+            self._compare(COMPARE_S if self._is_small else self._interval_s)
+        self.world.timeline.after(self._interval_s, self._poll)
 
     def _sample(self, views: Mapping[str, View]) -> None:
         world = self.world
         self._latest |= views
         # If a daemon is in the middle of a commit, use its previous state.
-        shown = {
+        states = {
             name: self._latest.get(name) if machine.running and not machine.paused else None
             for name, machine in world.machines.items()
         }
-        rings = [view.rings for view in shown.values() if view is not None and view.serving]
+        rings = [view.rings for view in states.values() if view is not None and view.serving]
         # Draw only one daemon's rings, because there can be thousands of daemons and they rarely differ.
         drawn = max(rings, key=lambda ring_runs: sum(map(len, ring_runs.values())), default={})
         refused = sum(world.failures.values())
-        self.samples.take(world.now, shown, [drawn], world.network.sent_bytes, world.given_count, refused)
+        self.samples.take(world.now, states, [drawn], world.network.sent_bytes, world.given_count, refused)
 
-    def _reach_now(self) -> dict[str, frozenset[str]]:
+    def _reachability(self) -> dict[str, frozenset[str]]:
         """Returns, for each running machine, the running machines that it can reach in both directions."""
         world = self.world
         names = [machine.name for machine in world.running()]
         if not world.network.is_cut:
-            everybody = frozenset(names)
-            return dict.fromkeys(names, everybody)
+            all_names = frozenset(names)
+            return dict.fromkeys(names, all_names)
         reaches = world.network.reaches
         return {
             name: frozenset(other for other in names if reaches(name, other) and reaches(other, name))
@@ -136,35 +136,35 @@ class Observer:
 
     def ownership_changed(self) -> None:
         """Starts to compare the rings until they are equal, if the cluster is small."""
-        if self._quick and not self._comparing:
+        if self._is_small and not self._comparing:
             self._comparing = True
             self._compare(COMPARE_S)
 
-    def _compare(self, again_s: float) -> None:
+    def _compare(self, delay_s: float) -> None:
         """Records when the rings start and stop differing, and polls at growing intervals in between."""
         now = self.world.now
         self._comparing = not self.agree()
         if self._comparing:
-            self._spell_since = now if self._spell_since is None else self._spell_since
-            self.world.timeline.after(again_s, self._compare, max(again_s, min(1.2 * again_s, COMPARE_S_MAX)))
-        elif self._spell_since is not None:
-            self.spells.append(now - self._spell_since)
-            self._spell_since = None
+            self._diverged_since = now if self._diverged_since is None else self._diverged_since
+            self.world.timeline.after(delay_s, self._compare, max(delay_s, min(1.2 * delay_s, COMPARE_S_MAX)))
+        elif self._diverged_since is not None:
+            self.spells.append(now - self._diverged_since)
+            self._diverged_since = None
 
     def agree(self) -> bool:
         """Returns whether all daemons that can be queried and can reach each other have the same rings."""
         world = self.world
         machines = [machine for machine in world.running() if world.serving(machine)]
-        held = {machine.name: self._rings(machine) for machine in machines}
-        if len(set(held.values())) <= 1:
+        rings = {machine.name: self._rings(machine) for machine in machines}
+        if len(set(rings.values())) <= 1:
             return True
         if not world.network.is_cut:
             return False
-        reach = self._reach_now()
+        reach = self._reachability()
         return all(
-            held[name] == held[other]
-            for name in held
-            for other in held
+            rings[name] == rings[other]
+            for name in rings
+            for other in rings
             if name < other and other in reach[name]
         )
 

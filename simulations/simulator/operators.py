@@ -34,24 +34,24 @@ def change_pools(state: FaultState, rng: Random) -> str:
 
     def change() -> None:
         """Requests one change, or two conflicting changes of the same pool on two daemons."""
-        askable = [machine for machine in world.running() if world.serving(machine) and is_ready(machine)]
-        if not askable:
+        ready = [machine for machine in world.running() if world.serving(machine) and is_ready(machine)]
+        if not ready:
             return
         name = ""
-        for machine in rng.sample(askable, min(len(askable), 1 + (rng.random() < 1 / 4))):
+        for machine in rng.sample(ready, min(len(ready), 1 + (rng.random() < 1 / 4))):
             policies = bool(world.layout.node_labels)
             wanted = drawn_change(pools_of(machine), rng, name=name, policies=policies)
             name = wanted.name
             state.change_pool(machine, wanted)
         # The requests above may have killed any of these daemons.
-        if rng.random() < CARVED and (up := [machine for machine in askable if machine.running]):
-            machine = rng.choice(up)
+        if rng.random() < CARVED and (running := [machine for machine in ready if machine.running]):
+            machine = rng.choice(running)
             block = drawn_block(pools_of(machine), rng)
             if block is not None:
                 state.carve(machine, block)
-        if rng.random() < NETWORK_ENDS and (up := [machine for machine in askable if machine.running]):
+        if rng.random() < NETWORK_ENDS and (running := [machine for machine in ready if machine.running]):
             network = rng.choice([name for name in STOCK if name != DEFAULT_NETWORK])
-            state.change_network(rng.choice(up), ChangeNetwork(network, exists=False))
+            state.change_network(rng.choice(running), ChangeNetwork(network, exists=False))
 
     state.every(mean_s, rng, change)
     return f"one every {mean_s:g} s"

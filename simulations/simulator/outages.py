@@ -27,59 +27,59 @@ def names_come_and_go(state: FaultState, rng: Random) -> str:
     is_fatal = rng.random() < 1 / 2
 
     def lose(machine: Machine) -> None:
-        if not state.over and "lost-with-name" not in state.counts and _lose(state, machine, rng):
+        if not state.over and "lost-with-name" not in state.counts and _lose_and_remove(state, machine, rng):
             state.count("lost-with-name")
 
-    def given(machine: Machine) -> None:
+    def on_name_served(machine: Machine) -> None:
         if rng.random() < 1 / 8:
             state.world.timeline.after(rng.choice((0.0, 0.001, 0.05)), lose, machine)
 
-    def moved(machine: Machine) -> None:
+    def on_name_granted(machine: Machine) -> None:
         if rng.random() < 1 / 8:
             state.world.timeline.after(rng.choice((0.0, 0.0003, 0.002)), lose, machine)
 
     if is_fatal:
-        state.world.on_name_given, state.world.on_name_granted = given, moved
+        state.world.on_name_given, state.world.on_name_granted = on_name_served, on_name_granted
     return "begin, move and end" + (", and a node is lost amid that" if is_fatal else "")
 
 
 def long_absence(state: FaultState, rng: Random) -> str:
     """Starts the `away` fault: a node is down for a long time. Another may be lost after its return."""
     state.stateful.start(Random(rng.random()), state.until)
-    away_s = state.until * rng.choice((0.2, 0.4))
+    down_s = state.until * rng.choice((0.2, 0.4))
 
-    def go(machine: Machine) -> None:
+    def power_off(machine: Machine) -> None:
         if not state.all_served or state.kept_off:
             return
-        state.observer.mark("power-cut", f"{machine.name} is away", [machine.name], away_s)
+        state.observer.mark("power-cut", f"{machine.name} is away", [machine.name], down_s)
         state.count("away")
-        state.keep_off([machine], away_s)
-        state.world.timeline.after(away_s + rng.choice((0.5, 2.0)), lose_another, machine)
+        state.keep_off([machine], down_s)
+        state.world.timeline.after(down_s + rng.choice((0.5, 2.0)), lose_another, machine)
 
-    def lose_another(back: Machine) -> None:
-        others = [machine for machine in state.world.running() if machine is not back]
+    def lose_another(returned: Machine) -> None:
+        others = [machine for machine in state.world.running() if machine is not returned]
         if others and not state.over:
-            _lose(state, rng.choice(others), rng)
+            _lose_and_remove(state, rng.choice(others), rng)
 
-    state.strike(away_s / 2, rng, go)
-    return f"for {away_s:.1f} s, while names end and begin"
+    state.strike(down_s / 2, rng, power_off)
+    return f"for {down_s:.1f} s, while names end and begin"
 
 
 def late_return(state: FaultState, rng: Random) -> str:
     """Starts the `return` fault: a removed node comes back, and its old pods are deleted only then."""
     state.stateful.start(Random(rng.random()), state.until)
-    world, late_s = state.world, rng.choice((0.5, 3.0))
+    world, delay_s = state.world, rng.choice((0.5, 3.0))
 
     def lose(machine: Machine) -> None:
         keys = state.stateful.pods_at(machine)
-        if keys and not state.gone - state.off and _lose(state, machine, rng):
+        if keys and not state.gone - state.off and _lose_and_remove(state, machine, rng):
             state.clients.other_keys += keys
             state.come_back(machine, rng)
             for key in keys:
                 delete(machine, key)
 
     def delete(machine: Machine, key: str) -> None:
-        def heard(response: Response | None) -> None:
+        def on_response(response: Response | None) -> None:
             if isinstance(response, Released):
                 state.count("released-after-return")
             else:
@@ -87,34 +87,34 @@ def late_return(state: FaultState, rng: Random) -> str:
 
         def ask() -> None:
             if machine.running:
-                world.ask(machine, Release(key), heard)
+                world.ask(machine, Release(key), on_response)
             elif not state.over or machine.name not in state.gone:
                 delete(machine, key)
 
-        world.timeline.after(RETRY_S if state.over else rng.expovariate(1 / late_s), ask)
+        world.timeline.after(RETRY_S if state.over else rng.expovariate(1 / delay_s), ask)
 
     state.strike(2.0, rng, lose)
-    return f"after a removal, and pods are deleted {late_s:g} s later"
+    return f"after a removal, and pods are deleted {delay_s:g} s later"
 
 
-def _lose(state: FaultState, machine: Machine, rng: Random) -> bool:
+def _lose_and_remove(state: FaultState, machine: Machine, rng: Random) -> bool:
     """Loses a machine and starts its removal, unless the cluster needs it. Returns whether it was lost."""
-    left = [name for name in state.world.machines if name not in {*state.gone, machine.name}]
-    is_needed = machine.name in state.seeds[:1] or len(left) < LEFT_MIN
+    survivors = [name for name in state.world.machines if name not in {*state.gone, machine.name}]
+    is_needed = machine.name in state.seeds[:1] or len(survivors) < LEFT_MIN
     if not state.all_served or is_needed or machine.name in state.gone:
         return False
     state.observer.mark("crash", f"{machine.name} is lost", [machine.name])
     state.count("lost")
     state.lose([machine])
-    state.remove([machine.name], rng.choice(left), rng)
+    state.remove([machine.name], rng.choice(survivors), rng)
     return True
 
 
 def fail_zones(state: FaultState, rng: Random) -> str:
     """Starts the `zones` fault. Consecutive nodes share a zone, as if they were named by rack."""
-    world, out_s = state.world, rng.choice((2.0, 8.0))
-    first = list(world.machines)
-    zones = {name: ZONES[len(ZONES) * place // len(first)] for place, name in enumerate(first)}
+    world, outage_s = state.world, rng.choice((2.0, 8.0))
+    initial = list(world.machines)
+    zones = {name: ZONES[len(ZONES) * index // len(initial)] for index, name in enumerate(initial)}
 
     def label() -> None:
         for machine in [machine for name, machine in world.machines.items() if name not in world.zones]:
@@ -128,15 +128,15 @@ def fail_zones(state: FaultState, rng: Random) -> str:
             return
         state.count("zone-failed")
         if rng.random() < 1 / 2:
-            state.observer.mark("power-cut", f"zone {zone} has no power", inside, out_s)
-            state.keep_off([world.machines[name] for name in inside], out_s)
+            state.observer.mark("power-cut", f"zone {zone} has no power", inside, outage_s)
+            state.keep_off([world.machines[name] for name in inside], outage_s)
             return
         outside = [name for name in world.machines if name not in inside]
-        state.observer.mark("cut", f"zone {zone} from the others", inside, out_s)
+        state.observer.mark("cut", f"zone {zone} from the others", inside, outage_s)
         world.network.cut(inside, outside)
         world.network.cut(outside, inside)
-        world.timeline.after(out_s, world.network.heal)
+        world.timeline.after(outage_s, world.network.heal)
 
     state.every(LABEL_S, rng, label)
-    state.every(out_s, rng, fail)
-    return f"one of {len(ZONES)} fails for {out_s:g} s"
+    state.every(outage_s, rng, fail)
+    return f"one of {len(ZONES)} fails for {outage_s:g} s"

@@ -142,6 +142,6 @@ class Outcome:
 
     def document(self) -> dict[str, Any]:
         """Returns the outcome as a JSON document, without the chart data."""
-        shown = asdict(replace(self, chart=None))  # drop the chart first, or `asdict` would copy all of it
-        del shown["chart"]
-        return shown
+        document = asdict(replace(self, chart=None))  # drop the chart first, or `asdict` would copy all of it
+        del document["chart"]
+        return document

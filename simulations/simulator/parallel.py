@@ -125,10 +125,10 @@ class _Worker:
         context = multiprocessing.get_context("forkserver")
         self.plan: Plan | None = None
         """The plan that is running, or None if the worker is idle."""
-        self.pipe, theirs = context.Pipe()
-        self.process = context.Process(target=_work, args=(theirs, job), daemon=True)
+        self.pipe, child_pipe = context.Pipe()
+        self.process = context.Process(target=_worker_main, args=(child_pipe, job), daemon=True)
         self.process.start()
-        theirs.close()  # close our copy, so that we get EOF when the process exits
+        child_pipe.close()  # close our copy, so that we get EOF when the process exits
 
     def begin(self, plan: Plan) -> None:
         self.plan = plan
@@ -162,7 +162,7 @@ def _end(exit_code: int | None) -> str:
     return f"ended with status {exit_code} and without an outcome"
 
 
-def _work(pipe: Connection, job: Runner) -> None:
+def _worker_main(pipe: Connection, job: Runner) -> None:
     """Receives plans and sends back their outcomes, until the pipe is closed."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C reaches all workers, but the parent handles it
     while True:

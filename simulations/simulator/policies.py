@@ -54,7 +54,7 @@ def drawn_node_labels(rng: Random) -> tuple[Labels, ...]:
 def drawn_policies(pool: Pool, rng: Random) -> Pool:
     """Returns a copy of a pool with random policies."""
     ranges = tuple(
-        _reserving(addresses, rng) if rng.random() < 1 / 2 else addresses for addresses in pool.ranges
+        _with_reservations(addresses, rng) if rng.random() < 1 / 2 else addresses for addresses in pool.ranges
     )
     limit = None
     if rng.random() < 1 / 6:
@@ -66,12 +66,12 @@ def drawn_policies(pool: Pool, rng: Random) -> Pool:
         limit=limit,
         labels=(("tier", rng.choice(("gold", "silver"))),) if rng.random() < 2 / 3 else (),
         manual=rng.random() < 1 / 6,
-        node_selector=_selector(rng, "zone=a", "zone in (a,b)", "zone!=b"),
-        namespace_selector=_selector(rng, "team=red", "team"),
-        pod_selector=_selector(rng, "app=web", "app!=db"),
+        node_selector=_random_selector(rng, "zone=a", "zone in (a,b)", "zone!=b"),
+        namespace_selector=_random_selector(rng, "team=red", "team"),
+        pod_selector=_random_selector(rng, "app=web", "app!=db"),
         cooldown_s=rng.choice(COOLDOWNS_S) if rng.random() < 1 / 3 else None,
         node_limit=rng.choice(NODE_LIMITS) if rng.random() < 1 / 4 else None,
-        preallocations=_preallocations(ranges, rng) if rng.random() < 1 / 2 else (),
+        preallocations=_random_preallocations(ranges, rng) if rng.random() < 1 / 2 else (),
         order=Order.SEQUENTIAL if rng.random() < 1 / 3 and not pool.block_size else Order.SPREAD,
     )
 
@@ -89,7 +89,8 @@ def derived(pool: Pool) -> Pool:
 def draining(pool: Pool) -> Pool:
     """Returns a copy of a pool with all its IPv6 addresses reserved, as they are while being removed."""
     ranges = (
-        replace(part, reserved=_free(part)) if part.family is Family.V6 else part for part in pool.ranges
+        replace(part, reserved=_usable_ranges(part)) if part.family is Family.V6 else part
+        for part in pool.ranges
     )
     return replace(pool, ranges=tuple(ranges))
 
@@ -97,7 +98,7 @@ def draining(pool: Pool) -> Pool:
 def trimmed(pool: Pool) -> Pool:
     """Returns a copy of a resized pool without the reservations and pre-allocations that are outside it."""
     ranges = tuple(
-        replace(addresses, reserved=subtract(_meeting(addresses), addresses.excluded))
+        replace(addresses, reserved=subtract(_reserved_inside(addresses), addresses.excluded))
         for addresses in pool.ranges
     )
     kept = tuple(
@@ -106,43 +107,43 @@ def trimmed(pool: Pool) -> Pool:
         if any(
             preallocation.family is addresses.family and preallocation.address in free
             for addresses in ranges
-            for free in _free(addresses)
+            for free in _usable_ranges(addresses)
         )
     )
     return replace(pool, ranges=ranges, preallocations=kept)
 
 
-def _meeting(one: PoolRange) -> Iterator[Range]:
-    return (both for addresses in one.reserved if (both := addresses.meet(one.range)))
+def _reserved_inside(pool_range: PoolRange) -> Iterator[Range]:
+    return (overlap for addresses in pool_range.reserved if (overlap := addresses.meet(pool_range.range)))
 
 
-def _free(one: PoolRange) -> tuple[Range, ...]:
-    return subtract((one.range,), one.excluded)
+def _usable_ranges(pool_range: PoolRange) -> tuple[Range, ...]:
+    return subtract((pool_range.range,), pool_range.excluded)
 
 
-def _reserving(one: PoolRange, rng: Random) -> PoolRange:
+def _with_reservations(pool_range: PoolRange, rng: Random) -> PoolRange:
     """Returns a copy of a range with one or two more reserved subranges, if it is large enough."""
-    found = [*one.reserved]
-    most = sum(free.size for free in _free(one)) // KEPT_PART // 2
-    for _ in range(rng.randint(1, 2) if most else 0):
-        free = rng.choice(_free(one))
+    found = [*pool_range.reserved]
+    limit = sum(free.size for free in _usable_ranges(pool_range)) // KEPT_PART // 2
+    for _ in range(rng.randint(1, 2) if limit else 0):
+        free = rng.choice(_usable_ranges(pool_range))
         start = rng.randrange(free.start, free.stop)
-        found.append(Range(start, min(free.stop, start + rng.randint(1, min(3, most)))))
-    return replace(one, reserved=union(found))
+        found.append(Range(start, min(free.stop, start + rng.randint(1, min(3, limit)))))
+    return replace(pool_range, reserved=union(found))
 
 
-def _preallocations(ranges: Sequence[PoolRange], rng: Random) -> tuple[Preallocation, ...]:
+def _random_preallocations(ranges: Sequence[PoolRange], rng: Random) -> tuple[Preallocation, ...]:
     """Returns up to three pre-allocations in one of the ranges. Their addresses may also be reserved."""
-    one = rng.choice(ranges)
-    spans = (range(free.start, free.stop) for free in _free(one))
-    addresses = [address for span in spans for address in span if address != one.gateway]
-    most = min(3, len(addresses) // KEPT_PART)
-    names = rng.sample(NAMES, rng.randint(1, most)) if most else []
+    pool_range = rng.choice(ranges)
+    spans = (range(free.start, free.stop) for free in _usable_ranges(pool_range))
+    addresses = [address for span in spans for address in span if address != pool_range.gateway]
+    limit = min(3, len(addresses) // KEPT_PART)
+    names = rng.sample(NAMES, rng.randint(1, limit)) if limit else []
     chosen = rng.sample(addresses, len(names))
-    return tuple(sorted(map(Preallocation, names, [one.family] * len(names), chosen)))
+    return tuple(sorted(map(Preallocation, names, [pool_range.family] * len(names), chosen)))
 
 
-def _selector(rng: Random, *texts: str) -> str:
+def _random_selector(rng: Random, *texts: str) -> str:
     return str(parse_selector(rng.choice(texts))) if rng.random() < 1 / 5 else ""
 
 
@@ -161,16 +162,16 @@ def drawn_wish(pools: Sequence[Pool], rng: Random) -> RequestOptions:
     """Returns a random, possibly unsatisfiable, request for one of the pools. There must be a pool."""
     pool = rng.choice(pools)
     named = (pool.name,) if rng.random() < 1 / 2 else ()
-    draw = _spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(WISHES)
-    wish = draw(pool, named, rng)
-    subject = _subject(rng)
-    if wish == RequestOptions(wants=(Want(),)) and not subject.labels:
+    draw = _request_spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(WISHES)
+    options = draw(pool, named, rng)
+    subject = _random_subject(rng)
+    if options == RequestOptions(wants=(Want(),)) and not subject.labels:
         # Simulate a host that has routes for only one pool.
-        wish = wish._replace(routed=tuple((part.family, part.range) for part in pool.ranges))
-    return wish._replace(network=pool.network, subject=subject)
+        options = options._replace(routed=tuple((part.family, part.range) for part in pool.ranges))
+    return options._replace(network=pool.network, subject=subject)
 
 
-def _subject(rng: Random) -> Subject:
+def _random_subject(rng: Random) -> Subject:
     app, team = rng.choice(("", "web", "db")), rng.choice(("", "red", "blue"))
     return Subject(
         namespace="x",
@@ -180,7 +181,7 @@ def _subject(rng: Random) -> Subject:
     )
 
 
-def _any(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_any(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request for any permitted address, sometimes from a range that all nodes share."""
     draw, first = rng.random(), pool.ranges[0]
     if draw < 1 / 4:
@@ -191,60 +192,62 @@ def _any(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
     return RequestOptions(wants=(Want(pools=named, fallback=bool(named)),))
 
 
-def _spanning(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_spanning(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request for a range that ends inside the pool, and spans all lower pools and the gaps."""
     last = rng.choice(pool.ranges)
     within = Range(0, rng.randrange(last.range.start, last.range.stop) + 1)
     return RequestOptions(wants=(Want(last.family, (), (within,), ranged=True, shared=True),))
 
 
-def _selected(_pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_by_label(_pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request that selects a pool by its labels."""
     return RequestOptions(wants=(Want(selector=rng.choice(("tier=gold", "tier=silver", "tier"))),))
 
 
-def _named(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_by_name(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request with a name, which gets the name's pre-allocated address if there is one."""
     names = [preallocation.name for preallocation in pool.preallocations] or NAMES
     return RequestOptions(wants=(Want(pools=named),), name=rng.choice(names))
 
 
-def _by_index(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_by_index(pool: Pool, _named: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request by index. The address may be excluded, pre-allocated or out of range."""
     family = pool.ranges[0].family
     count = sum(addresses.range.size for addresses in pool.ranges if addresses.family is family)
     return RequestOptions(wants=(Want(family, pools=(pool.name,), index=rng.randint(0, count)),))
 
 
-def _exact(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
+def _request_exact(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
     """
     Returns a request for a specific address, preferably a reserved or pre-allocated one.
 
     The request does not always carry the name that is entitled to the address.
     """
-    names = _names(pool)
-    kept = [(addresses.family, each) for addresses in pool.ranges for each in addresses.reserved]
-    kept += [(family, Range(address, address + 1)) for family, address in names]
-    family, what = rng.choice(kept or [(addresses.family, addresses.range) for addresses in pool.ranges])
-    address = rng.randrange(what.start, what.stop)
+    names = _preallocated_names(pool)
+    candidates = [(addresses.family, each) for addresses in pool.ranges for each in addresses.reserved]
+    candidates += [(family, Range(address, address + 1)) for family, address in names]
+    family, chosen = rng.choice(
+        candidates or [(addresses.family, addresses.range) for addresses in pool.ranges]
+    )
+    address = rng.randrange(chosen.start, chosen.stop)
     name = names.get((family, address), "") if rng.random() < 2 / 3 else rng.choice(NAMES)
     return RequestOptions(wants=(Want(family, named, (Range(address, address + 1),)),), name=name)
 
 
 WISHES: tuple[Callable[[Pool, tuple[str, ...], Random], RequestOptions], ...] = (
-    _any,
-    _any,
-    _selected,
-    _named,
-    _named,
-    _by_index,
-    _exact,
-    _exact,
+    _request_any,
+    _request_any,
+    _request_by_label,
+    _request_by_name,
+    _request_by_name,
+    _request_by_index,
+    _request_exact,
+    _request_exact,
 )
 """The request generators. Those that are listed twice are twice as likely."""
 
 
-def _names(pool: Pool) -> dict[tuple[Family, int], str]:
+def _preallocated_names(pool: Pool) -> dict[tuple[Family, int], str]:
     return {
         (preallocation.family, preallocation.address): preallocation.name
         for preallocation in pool.preallocations
@@ -258,15 +261,15 @@ def kind_for(pool: Pool | None) -> str:
 
 def exactly(pool: Pool) -> Iterator[RequestOptions]:
     """Yields a valid request for each reserved or pre-allocated address of a pool."""
-    names = _names(pool)
-    kept = {*names}
+    names = _preallocated_names(pool)
+    special = {*names}
     for addresses in pool.ranges:
-        kept.update(
+        special.update(
             (addresses.family, address)
             for each in addresses.reserved
             for address in range(each.start, each.stop)
         )
-    for family, address in sorted(kept):
+    for family, address in sorted(special):
         want = Want(family, (pool.name,), (Range(address, address + 1),), kind=kind_for(pool))
         yield RequestOptions(pool.network, (want,), names.get((family, address), ""))
 
@@ -278,8 +281,8 @@ def told_by(request: Allocate, response: Response | None, pools: Iterable[Pool])
     if not isinstance(response, Allocated):
         return
     known = {pool.name: pool for pool in pools}
-    held = response.allocation.given
-    for want, assigned in zip(request.wants or (Want(),) * len(held), held, strict=False):
+    assignments = response.allocation.given
+    for want, assigned in zip(request.wants or (Want(),) * len(assignments), assignments, strict=False):
         pool = known.get(assigned.pool)
         if assigned.pool not in want.pools:
             yield "given-fallback" if want.pools else "given-selected"

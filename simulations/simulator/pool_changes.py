@@ -62,11 +62,11 @@ _KINDS = (*(PrefixKind.AGGREGATE.value,) * 3, *(kind.value for kind in PrefixKin
 """The prefix kinds to choose from. Aggregates are favoured, because every other kind needs a parent."""
 
 
-def _pieces(network: str) -> list[PoolRange]:
+def _stock_ranges(network: str) -> list[PoolRange]:
     pieces = []
     for text in STOCK[network]:
-        family, held = parse_range(text)
-        pieces.append(PoolRange(family, held, family.bits))
+        family, addresses = parse_range(text)
+        pieces.append(PoolRange(family, addresses, family.bits))
     return pieces
 
 
@@ -74,7 +74,7 @@ def _pool(name: str, network: str, pieces: Sequence[PoolRange]) -> Pool:
     return Pool(name, network, tuple(sorted(pieces, key=lambda piece: (piece.family, piece.range))))
 
 
-RINGS = rings_of(_pool(network, network, _pieces(network)) for network in STOCK)
+RINGS = rings_of(_pool(network, network, _stock_ranges(network)) for network in STOCK)
 """The IDs of all rings that can contain addresses from `STOCK`."""
 
 
@@ -90,13 +90,13 @@ def drawn_change(pools: Sequence[Pool], rng: Random, *, name: str = "", policies
     """
     pools = [pool for pool in pools if not is_for_names(pool)]
     own = [pool for pool in pools if pool.name in NAMES]
-    free = [name for name in NAMES if name not in {pool.name for pool in pools}]
+    unused_names = [name for name in NAMES if name not in {pool.name for pool in pools}]
     if not name:
-        fresh = not own or (free and rng.random() < (1 / 3 if len(own) < NEAR_FULL else 0.1))
-        among = own if own and rng.random() < OWN else list(pools)
-        name = rng.choice(free) if fresh or not among else rng.choice(among).name
+        creates = not own or (unused_names and rng.random() < (1 / 3 if len(own) < NEAR_FULL else 0.1))
+        candidates = own if own and rng.random() < OWN else list(pools)
+        name = rng.choice(unused_names) if creates or not candidates else rng.choice(candidates).name
     base = next((pool for pool in pools if pool.name == name), None)
-    wanted = _made(name, rng) if base is None else rng.choice(KINDS)(base, rng)
+    wanted = _random_pool(name, rng) if base is None else rng.choice(KINDS)(base, rng)
     if base is None and wanted is not None and policies:
         wanted = drawn_policies(wanted, rng)
     return ChangePool(name, base, wanted, drain=rng.random() < DRAIN, wait_s=rng.choice(WAITS_S))
@@ -111,109 +111,114 @@ def new_pool(world: World, name: str, addresses: str) -> ChangePool:
 
 def drawn_block(pools: Sequence[Pool], rng: Random) -> Allocate | None:
     """Returns a dry-run request that finds a free block for a nested pool, or None if none can be created."""
-    free = [name for name in NAMES if name not in {pool.name for pool in pools}]
+    unused_names = [name for name in NAMES if name not in {pool.name for pool in pools}]
     parents = [
         (pool.name, addresses)
         for pool in pools
         for addresses in pool.ranges
         if pool.kind in PARENTS[PrefixKind.POOL] and addresses.range.size > SMALLEST
     ]
-    if not parents or not free:
+    if not parents or not unused_names:
         return None
-    parent, one = rng.choice(parents)
-    size = one.range.size >> rng.randint(1, (one.range.size // SMALLEST).bit_length() - 1)
+    parent, pool_range = rng.choice(parents)
+    size = pool_range.range.size >> rng.randint(1, (pool_range.range.size // SMALLEST).bit_length() - 1)
     want = Want(
-        one.family, (parent,), prefix_length=one.family.bits - size.bit_length() + 1, kind=PrefixKind.POOL
+        pool_range.family,
+        (parent,),
+        prefix_length=pool_range.family.bits - size.bit_length() + 1,
+        kind=PrefixKind.POOL,
     )
-    return Allocate(rng.choice(free), NESTED, (want,), dry_run=True)
+    return Allocate(rng.choice(unused_names), NESTED, (want,), dry_run=True)
 
 
 def pool_of_block(found: Allocation) -> ChangePool:
     """Returns a request to create a pool in an allocated block, named after the allocation's key."""
     pieces = [PoolRange(address.family, address.range, address.family.bits) for address in found.addresses]
-    made = replace(_pool(found.key, found.network, pieces), kind=PrefixKind.POOL.value)
-    return ChangePool(made.name, None, made)
+    pool = replace(_pool(found.key, found.network, pieces), kind=PrefixKind.POOL.value)
+    return ChangePool(pool.name, None, pool)
 
 
-def _made(name: str, rng: Random) -> Pool:
+def _random_pool(name: str, rng: Random) -> Pool:
     """
     Returns a new pool with one or two ranges from the stock, which other pools may already use.
 
     A pool with a prefix kind has exactly one range.
     """
     network = rng.choice(list(STOCK))
-    first = rng.choice(_pieces(network))
+    first = rng.choice(_stock_ranges(network))
     if network == NESTED:
         return replace(_pool(name, network, [first]), kind=rng.choice(_KINDS))
-    others = [piece for piece in _pieces(network) if piece.family is first.family and piece != first]
+    others = [piece for piece in _stock_ranges(network) if piece.family is first.family and piece != first]
     return _pool(name, network, [first, *rng.sample(others, min(len(others), rng.randint(0, 1)))])
 
 
-def _grown(pool: Pool, rng: Random) -> Pool:
+def _grow(pool: Pool, rng: Random) -> Pool:
     """Returns the pool with one more range from the stock. A pool with a prefix kind is moved instead."""
     if pool.kind:
-        return _with(pool, [rng.choice(_pieces(pool.network))])
+        return _with_ranges(pool, [rng.choice(_stock_ranges(pool.network))])
     family = pool.ranges[0].family
     pieces = (
-        [piece for piece in _pieces(pool.network) if piece.family is family] if pool.network in STOCK else []
+        [piece for piece in _stock_ranges(pool.network) if piece.family is family]
+        if pool.network in STOCK
+        else []
     )
-    held = [addresses.range for addresses in pool.ranges]
-    fresh = [piece for piece in pieces if subtract((piece.range,), held) == (piece.range,)]
-    return _with(pool, [*pool.ranges, rng.choice(fresh)]) if fresh else pool
+    existing = [addresses.range for addresses in pool.ranges]
+    candidates = [piece for piece in pieces if subtract((piece.range,), existing) == (piece.range,)]
+    return _with_ranges(pool, [*pool.ranges, rng.choice(candidates)]) if candidates else pool
 
 
-def _shrunk(pool: Pool, rng: Random) -> Pool:
+def _shrink(pool: Pool, rng: Random) -> Pool:
     """Returns the pool without one of its ranges, or without half of one."""
-    number = rng.randrange(len(pool.ranges))
-    one = pool.ranges[number]
-    others = [*pool.ranges[:number], *pool.ranges[number + 1 :]]
-    if one.range.size == 1 or (others and rng.random() < 1 / 2):
-        return _with(pool, others or [one])
-    middle = one.range.start + one.range.size // 2
-    half = rng.choice((Range(one.range.start, middle), Range(middle, one.range.stop)))
-    excluded = tuple(both for addresses in one.excluded if (both := addresses.meet(half)))
-    return _with(pool, [*others, replace(one, range=half, gateway=None, excluded=excluded)])
+    index = rng.randrange(len(pool.ranges))
+    pool_range = pool.ranges[index]
+    others = [*pool.ranges[:index], *pool.ranges[index + 1 :]]
+    if pool_range.range.size == 1 or (others and rng.random() < 1 / 2):
+        return _with_ranges(pool, others or [pool_range])
+    middle = pool_range.range.start + pool_range.range.size // 2
+    half = rng.choice((Range(pool_range.range.start, middle), Range(middle, pool_range.range.stop)))
+    excluded = tuple(overlap for addresses in pool_range.excluded if (overlap := addresses.meet(half)))
+    return _with_ranges(pool, [*others, replace(pool_range, range=half, gateway=None, excluded=excluded)])
 
 
-def _set_aside(pool: Pool, rng: Random) -> Pool:
+def _toggle_exclusion(pool: Pool, rng: Random) -> Pool:
     """Returns the pool with an exclusion added to a random range, or with that range's exclusions gone."""
-    number = rng.randrange(len(pool.ranges))
-    one = pool.ranges[number]
-    where = rng.randrange(one.range.start, one.range.stop)
-    excluded = () if one.excluded else (Range(where, where + 1),)
-    others = [*pool.ranges[:number], *pool.ranges[number + 1 :]]
-    return _with(pool, [*others, replace(one, gateway=None, excluded=excluded)])
+    index = rng.randrange(len(pool.ranges))
+    pool_range = pool.ranges[index]
+    address = rng.randrange(pool_range.range.start, pool_range.range.stop)
+    excluded = () if pool_range.excluded else (Range(address, address + 1),)
+    others = [*pool.ranges[:index], *pool.ranges[index + 1 :]]
+    return _with_ranges(pool, [*others, replace(pool_range, gateway=None, excluded=excluded)])
 
 
-def _with(pool: Pool, ranges: Sequence[PoolRange]) -> Pool:
+def _with_ranges(pool: Pool, ranges: Sequence[PoolRange]) -> Pool:
     return trimmed(replace(pool, ranges=_pool(pool.name, pool.network, ranges).ranges))
 
 
-def _switched(pool: Pool, _rng: Random) -> Pool:
+def _toggle_disabled(pool: Pool, _rng: Random) -> Pool:
     """Returns the pool disabled if it was enabled, and enabled otherwise."""
     return replace(pool, disabled=not pool.disabled)
 
 
-def _reordered(pool: Pool, _rng: Random) -> Pool:
+def _toggle_order(pool: Pool, _rng: Random) -> Pool:
     """Returns the pool with sequential allocation toggled. A sequential pool cannot have a `block_size`."""
     if pool.order is Order.SEQUENTIAL:
         return replace(pool, order=Order.SPREAD)
     return replace(pool, order=Order.SEQUENTIAL, block_size=())
 
 
-def _dropped(_pool: Pool, _rng: Random) -> None:
+def _delete(_pool: Pool, _rng: Random) -> None:
     """Returns None, which deletes the pool."""
 
 
 KINDS: tuple[Callable[[Pool, Random], Pool | None], ...] = (
-    _grown,
-    _grown,
-    _shrunk,
-    _shrunk,
-    _set_aside,
-    _switched,
-    _reordered,
-    _dropped,
-    _dropped,
+    _grow,
+    _grow,
+    _shrink,
+    _shrink,
+    _toggle_exclusion,
+    _toggle_disabled,
+    _toggle_order,
+    _delete,
+    _delete,
 )
 """The possible changes of an existing pool. Those that are listed twice are twice as likely."""

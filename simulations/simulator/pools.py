@@ -32,18 +32,18 @@ def hulls_of(pools: Iterable[Pool]) -> dict[RingId, Range]:
 
 def shown_pools(views: Mapping[str, View], before: tuple[Pool, ...]) -> tuple[Pool, ...]:
     """Returns the pools of the first serving daemon that reports them, or `before` if no daemon does."""
-    shown = (view.pools for view in views.values() if view.serving and view.pools is not None)
-    return next(shown, before)
+    reported = (view.pools for view in views.values() if view.serving and view.pools is not None)
+    return next(reported, before)
 
 
 def pools_at(pools: Iterable[Pool], address: tuple[RingId, Range]) -> list[Pool]:
     """Returns the pools that overlap a range of a ring, in their original order."""
-    ring, held = address
+    ring, wanted = address
     return [
         pool
         for pool in pools
         if any(
-            RingId(pool.network, addresses.family) == ring and addresses.range.meet(held)
+            RingId(pool.network, addresses.family) == ring and addresses.range.meet(wanted)
             for addresses in pool.ranges
         )
     ]
@@ -57,10 +57,12 @@ def is_mixed(pool: Pool) -> bool:
 def size_of(pools: Iterable[Pool]) -> int:
     """Returns the number of allocatable addresses in the pools, without excluded and reserved ones."""
     pools = tuple(pool for pool in pools if not is_for_names(pool))
-    lying = nest(pools)
+    nesting = nest(pools)
     ranges = ((pool, addresses) for pool in pools for addresses in pool.ranges)
     return sum(
         free.size
         for pool, pool_range in ranges
-        for free in subtract(lying.own_ranges(pool, pool_range), (*pool_range.excluded, *pool_range.reserved))
+        for free in subtract(
+            nesting.own_ranges(pool, pool_range), (*pool_range.excluded, *pool_range.reserved)
+        )
     )

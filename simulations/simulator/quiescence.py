@@ -27,16 +27,16 @@ def let_adapt(stage: SimulatedStage) -> None:
     world, state = stage.world, stage.fault_state
 
     def is_adapted() -> bool:
-        quiet = _quiet(state)
+        quiet = _quiet_fact(state)
         return quiet is None or not any(weaknesses(quiet))
 
     check_s = world.allocation.member_check_s
     stage.wait(is_adapted, PATIENCE_CHECKS * check_s, check_s)
-    if (quiet := _quiet(state)) is not None:
+    if (quiet := _quiet_fact(state)) is not None:
         world.hear(quiet)
 
 
-def _quiet(state: FaultState) -> Quiet | None:
+def _quiet_fact(state: FaultState) -> Quiet | None:
     """Builds a `Quiet` fact from the disks of the running daemons, or returns None if there is no quorum."""
     world = state.world
     if not has_majority(world):
@@ -51,10 +51,10 @@ def _quiet(state: FaultState) -> Quiet | None:
         for machine in running
         if machine.name not in state.cordons
     }
-    electing = (machine for machine in running if machine.life in config.electors)
+    running_electors = (machine for machine in running if machine.life in config.electors)
     rosters = [
         {record.peer for record in machine.disk.read() if isinstance(record, RosterEntry)}
-        for machine in electing
+        for machine in running_electors
     ]
     members = set.intersection(*rosters).union(config.electors)
     return Quiet(

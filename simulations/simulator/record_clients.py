@@ -60,7 +60,7 @@ class RecordClients:
 
     def __init__(self, state: FaultState, monitor: HealthMonitor) -> None:
         self.by_key: dict[str, RecordClient] = {}
-        self._trouble = state
+        self._state = state
         self._world = state.world
         self._monitor = monitor
 
@@ -68,12 +68,12 @@ class RecordClients:
         """Creates a client without sending a request."""
         client = self.by_key[key] = RecordClient(key, kind, node)
         # Exempt the key from garbage collection, which would hide a released record that has reappeared.
-        self._trouble.clients.other_keys += [key, *(renamed_key(key, name) for name in self._world.machines)]
+        self._state.clients.other_keys += [key, *(renamed_key(key, name) for name in self._world.machines)]
         return client
 
     def allocate(self, client: RecordClient, machine: Machine, address: Address | None = None) -> None:
         """Requests the client's addresses from a running daemon, or specifically `address` if it is given."""
-        want = Want(pools=(self._trouble.clients.open_pools()[0].name,))
+        want = Want(pools=(self._state.clients.open_pools()[0].name,))
         if address is not None:
             want = replace(want, family=address[0].family, within=(address[1],))
         request = Allocate(client.key, wants=(want,), wait_s=WAIT_S, at=1 + int(self._world.now))
@@ -83,68 +83,70 @@ class RecordClients:
         else:
             request = replace(request, durable=True, cluster_wide=client.kind == "cluster")
         if client.is_held and self._monitor.unremoved():
-            self._trouble.count("repeated-before-removal")
-        end = self._begin(client, machine, give=True)
+            self._state.count("repeated-before-removal")
+        report_result = self._report_request(client, machine, give=True)
 
-        def heard(response: Response | None) -> None:
+        def on_response(response: Response | None) -> None:
             if isinstance(response, Allocated):
                 client.addresses, client.is_held = addresses_of(response.allocation), True
-                end(
+                report_result(
                     client.addresses,
                     {machine.name if response.node is None else response.node.name},
                     response,
                 )
             else:
-                end(None, set(), response)
+                report_result(None, set(), response)
             if client.kind == "sticky":
                 self._delete_pod(client, machine, request.key)
 
-        self._send(machine, request, heard)
+        self._send(machine, request, on_response)
 
     def _delete_pod(self, client: RecordClient, machine: Machine, pod: str) -> None:
         """Releases a pod's key, so that its sticky name becomes idle. The client is busy until then."""
-        client.is_busy = machine.name not in self._trouble.gone
+        client.is_busy = machine.name not in self._state.gone
 
-        def heard(response: Response | None) -> None:
+        def on_response(response: Response | None) -> None:
             client.is_busy = client.is_busy and not isinstance(response, Released)
             if client.is_busy:
                 self._world.timeline.after(RETRY_S, self._delete_pod, client, machine, pod)
 
         if machine.running:
-            self._send(machine, Release(pod), heard)
+            self._send(machine, Release(pod), on_response)
         else:
-            heard(None)
+            on_response(None)
 
     def release(self, client: RecordClient, machine: Machine, *, everywhere: bool) -> None:
         """Releases the client's record on one running daemon or, if `everywhere` is set, on all members."""
         request = Release(kept_key(client.key) if client.kind == "sticky" else client.key)
         client.is_held, client.is_releasing = False, True
-        end = self._begin(client, machine, give=False)
+        report_result = self._report_request(client, machine, give=False)
         # Releasing a name has no effect on a pod that still uses it, such as a pod from a restored snapshot.
-        has_pod = client.kind == "sticky" and any(not held.waits for _, held in self.find(client))
+        has_pod = client.kind == "sticky" and any(not allocation.waits for _, allocation in self.find(client))
 
-        def heard(response: Response | None) -> None:
+        def on_response(response: Response | None) -> None:
             replies: dict[str, object] = {machine.name: response}
             if isinstance(response, MemberResponses) and not response.silent:
                 replies = {member.peer.name: member.response for member in response.responses}
             if has_pod or not all(isinstance(reply, Released) for reply in replies.values()):
-                end(None, set(), response)
+                report_result(None, set(), response)
                 return
             client.is_releasing = False
-            end((), {name for name, reply in replies.items() if reply != Released(())}, response)
+            report_result((), {name for name, reply in replies.items() if reply != Released(())}, response)
 
         if everywhere and self._world.network.quality.late:
             client.may_allocate_at = self._world.now + WAIT_S + self._world.network.quality.late_s
-        self._send(machine, AskMembers(request) if everywhere else request, heard)
+        self._send(machine, AskMembers(request) if everywhere else request, on_response)
 
     def find(self, client: RecordClient) -> list[tuple[Machine, Allocation]]:
         """Returns the allocations that idle daemons list for a client, including renamed keys."""
         found = []
         for machine in self._world.running():
-            shown = machine.show(GetAllocations()) if machine.idle else None
-            listed = shown.allocations if isinstance(shown, Allocations) else ()
+            listing = machine.show(GetAllocations()) if machine.idle else None
+            listed = listing.allocations if isinstance(listing, Allocations) else ()
             found += [
-                (machine, held) for held in listed if client.key in {held.name, held.key.partition(" of ")[0]}
+                (machine, allocation)
+                for allocation in listed
+                if client.key in {allocation.name, allocation.key.partition(" of ")[0]}
             ]
         return found
 
@@ -152,13 +154,13 @@ class RecordClients:
         """Releases all of the clients' records without checking them. Returns whether none were left."""
         is_complete = all(machine.idle for machine in self._world.running())
         found = [(client, *each) for client in self.by_key.values() for each in self.find(client)]
-        for client, machine, held in found:
+        for client, machine, allocation in found:
             if not client.is_busy and machine.running:
-                self._begin(client, machine, give=False)(None, set(), None)
-                self._send(machine, Release(held.key), lambda _answer: None)
+                self._report_request(client, machine, give=False)(None, set(), None)
+                self._send(machine, Release(allocation.key), lambda _response: None)
         return is_complete and not found
 
-    def _begin(
+    def _report_request(
         self, client: RecordClient, machine: Machine, *, give: bool
     ) -> Callable[[tuple[Address, ...] | None, set[str], Response | None], None]:
         """Reports a request to the checkers, and returns a function that reports its `RecordAnswered`."""
@@ -167,7 +169,9 @@ class RecordClients:
         client.is_busy = True
         world.hear(RecordAsked(world.now, client.key, client.kind, machine.name, give))
 
-        def end(addresses: tuple[Address, ...] | None, holders: set[str], response: Response | None) -> None:
+        def report_result(
+            addresses: tuple[Address, ...] | None, holders: set[str], response: Response | None
+        ) -> None:
             client.is_busy = False
             is_healthy = was_healthy and self._monitor.is_healthy
             detail = response.detail if isinstance(response, Refusal) else ""
@@ -175,8 +179,8 @@ class RecordClients:
                 RecordAnswered(world.now, client.key, addresses, frozenset(holders), is_healthy, detail)
             )
 
-        return end
+        return report_result
 
-    def _send(self, machine: Machine, request: Request, then: Callable[[Response | None], None]) -> None:
+    def _send(self, machine: Machine, request: Request, callback: Callable[[Response | None], None]) -> None:
         number = self._world.next_request()
-        machine.ask(number, request, lambda answered: then(None if answered is None else answered.response))
+        machine.ask(number, request, lambda result: callback(None if result is None else result.response))

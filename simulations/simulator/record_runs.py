@@ -40,14 +40,14 @@ WITNESS_S = 10.0
 """Seconds to wait for those witnesses. After that, the operator marks the snapshot as restored instead."""
 
 
-def play(stage: SimulatedStage, seed: str, nodes: int, drawn: Sequence[str], losses: list[str]) -> None:
+def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str], losses: list[str]) -> None:
     """Executes and checks a run with the given transient faults. Each disk loss is described in `losses`."""
     stage.fault_state.wait_for_members()
     stage.form(nodes)
     stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
     stage.clients.load(Habits(adds_per_s=1.0, hold_s=3.0))
     workload = _Workload(stage, Random(f"{seed}/record-clients"))
-    rounds = _Rounds(stage, seed, drawn)
+    rounds = _Rounds(stage, seed, fault_names)
     workload.start()
     is_healthy = stage.records.recover()
     while is_healthy and not stage.checkers.violations and (not losses or stage.world.now < stage.seconds):
@@ -76,12 +76,12 @@ class _Workload:
             known, machine = list(self._clients.by_key.values()), rng.choice(world.running())
             if rng.randrange(CLIENTS_MAX) >= len(known):
                 kind = rng.choice(KINDS)
-                self._act(self._clients.add(f"{kind}-{len(known) + 1}", kind, machine.name), machine)
+                self._send_request(self._clients.add(f"{kind}-{len(known) + 1}", kind, machine.name), machine)
             elif not (client := rng.choice(known)).is_busy:
-                self._act(client, machine)
+                self._send_request(client, machine)
         world.timeline.after(rng.expovariate(self._rate), self.start)
 
-    def _act(self, client: RecordClient, preferred: Machine) -> None:
+    def _send_request(self, client: RecordClient, preferred: Machine) -> None:
         rng, machine = self._rng, self._stage.records.machine_for(client, preferred)
         if machine is None:
             return
@@ -113,12 +113,12 @@ class _Workload:
 class _Rounds:
     """Executes the rounds of one run."""
 
-    def __init__(self, stage: SimulatedStage, seed: str, drawn: Sequence[str]) -> None:
+    def __init__(self, stage: SimulatedStage, seed: str, fault_names: Sequence[str]) -> None:
         self._stage = stage
         self._records = stage.records
-        self._trouble = stage.fault_state
+        self._state = stage.fault_state
         self._seed = seed
-        self._drawn = drawn
+        self._faults = fault_names
         self._rng = Random(f"{seed}/record-rounds")
 
     def play(self, losses: list[str]) -> bool:
@@ -126,7 +126,7 @@ class _Rounds:
         rng, records = self._rng, self._records
         victim, loss = rng.choice(self._stage.world.running()), rng.choice(LOSSES)
         records.snapshot(victim.name)
-        self._disturb(rng.uniform(2.0, 10.0), may_downgrade=True)
+        self._inject_faults(rng.uniform(2.0, 10.0), may_downgrade=True)
         if rng.random() < RECOVERED and not records.recover():
             return False
         if loss == "rolled-back" and not self._stage.wait(
@@ -138,10 +138,10 @@ class _Rounds:
         if rng.random() < 1 / 2:
             self._stage.run(rng.uniform(0.0, 6.0))
         else:
-            self._disturb(rng.uniform(1.0, 4.0))
+            self._inject_faults(rng.uniform(1.0, 4.0))
             records.remove_lost()
-            self._disturb(rng.uniform(1.0, 4.0))
-        if loss == "removed" and not self._return(victim.name, losses):
+            self._inject_faults(rng.uniform(1.0, 4.0))
+        if loss == "removed" and not self._remove_and_reboot(victim.name, losses):
             return False
         if not records.recover():
             return False
@@ -164,12 +164,12 @@ class _Rounds:
         else:
             self._records.restore(name, marked=loss == "restored")
 
-    def _return(self, name: str, losses: list[str]) -> bool:
+    def _remove_and_reboot(self, name: str, losses: list[str]) -> bool:
         """Removes a lost host's daemon, and boots the host again. Returns whether the removal succeeded."""
         if not self._records.remove_host(name):
             return False
         self._stage.run(self._rng.uniform(0.0, 6.0))
-        self._trouble.count("returned")
+        self._state.count("returned")
         if self._rng.random() < 1 / 2:
             losses[-1] += " and back with its disk"
             self._records.bring_back(name)
@@ -178,11 +178,11 @@ class _Rounds:
             self._records.replace_disk(name)
         return True
 
-    def _disturb(self, seconds: float, *, may_downgrade: bool = False) -> None:
+    def _inject_faults(self, seconds: float, *, may_downgrade: bool = False) -> None:
         """Injects the transient faults for a number of seconds, and then repairs them."""
-        state, world, rng = self._trouble, self._stage.world, self._rng
+        state, world, rng = self._state, self._stage.world, self._rng
         state.until = world.now + seconds
-        faults.begin(self._drawn, state, f"{self._seed}/{state.phase}")
+        faults.begin(self._faults, state, f"{self._seed}/{state.phase}")
         machine = rng.choice([host for name, host in world.machines.items() if name not in state.gone])
         if rng.random() < OUTAGE:
             state.observer.mark("power-cut", "no power", [machine.name], seconds)

@@ -40,7 +40,7 @@ class RecordStage:
         self.monitor = HealthMonitor(state)
         self.clients = RecordClients(state, self.monitor)
         self._claim = claim
-        self._trouble = state
+        self._state = state
         self._world = state.world
         self._rng = rng
         self._run = run
@@ -86,20 +86,20 @@ class RecordStage:
 
     def snapshot(self, name: str) -> None:
         """Takes a snapshot of a host's disk."""
-        self._trouble.observer.mark("disk", "a snapshot", [name])
+        self._state.observer.mark("disk", "a snapshot", [name])
         self._snapshots[name] = self._world.machines[name].disk.snapshot()
 
     def restore(self, name: str, *, marked: bool) -> None:
         """Boots a host from its snapshot. If `marked` is set, runs `weaveipam restored` first."""
         machine = self._prepare(name, "is restored from a snapshot")
-        then = Restorable(self._snapshots[name], [])
-        self._trouble.roll_back(machine, then, marked_by=self._rng if marked else None)
+        snapshot = Restorable(self._snapshots[name], [])
+        self._state.roll_back(machine, snapshot, marked_by=self._rng if marked else None)
 
     def replace_disk(self, name: str) -> None:
         """Boots a host with an empty disk. This also brings back a host that was lost and removed."""
-        was_lost = name in self._trouble.gone
+        was_lost = name in self._state.gone
         machine = self._prepare(name, "is replaced")
-        self._trouble.cut_power([machine])
+        self._state.cut_power([machine])
         machine.disk.wipe()
         if not was_lost:
             self._world.forgot(machine)
@@ -109,26 +109,26 @@ class RecordStage:
     def damage_disk(self, name: str, kinds: tuple[str, ...] | None = None) -> None:
         """Boots a host with a damaged store. `kinds` selects the records to corrupt, as in `salvage`."""
         machine = self._prepare(name, "is damaged")
-        self._trouble.cut_power([machine])
+        self._state.cut_power([machine])
         salvage(machine, self._rng, kinds)
         self._world.forgot(machine, cause="damaged")
-        self._trouble.settle_down(machine)
+        self._state.settle_down(machine)
 
     def lose_host(self, name: str) -> None:
         """Powers off a host until `bring_back` or `replace_disk` is called."""
-        self._trouble.lose([self._prepare(name, "is lost with its host")])
+        self._state.lose([self._prepare(name, "is lost with its host")])
 
     def bring_back(self, name: str) -> None:
         """Boots a lost host with the disk that it has."""
-        self._trouble.gone.discard(name)
-        self._trouble.removed.discard(name)
-        self._trouble.settle_down(self._world.machines[name])
+        self._state.gone.discard(name)
+        self._state.removed.discard(name)
+        self._state.settle_down(self._world.machines[name])
 
     def _prepare(self, name: str, text: str) -> Machine:
         """Configures a host to join and never form a cluster, as the manual requires after disk loss."""
         machine = self._world.machines[name]
-        self._trouble.observer.mark("disk", f"the disk of {name} {text}", [name])
-        self._trouble.rebooted.add(name)
+        self._state.observer.mark("disk", f"the disk of {name} {text}", [name])
+        self._state.rebooted.add(name)
         machine.disk.free()
         join = tuple(host.settings.endpoint for host in self._world.machines.values() if host is not machine)
         machine.settings = replace(machine.settings, join=join, seeds=(), pools=())
@@ -136,20 +136,20 @@ class RecordStage:
 
     def downgrade(self, name: str) -> None:
         """Restarts a daemon with the previous release, until `repair` or `recover` is called."""
-        install(self._trouble, self._world.machines[name], PREVIOUS)
-        self._trouble.settle_down(self._world.machines[name])
+        install(self._state, self._world.machines[name], PREVIOUS)
+        self._state.settle_down(self._world.machines[name])
 
     # Recovery
 
     def remove_lost(self) -> None:
         """Starts the removal of all lost identities, unless a removal is already in progress."""
-        state, world = self._trouble, self._world
+        state, world = self._state, self._world
         lost = self.monitor.unremoved()
         names = {peer.name for peer in lost}
         others = [machine.name for machine in world.running() if machine.name not in names]
         if others and lost and all(removal.done for removal in state.removals):
-            named = [peer.name if peer.name in state.gone else str(peer) for peer in lost]
-            state.remove(named, self._rng.choice(others), self._rng)
+            members = [peer.name if peer.name in state.gone else str(peer) for peer in lost]
+            state.remove(members, self._rng.choice(others), self._rng)
 
     def remove_host(self, name: str) -> bool:
         """Removes a lost host's daemon, and returns whether the removal completed in time."""
@@ -157,11 +157,11 @@ class RecordStage:
 
     def repair(self) -> None:
         """Ends all transient faults and downgrades, and starts the daemons of all hosts that are not lost."""
-        faults.end(self._trouble)
+        faults.end(self._state)
         for machine in self._world.machines.values():
             if machine.settings.wire is PREVIOUS:
-                install(self._trouble, machine, WIRE)
-            self._trouble.settle_down(machine)
+                install(self._state, machine, WIRE)
+            self._state.settle_down(machine)
 
     def recover(self) -> bool:
         """
@@ -175,12 +175,12 @@ class RecordStage:
             return self._remove_until(lambda: not self.monitor.unremoved())
         return self._remove_until(lambda: self.monitor.replicated_until >= began)
 
-    def _remove_until(self, holds: Callable[[], bool]) -> bool:
+    def _remove_until(self, condition: Callable[[], bool]) -> bool:
         """Removes lost identities until a condition holds, or reports a violation and returns False."""
-        until, removals = self._world.now + RECOVERY_S, self._trouble.removals
+        until, removals = self._world.now + RECOVERY_S, self._state.removals
         while self._world.now < until:
             self._run(CHECK_S)
-            if holds() and all(removal.done for removal in removals):
+            if condition() and all(removal.done for removal in removals):
                 return True
             self.remove_lost()
         waiting = "".join(f"; a removal {removal.told}" for removal in removals if not removal.done)
@@ -194,7 +194,7 @@ class RecordStage:
             self.recover()
         self._wait(self.clients.clean_up, RESPONSE_S, CHECK_S)
 
-    def _wait(self, holds: Callable[[], bool], seconds: float, step_s: float = STEP_S) -> None:
+    def _wait(self, condition: Callable[[], bool], seconds: float, step_s: float = STEP_S) -> None:
         until = self._world.now + seconds
-        while not holds() and self._world.now < until:
+        while not condition() and self._world.now < until:
             self._run(step_s)

@@ -50,20 +50,20 @@ def salvage(machine: Machine, rng: Random, kinds: tuple[str, ...] | None = None)
     ]
     unread_pages = 0
     if kinds is not None:
-        rows = [_corrupted(row) if row[0].decode() in kinds else row for row in rows]
+        rows = [_corrupt(row) if row[0].decode() in kinds else row for row in rows]
     elif rng.random() < LOST_PAGE:
         first, unread_pages = rng.randint(0, len(rows)), 1
         del rows[first : first + rng.randint(1, PAGE_ROWS_MAX)]
     else:
-        for place in rng.sample(range(len(rows)), min(len(rows), rng.choice((1, 1, 3, 10)))):
-            rows[place] = _corrupted(rows[place])
+        for index in rng.sample(range(len(rows)), min(len(rows), rng.choice((1, 1, 3, 10)))):
+            rows[index] = _corrupt(rows[index])
     recovery = choose_records(Salvage(tuple(rows), unread_pages), machine.incarnation_now, rng)
     machine.disk.replace_store(recovery.records)
     machine.lives_count += identity_record(recovery.records) is not None  # otherwise `start` counts it
     machine.disk.counters["salvaged"] += 1
 
 
-def _corrupted(row: Row) -> Row:
+def _corrupt(row: Row) -> Row:
     """Returns the row with one bit of its record flipped."""
     kind, key, value, *owner = row
     return kind, key, value[:-1] + bytes([value[-1] ^ 1]), *owner
@@ -87,11 +87,11 @@ def is_witnessed(world: World, machine: Machine, witnesses: int) -> bool:
 
     A peer knows of them if it has the daemon's latest rollback mark, and can then detect a rollback.
     """
-    mine = _stored_mark(machine, machine.life)
-    knowing = sum(
-        _stored_mark(other, machine.life) == mine for other in world.running() if other is not machine
+    own_mark = _stored_mark(machine, machine.life)
+    witness_count = sum(
+        _stored_mark(other, machine.life) == own_mark for other in world.running() if other is not machine
     )
-    return not machine.unmarked and knowing >= witnesses
+    return not machine.unmarked and witness_count >= witnesses
 
 
 def _stored_mark(machine: Machine, peer: Peer) -> int:

@@ -29,10 +29,12 @@ class Strict(Wire):
 
     def decode_content(self, content: bytes) -> tuple[Header, tuple[Message, ...]]:
         """Decodes a packet, and raises `AssertionError` unless encoding it again gives the same bytes."""
-        header, told = super().decode_content(content)
+        header, messages = super().decode_content(content)
         dialect = self.own if content[0] == self.own.version else self.common
-        assert dialect.encode_content(header, told) == content, f"{told} is not of version {content[0]}"
-        return header, told
+        assert dialect.encode_content(header, messages) == content, (
+            f"{messages} is not of version {content[0]}"
+        )
+        return header, messages
 
 
 RELEASES: dict[Release, Wire] = {

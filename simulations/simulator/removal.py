@@ -66,50 +66,50 @@ PATIENCE = 5
 class Attendant:
     """An operator who, after the faults have ended, removes lost electors that block a daemon's admission."""
 
-    def __init__(self, around: Surroundings, rng: Random) -> None:
-        self._around = around
+    def __init__(self, state: Surroundings, rng: Random) -> None:
+        self._state = state
         self._rng = rng
-        self._waits: dict[str, int] = {}
+        self._wait_counts: dict[str, int] = {}
         """
         For each daemon that is not admitted, the number of checks at which it was waiting for lost electors.
         """
 
     def look(self) -> None:
         """Checks the status of every daemon now, and then once per second."""
-        world = self._around.world
+        world = self._state.world
         for machine in world.running():
-            if all(removal.is_resting for removal in self._around.removals) and world.serving(machine):
-                self._read(machine)
+            if all(removal.is_resting for removal in self._state.removals) and world.serving(machine):
+                self._check_daemon(machine)
         world.timeline.after(1.0, self.look)
 
-    def _read(self, machine: Machine) -> None:
+    def _check_daemon(self, machine: Machine) -> None:
         status = machine.show(GetStatus())
         assert isinstance(status, Status)
-        names = _missing(status.why_not_ready)
+        names = _silent_electors(status.why_not_ready)
         if "run weaveipam check" in status.why_not_ready:
-            names = sorted(self._advised())
-        lost = self._around.gone - self._around.off
-        hopeless = [name for name in names if "#" in name or name in lost]
-        if not hopeless:
-            self._waits.pop(machine.name, None)
+            names = sorted(self._recommended_removals())
+        lost = self._state.gone - self._state.off
+        removable = [name for name in names if "#" in name or name in lost]
+        if not removable:
+            self._wait_counts.pop(machine.name, None)
             return
-        self._waits[machine.name] = self._waits.get(machine.name, 0) + 1
-        if len(hopeless) == len(names) or self._waits[machine.name] >= PATIENCE:
-            others = [other.name for other in self._around.world.running() if other is not machine]
-            self._around.remove(hopeless, self._rng.choice(others or [machine.name]), self._rng)
+        self._wait_counts[machine.name] = self._wait_counts.get(machine.name, 0) + 1
+        if len(removable) == len(names) or self._wait_counts[machine.name] >= PATIENCE:
+            others = [other.name for other in self._state.world.running() if other is not machine]
+            self._state.remove(removable, self._rng.choice(others or [machine.name]), self._rng)
 
-    def _advised(self) -> set[str]:
+    def _recommended_removals(self) -> set[str]:
         """Returns the members whose removal `weaveipam check` recommends on any daemon."""
-        checks = [machine.show(GetCheck()) for machine in self._around.world.running()]
+        checks = [machine.show(GetCheck()) for machine in self._state.world.running()]
         details = [
             problem.detail for check in checks if isinstance(check, Check) for problem in check.problems
         ]
         return {name for detail in details for names in COMMAND.findall(detail) for name in names.split()}
 
 
-def _missing(why: str) -> list[str]:
+def _silent_electors(why_not_ready: str) -> list[str]:
     """Extracts from a new daemon's status the electors that have not responded to it."""
-    names = why.partition("not heard yet: ")[2].partition(";")[0]
+    names = why_not_ready.partition("not heard yet: ")[2].partition(";")[0]
     return names.split(", ") if names else []
 
 
@@ -117,30 +117,30 @@ class Removal:
     """One removal command, which is repeated until all specified members have been removed."""
 
     def __init__(
-        self, around: Surroundings, names: Collection[str], at: str, rng: Random, *, force: bool = False
+        self, state: Surroundings, names: Collection[str], at: str, rng: Random, *, force: bool = False
     ) -> None:
         self.done = False
         self.told = ""
         """What the removal is waiting for, according to the latest response."""
         self._awaited: set[str] = set()
         """The members that the removal is waiting for, or empty if it is also waiting for something else."""
-        self._around = around
-        self._world = around.world
+        self._state = state
+        self._world = state.world
         self._names = sorted(name for name in names if "#" not in name)
         """The names of the lost machines that still have to be removed."""
-        self._asked: list[str] = []
+        self._asked_names: list[str] = []
         """The entries of `_names` in the latest request, which omits those that the daemon does not know."""
-        self._earlier: set[str] = set()
+        self._identities: set[str] = set()
         """The specific identities that also have to be removed, such as earlier ones of running machines."""
-        self._asked_earlier: set[str] = set()
-        """The entries of `_earlier` in the latest request."""
+        self._asked_identities: set[str] = set()
+        """The entries of `_identities` in the latest request."""
         self._at = at
         self._rng = rng
         self._force = force
-        self._survivors = False
+        self._needs_survivors = False
         """Whether the request must list all surviving daemons, because a daemon has asked for that."""
         self._lives = {name: self._world.machines[name].life for name in self._names}
-        self._unknown: dict[str, set[str]] = {name: set() for name in self._names}
+        self._unknown_to: dict[str, set[str]] = {name: set() for name in self._names}
         """For each member to be removed, the daemons that do not know it."""
         for name in sorted(names):
             self._include(name)
@@ -148,7 +148,7 @@ class Removal:
     @property
     def is_resting(self) -> bool:
         """Whether the removal is done, or is only waiting for lost machines that no operator removes."""
-        return self.done or (bool(self._awaited) and self._awaited <= self._around.off)
+        return self.done or (bool(self._awaited) and self._awaited <= self._state.off)
 
     def ask(self) -> None:
         """Sends the command, and keeps repeating it until the removal is done."""
@@ -156,48 +156,50 @@ class Removal:
             return
         machine = self._world.machines[self._at]
         if not machine.running:
-            self._turn(1.0 if self._at in self._around.gone else TURN)
-            self._again()
+            self._turn(1.0 if self._at in self._state.gone else TURN)
+            self._retry_later()
             return
-        self._asked = [name for name in self._names if self._at not in self._unknown[name]]
-        self._asked_earlier = {name for name in self._earlier if self._at not in self._unknown.get(name, ())}
-        if not self._asked and not self._asked_earlier:
-            self._not_known(())  # the daemons that knew these members may have been lost since
-            self._turn(1.0, self._refusers())
-            self._again()
+        self._asked_names = [name for name in self._names if self._at not in self._unknown_to[name]]
+        self._asked_identities = {
+            name for name in self._identities if self._at not in self._unknown_to.get(name, ())
+        }
+        if not self._asked_names and not self._asked_identities:
+            self._record_unknown(())  # the daemons that knew these members may have been lost since
+            self._turn(1.0, self._uninformed_daemons())
+            self._retry_later()
             return
-        survivors = tuple(self._left()) if self._survivors else None
-        request = RemovePeers((*self._asked, *sorted(self._asked_earlier)), self._force, survivors)
-        machine.ask(self._world.next_request(), request, self._heard)
+        survivors = tuple(self._surviving_machines()) if self._needs_survivors else None
+        request = RemovePeers((*self._asked_names, *sorted(self._asked_identities)), self._force, survivors)
+        machine.ask(self._world.next_request(), request, self._handle_result)
 
-    def _left(self) -> Sequence[str]:
-        return sorted(name for name in self._world.machines if name not in self._around.gone)
+    def _surviving_machines(self) -> Sequence[str]:
+        return sorted(name for name in self._world.machines if name not in self._state.gone)
 
-    def _again(self) -> None:
+    def _retry_later(self) -> None:
         self._world.timeline.after(REPEAT_S, self.ask)
 
-    def _refusers(self) -> set[str]:
+    def _uninformed_daemons(self) -> set[str]:
         """Returns the daemons that know none of the members, which a person would not ask again."""
-        unknown = [self._unknown.get(name, set()) for name in (*self._names, *self._earlier)]
+        unknown = [self._unknown_to.get(name, set()) for name in (*self._names, *self._identities)]
         return set.intersection(*unknown) if unknown else set()
 
     def _turn(self, chance: float, avoided: Collection[str] = ()) -> None:
         """Switches to another running daemon with the probability `chance`."""
         skipped = {*self._names, *avoided}
-        up = [machine.name for machine in self._world.running() if machine.name not in skipped]
-        if up and self._rng.random() < chance:
-            self._at = self._rng.choice(up)
+        candidates = [machine.name for machine in self._world.running() if machine.name not in skipped]
+        if candidates and self._rng.random() < chance:
+            self._at = self._rng.choice(candidates)
 
-    def _heard(self, answered: Answered | None) -> None:
-        response = None if answered is None else answered.response
+    def _handle_result(self, result: Answered | None) -> None:
+        response = None if result is None else result.response
         self._awaited = set()
         match response:
             case DecisionProgress():
-                self._read(response)
-            case Refusal(cause=Cause.UNKNOWN_MEMBER) if response.subject in (*self._names, *self._earlier):
+                self._handle_progress(response)
+            case Refusal(cause=Cause.UNKNOWN_MEMBER) if response.subject in (*self._names, *self._identities):
                 # The error specifies one unknown member. A person would drop it and try again.
                 self.told = response.detail
-                self._not_known([response.subject])
+                self._record_unknown([response.subject])
                 self._world.timeline.after(REPEAT_S / 10, self.ask)
                 return
             case Refusal():
@@ -206,56 +208,60 @@ class Removal:
             case _:
                 self._turn(TURN)
         if not self.done:
-            self._again()
+            self._retry_later()
 
-    def _read(self, view: DecisionProgress) -> None:
-        self.told = f"waits for {', '.join(view.awaited)}; {view.detail}"
-        named = {*self._asked, *self._asked_earlier}
-        open_ends = [peer for peer in view.fenced if named & {peer.name, str(peer)}]
-        if open_ends or not named <= {name for peer in view.removed for name in (peer.name, str(peer))}:
-            self._survivors = self._survivors or view.needs_survivors
-            self._awaited = set(() if view.busy else view.awaited)
-            for name in view.awaited:
+    def _handle_progress(self, progress: DecisionProgress) -> None:
+        self.told = f"waits for {', '.join(progress.awaited)}; {progress.detail}"
+        named = {*self._asked_names, *self._asked_identities}
+        in_progress = [peer for peer in progress.fenced if named & {peer.name, str(peer)}]
+        if in_progress or not named <= {name for peer in progress.removed for name in (peer.name, str(peer))}:
+            self._needs_survivors = self._needs_survivors or progress.needs_survivors
+            self._awaited = set(() if progress.busy else progress.awaited)
+            for name in progress.awaited:
                 self._include(name)
             return
-        late = [name for name in self._asked if self._lives[name] not in view.removed]
-        over = {identity.partition("#")[0] for identity in self._asked_earlier}
-        self._around.removed.update(over.intersection(self._around.gone).union(self._asked).difference(late))
-        self._names = [name for name in self._names if name not in self._asked]
-        self._world.hear(Removed(self._world.now, view.removed))
+        not_removed = [name for name in self._asked_names if self._lives[name] not in progress.removed]
+        removed_names = {identity.partition("#")[0] for identity in self._asked_identities}
+        self._state.removed.update(
+            removed_names.intersection(self._state.gone).union(self._asked_names).difference(not_removed)
+        )
+        self._names = [name for name in self._names if name not in self._asked_names]
+        self._world.hear(Removed(self._world.now, progress.removed))
         # While a daemon appears to be running, its name refers to an earlier identity, and only that one has
         # been removed. So specify the latest identity explicitly.
-        self._earlier -= self._asked_earlier
-        self._earlier.update(str(self._lives[name]) for name in late)
-        self._not_known(())  # the command may still list members that no remaining daemon knows
-        self.done = not self._names and not self._earlier
+        self._identities -= self._asked_identities
+        self._identities.update(str(self._lives[name]) for name in not_removed)
+        self._record_unknown(())  # the command may still list members that no remaining daemon knows
+        self.done = not self._names and not self._identities
         if not self.done:
             self._turn(1.0)
 
     def _include(self, awaited: str) -> None:
         """Adds an awaited member to the command, if it is certain that the member will never respond."""
-        if awaited in self._around.off:
+        if awaited in self._state.off:
             return
-        if awaited in self._unknown or awaited in self._around.gone:
-            self._unknown[awaited] = set()  # the daemon that is waiting for this member evidently knows it
-        if awaited in self._around.gone:
+        if awaited in self._unknown_to or awaited in self._state.gone:
+            self._unknown_to[awaited] = set()  # the daemon that is waiting for this member evidently knows it
+        if awaited in self._state.gone:
             if awaited not in self._names:
                 self._names.append(awaited)
                 self._lives[awaited] = self._world.machines[awaited].life
             return
         name, _, incarnation = awaited.partition("#")
-        if incarnation and awaited not in self._earlier:
-            self._around.count("removed-earlier")
-            self._around.empty(self._world.machines[name])
-            self._earlier.add(awaited)
+        if incarnation and awaited not in self._identities:
+            self._state.count("removed-earlier")
+            self._state.empty(self._world.machines[name])
+            self._identities.add(awaited)
 
-    def _not_known(self, names: Sequence[str]) -> None:
+    def _record_unknown(self, names: Sequence[str]) -> None:
         """Records that the current daemon does not know `names`, and drops members that no survivor knows."""
         for name in names:
-            self._unknown.setdefault(name, set()).add(self._at)
-        left = self._left()
-        for name in [unknown for unknown, by in self._unknown.items() if by.issuperset(left)]:
+            self._unknown_to.setdefault(name, set()).add(self._at)
+        survivors = self._surviving_machines()
+        for name in [
+            unknown for unknown, daemons in self._unknown_to.items() if daemons.issuperset(survivors)
+        ]:
             self._names = [kept for kept in self._names if kept != name]
-            self._earlier.discard(name)
-        if not self._names and not self._earlier:
+            self._identities.discard(name)
+        if not self._names and not self._identities:
             self.done = True

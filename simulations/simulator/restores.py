@@ -51,11 +51,11 @@ class _Restore:
     """The steps of one restore."""
 
     def __init__(self, state: FaultState, elector: Machine, rng: Random) -> None:
-        self._trouble = state
+        self._state = state
         self._world = state.world
         self._elector = elector
         self._rng = rng
-        self._then = state.snapshot(elector)
+        self._snapshot = state.snapshot(elector)
         self._life = elector.life
 
     def begin(self) -> bool:
@@ -65,41 +65,45 @@ class _Restore:
         Returns False, and does nothing, if the cluster is not in a suitable state for that.
         """
         elector, running = self._elector, self._world.running()
-        shown = progress_of(elector) if elector.idle and is_ready(elector) else None
-        if shown is None or elector.life not in shown.electors or self._trouble.kept_off:
+        progress = progress_of(elector) if elector.idle and is_ready(elector) else None
+        if progress is None or elector.life not in progress.electors or self._state.kept_off:
             return False
-        others = [machine for machine in running if machine is not elector and machine.life in shown.electors]
-        if not 0 < len(shown.electors) // 2 < len(others):
+        others = [
+            machine for machine in running if machine is not elector and machine.life in progress.electors
+        ]
+        if not 0 < len(progress.electors) // 2 < len(others):
             return False
-        knowing = self._rng.sample(others, len(shown.electors) // 2)
-        left = [machine for name, machine in self._world.machines.items() if name not in self._trouble.gone]
-        unaware = [machine for machine in left if machine is not elector and machine not in knowing]
-        self._switch_off(unaware)
+        informed = self._rng.sample(others, len(progress.electors) // 2)
+        survivors = [
+            machine for name, machine in self._world.machines.items() if name not in self._state.gone
+        ]
+        uninformed = [machine for machine in survivors if machine is not elector and machine not in informed]
+        self._switch_off(uninformed)
         change = new_pool(self._world, *RIVALS[0])
-        self._trouble.change_pool(
-            knowing[0], change, lambda response: self._restore(response, knowing, unaware)
+        self._state.change_pool(
+            informed[0], change, lambda response: self._restore(response, informed, uninformed)
         )
         return True
 
     def _switch_off(self, machines: Sequence[Machine]) -> None:
-        self._trouble.observer.mark("power-cut", "no power", [machine.name for machine in machines])
-        self._trouble.keep_off(machines, OFF_S)
+        self._state.observer.mark("power-cut", "no power", [machine.name for machine in machines])
+        self._state.keep_off(machines, OFF_S)
 
     def _restore(
-        self, response: Response | None, knowing: Sequence[Machine], unaware: Sequence[Machine]
+        self, response: Response | None, informed: Sequence[Machine], uninformed: Sequence[Machine]
     ) -> None:
-        state, elector = self._trouble, self._elector
+        state, elector = self._state, self._elector
         state.clients.cordoned.discard(elector.name)
         is_spared = elector.name in {*state.gone, state.seeds[0]} or elector.life != self._life
         if isinstance(response, PoolChanged) and not state.over and not is_spared and not elector.unmarked:
-            self._switch_off([machine for machine in knowing if machine.name not in state.gone])
+            self._switch_off([machine for machine in informed if machine.name not in state.gone])
             state.observer.mark("disk", f"{elector.name} is restored from a snapshot", [elector.name])
             state.count("elector-restored")
-            state.roll_back(elector, self._then)
-            self._world.timeline.after(ASK_S, self._contradict)
-        state.switch_on(unaware)
+            state.roll_back(elector, self._snapshot)
+            self._world.timeline.after(ASK_S, self._request_conflicting_pool)
+        state.switch_on(uninformed)
 
-    def _contradict(self) -> None:
+    def _request_conflicting_pool(self) -> None:
         ready = [host for host in self._world.running() if self._world.serving(host) and is_ready(host)]
-        if ready and not self._trouble.over:
-            self._trouble.change_pool(self._rng.choice(ready), new_pool(self._world, *RIVALS[1]))
+        if ready and not self._state.over:
+            self._state.change_pool(self._rng.choice(ready), new_pool(self._world, *RIVALS[1]))

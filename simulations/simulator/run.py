@@ -105,32 +105,32 @@ def run(plan: Plan, watch: Callable[[float], None] = lambda _part: None) -> Outc
     Raises:
         KeyError: the scenario does not exist.
     """
-    began = time.monotonic()
+    started = time.monotonic()
     if plan.scenario == SWARM and _is_record_run(plan):
-        stage, strengths = _record_run(plan, watch)
+        stage, choices = _run_records(plan, watch)
     elif plan.scenario == SWARM:
-        stage, strengths = _swarm(plan, watch)
+        stage, choices = _run_swarm(plan, watch)
     else:
-        stage, strengths = _scenario(plan, watch)
-    return _outcome(plan, stage, strengths, time.monotonic() - began)
+        stage, choices = _run_scenario(plan, watch)
+    return _build_outcome(plan, stage, choices, time.monotonic() - started)
 
 
 def pools_of(tables: Sequence[tuple[str, str]], **keys: str) -> tuple[Pool, ...]:
     """Builds pools from pairs of a name and comma-separated ranges. `keys` are settings for all the pools."""
     problems: list[str] = []
-    given = {key: value for key, value in keys.items() if value}
-    named = [{"name": name, "ranges": ranges.split(","), **given} for name, ranges in tables]
+    settings = {key: value for key, value in keys.items() if value}
+    named = [{"name": name, "ranges": ranges.split(","), **settings} for name, ranges in tables]
     pools = parse_pools("pool", named, problems)
     assert not problems, problems
     return pools
 
 
-def _scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
+def _run_scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
     scenario: ModuleType = scenarios.load(plan.scenario)
     nodes = plan.nodes or scenario.NODES
     seconds = 60 * (plan.minutes or scenario.MINUTES)
     preset = _preset(nodes, getattr(scenario, "PRESET", "test"))
-    ring = getattr(scenario, "KEYRING", None) or _keyring(f"{plan.seed}/{plan.scenario}")
+    keyring = getattr(scenario, "KEYRING", None) or _keyring(f"{plan.seed}/{plan.scenario}")
     keys = {key: getattr(scenario, key.upper(), "") for key in ("per_node", "block_size")}
     pools = pools_of([("default", scenarios.pool(scenario))], **keys)
     wire = RELEASES[scenario.RELEASE] if hasattr(scenario, "RELEASE") else WIRE
@@ -139,17 +139,19 @@ def _scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStag
         preset=preset,
         probe_interval_s=getattr(scenario, "PROBE_INTERVAL_S", 0.0),
         wire=wire,
-        keyring=ring,
+        keyring=keyring,
         consensus=getattr(scenario, "CONSENSUS", False),
         subnet_length=getattr(scenario, "SUBNET_LENGTH", 0),
         clocks_set=getattr(scenario, "CLOCKS_SET", False),
     )
-    stage = _stage(f"{plan.seed}/{plan.scenario}", layout, seconds, watch, cooldown_s=_cooldown_s(preset))
-    guarded(stage, lambda: _play(stage, scenario, nodes))
-    return stage, {"seal": _seal(layout)}
+    stage = _make_stage(
+        f"{plan.seed}/{plan.scenario}", layout, seconds, watch, cooldown_s=_cooldown_s(preset)
+    )
+    guarded(stage, lambda: _play_scenario(stage, scenario, nodes))
+    return stage, {"seal": _describe_encryption(layout)}
 
 
-def _play(stage: SimulatedStage, scenario: ModuleType, nodes: int) -> None:
+def _play_scenario(stage: SimulatedStage, scenario: ModuleType, nodes: int) -> None:
     stage.form(nodes, wait=getattr(scenario, "FORMED", True))
     scenario.play(stage)
     stage.judge()
@@ -162,7 +164,7 @@ def _is_record_run(plan: Plan) -> bool:
     return has_second_disk and Random(f"{plan.seed}/is-record-run").random() < RECORD_RUNS
 
 
-def _record_run(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
+def _run_records(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
     seed = str(plan.seed)
     rng = Random(f"{seed}/record-run")
     nodes, seconds = rng.choice((2, 2, 3, 3, 4, 5)), rng.uniform(40.0, 90.0)
@@ -170,44 +172,44 @@ def _record_run(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSt
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
     (pool,) = pools_of([("blue", f"10.32.0.0/{rng.choice((25, 26))}")])
     layout = Layout(
-        pools=(_in_blocks(pool, Random(f"{seed}/blocks")),),
+        pools=(_with_blocks(pool, Random(f"{seed}/blocks")),),
         preset=_preset(nodes, rng.choice(("test", "lan"))),
         seeds=rng.choice((1, 2, 3)),
         keyring=_keyring(seed),
     )
-    stage = _stage(seed, layout, seconds, watch, cooldown_s=0.0)
-    drawn = [name for name in faults.draw(seed, plan.faults) if name in record_runs.TRANSIENT]
-    strengths = {"preset": layout.preset, "seal": _seal(layout)}
+    stage = _make_stage(seed, layout, seconds, watch, cooldown_s=0.0)
+    fault_names = [name for name in faults.draw(seed, plan.faults) if name in record_runs.TRANSIENT]
+    choices = {"preset": layout.preset, "seal": _describe_encryption(layout)}
     if layout.pools[0].per_node:
-        strengths["first pools"] = "with per_node"
-    strengths.update(dict.fromkeys(drawn, "in phases"))
+        choices["first pools"] = "with per_node"
+    choices.update(dict.fromkeys(fault_names, "in phases"))
     losses: list[str] = []
-    stage.world.on_end = _caretaker(stage, Random(f"{seed}/caretaker"))
-    guarded(stage, lambda: record_runs.play(stage, seed, nodes, drawn, losses))
-    return stage, {**strengths, RECORDS: ", ".join(losses) or "no loss"}
+    stage.world.on_end = _service_manager(stage, Random(f"{seed}/caretaker"))
+    guarded(stage, lambda: record_runs.play(stage, seed, nodes, fault_names, losses))
+    return stage, {**choices, RECORDS: ", ".join(losses) or "no loss"}
 
 
-def _swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
+def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
     seed = str(plan.seed)
     rng = Random(f"{seed}/swarm")
     nodes = rng.choice((3, 3, 4, 5, 6, 7, 9))
     preset = rng.choice(("test", "test", "test", "test", "lan"))
     seconds = rng.uniform(30.0, 60.0)
-    pools, size = _draw_pools(rng)
-    pools = (_in_blocks(pools[0], Random(f"{seed}/blocks")), *pools[1:])
-    habits = _for_a_time(seed, _draw_habits(rng, size))
+    pools, size = _random_pools(rng)
+    pools = (_with_blocks(pools[0], Random(f"{seed}/blocks")), *pools[1:])
+    habits = _with_ttls(seed, _random_habits(rng, size))
     node_labels: tuple[policies.Labels, ...] = ()
-    rules = Random(f"{seed}/policies")
-    if rules.random() < policies.CHANCE:
-        pools = tuple(policies.drawn_policies(pool, rules) for pool in pools)
+    policy_rng = Random(f"{seed}/policies")
+    if policy_rng.random() < policies.CHANCE:
+        pools = tuple(policies.drawn_policies(pool, policy_rng) for pool in pools)
         if Random(f"{seed}/draining").random() < 1 / 3:
             pools = tuple(map(policies.draining, pools))
         if Random(f"{seed}/restricted").random() < policies.RESTRICTED:
             pools = tuple(map(policies.restricting, pools))
         if Random(f"{seed}/derived").random() < policies.DERIVED:
             pools = (pools[0], *map(policies.derived, pools[1:]))
-        node_labels = policies.drawn_node_labels(rules)
-        habits = replace(habits, choosy=rules.choice(CHOOSY))
+        node_labels = policies.drawn_node_labels(policy_rng)
+        habits = replace(habits, choosy=policy_rng.choice(CHOOSY))
     if Random(f"{seed}/names").random() < NAMING:
         if Random(f"{seed}/pool-for-names").random() < PREPARED:
             pools = with_changes(pools, pools_of([("names", "100::/64")]), ())
@@ -215,34 +217,34 @@ def _swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, 
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
     nodes = nodes if plan.nodes is None else plan.nodes
     preset = _preset(nodes, preset)
-    drawn = faults.draw(seed, plan.faults)
+    fault_names = faults.draw(seed, plan.faults)
     layout = Layout(
         pools=pools,
         preset=preset,
         seeds=rng.choice((1, 2, 3, 3)),
-        consensus=_agrees(seed, drawn),
+        consensus=_forms_by_consensus(seed, fault_names),
         keyring=_keyring(seed),
         node_labels=node_labels,
     )
-    cooldown_s = 0.0 if CLOCKS & set(drawn) else DRIFT_MARGIN * _cooldown_s(preset)
-    stage = _stage(seed, layout, seconds, watch, cooldown_s=cooldown_s)
+    cooldown_s = 0.0 if CLOCKS & set(fault_names) else DRIFT_MARGIN * _cooldown_s(preset)
+    stage = _make_stage(seed, layout, seconds, watch, cooldown_s=cooldown_s)
     if habits.sticky:
         stage.world.rings = tuple(sorted({*stage.world.rings, RingId(DEFAULT_NETWORK, Family.V6)}))
-    stage.world.sure_part = 0.0 if CLOCKS & set(drawn) else DRIFT_MARGIN
-    strengths: dict[str, str] = {}
-    guarded(stage, lambda: strengths.update(_live(stage, seed, nodes, drawn, habits, plan)))
+    stage.world.sure_part = 0.0 if CLOCKS & set(fault_names) else DRIFT_MARGIN
+    choices: dict[str, str] = {}
+    guarded(stage, lambda: choices.update(_play_swarm(stage, seed, nodes, fault_names, habits, plan)))
     return stage, {
         "preset": preset,
         "first pools": f"{len(pools)} of {size} addresses" + (", with policies" if node_labels else ""),
-        "clients": _described(habits),
-        "seal": _seal(layout),
+        "clients": _describe_habits(habits),
+        "seal": _describe_encryption(layout),
         "birth": "by agreement" if layout.consensus else f"by {layout.seeds} seeds",
-        **strengths,
+        **choices,
     }
 
 
-def _live(
-    stage: SimulatedStage, seed: str, nodes: int, drawn: list[str], habits: Habits, plan: Plan
+def _play_swarm(
+    stage: SimulatedStage, seed: str, nodes: int, fault_names: list[str], habits: Habits, plan: Plan
 ) -> dict[str, str]:
     """Runs a cluster under random faults, then repairs and checks it. Returns the fault intensities."""
     world, state = stage.world, stage.fault_state
@@ -251,20 +253,20 @@ def _live(
     machines = world.found(names)
     state.seeds = tuple(names[: world.layout.seeds])
     state.downtime_s = rng.choice((0.3, 2.0, 8.0))
-    world.on_end = _caretaker(stage, Random(f"{seed}/caretaker"))
+    world.on_end = _service_manager(stage, Random(f"{seed}/caretaker"))
     for machine in machines:
         machine.stepwise = rng.random() < STEPWISE
     stage.observer.start()
     _monitor_health(stage, habits)
-    strengths = faults.begin(drawn, state, seed)
+    choices = faults.begin(fault_names, state, seed)
     for machine in machines:
         world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), state.settle_down, machine)
     stage.clients.load(habits)
     if habits.sticky and Random(f"{seed}/keys").random() < CLUSTER_KEYS:
-        named = NameClients(stage.clients, Random(f"{seed}/key-clients"))
-        named.start()
-        world.timeline.after(stage.seconds, named.stop)
-        strengths["keys"] = "cluster-wide keys, remote releases and shared addresses"
+        name_clients = NameClients(stage.clients, Random(f"{seed}/key-clients"))
+        name_clients.start()
+        world.timeline.after(stage.seconds, name_clients.stop)
+        choices["keys"] = "cluster-wide keys, remote releases and shared addresses"
     if Random(f"{seed}/inspected").random() < INSPECTED:
         inspectors = Inspectors(stage.clients, Random(f"{seed}/inspectors"))
         inspectors.start()
@@ -273,18 +275,18 @@ def _live(
         complain = partial(stage.claim, held=False)
         Investigators(stage.clients, Random(f"{seed}/history"), world.now + stage.seconds, complain).start()
     stage.run(stage.seconds)
-    cored = (plan.faults is None or CORE in plan.faults) and WAITING.isdisjoint(drawn)
-    core = _core(stage, Random(f"{seed}/core")) if cored else None
-    removes = "remove" in drawn
+    may_have_core = (plan.faults is None or CORE in plan.faults) and WAITING.isdisjoint(fault_names)
+    core = _choose_core(stage, Random(f"{seed}/core")) if may_have_core else None
+    removes = "remove" in fault_names
     if core is not None:
         removes = removes or Random(f"{seed}/last-word").random() < REMOVED_CORES
-        strengths[CORE] = f"only {', '.join(core)} are healed"
-        if "readdress" in strengths:  # two readdressed daemons cannot find each other through lost peers
+        choices[CORE] = f"only {', '.join(core)} are healed"
+        if "readdress" in choices:  # two readdressed daemons cannot find each other through lost peers
             rely_on(stage.fault_state, stage.world.machines[core[0]])
-        _abandon(stage, core)
+        _lose_all_but(stage, core)
     faults.end(state)
     remove_all = partial(_remove_all, stage, Random(f"{seed}/removal"))
-    if state.off and (RESTORING.intersection(drawn) or Random(f"{seed}/neglect").random() >= NEGLECTED):
+    if state.off and (RESTORING.intersection(fault_names) or Random(f"{seed}/neglect").random() >= NEGLECTED):
         state.off.clear()
         removes = True
     if removes:
@@ -293,8 +295,8 @@ def _live(
     Attendant(state, Random(f"{seed}/attendant")).look()
     stage.judge()
     let_adapt(stage)
-    _try_out(stage, seed, drawn)
-    return strengths
+    _run_final_trials(stage, seed, fault_names)
+    return choices
 
 
 def _monitor_health(stage: SimulatedStage, habits: Habits) -> None:
@@ -303,18 +305,18 @@ def _monitor_health(stage: SimulatedStage, habits: Habits) -> None:
         HealthMonitor(stage.fault_state).start()
 
 
-def _try_out(stage: SimulatedStage, seed: str, drawn: Sequence[str]) -> None:
+def _run_final_trials(stage: SimulatedStage, seed: str, fault_names: Sequence[str]) -> None:
     """Runs the final trials for the run's faults, and stops at the first violation."""
     world, state = stage.world, stage.fault_state
-    is_away = bool(state.gone - state.removed) or world.forgetful
-    if is_away and not stage.checkers.violations and has_majority(world):
+    has_losses = bool(state.gone - state.removed) or world.forgetful
+    if has_losses and not stage.checkers.violations and has_majority(world):
         final_trials.grow(stage, Random(f"{seed}/growth"))
     for name, trial in final_trials.TRIALS.items():
-        if name in drawn and not stage.checkers.violations and has_all_electors(world):
+        if name in fault_names and not stage.checkers.violations and has_all_electors(world):
             trial(stage, Random(f"{seed}/trial/{name}"))
 
 
-def _core(stage: SimulatedStage, rng: Random) -> list[str] | None:
+def _choose_core(stage: SimulatedStage, rng: Random) -> list[str] | None:
     """
     Chooses the machines that survive, or returns None if all survive.
 
@@ -322,21 +324,21 @@ def _core(stage: SimulatedStage, rng: Random) -> list[str] | None:
     """
     machines = stage.world.machines
     gone = stage.fault_state.gone
-    served = [
+    ready = [
         name
         for name, machine in machines.items()
         if machine.running and name not in gone and is_ready(machine)
     ]
-    if rng.random() >= CORES or not served:
+    if rng.random() >= CORES or not ready:
         return None
-    first = rng.choice(served)
-    met = members_of(machines[first])
-    others = [name for name in served if name in met and name != first]
-    most = max(0, min(len(others), len(machines) - len(gone) - 2))  # at least one machine must be lost
-    return sorted([first, *rng.sample(others, rng.randint(0, most))])
+    first = rng.choice(ready)
+    known = members_of(machines[first])
+    others = [name for name in ready if name in known and name != first]
+    limit = max(0, min(len(others), len(machines) - len(gone) - 2))  # at least one machine must be lost
+    return sorted([first, *rng.sample(others, rng.randint(0, limit))])
 
 
-def _abandon(stage: SimulatedStage, core: Sequence[str]) -> None:
+def _lose_all_but(stage: SimulatedStage, core: Sequence[str]) -> None:
     lost = [
         machine
         for name, machine in stage.world.machines.items()
@@ -348,19 +350,19 @@ def _abandon(stage: SimulatedStage, core: Sequence[str]) -> None:
 def _remove_all(stage: SimulatedStage, rng: Random) -> None:
     """Starts the removal of all lost daemons, except those of the `off` fault."""
     state, machines = stage.fault_state, stage.world.machines
-    left = [name for name in machines if name not in state.gone]
+    survivors = [name for name in machines if name not in state.gone]
     if state.gone - state.off:
-        state.remove(state.gone - state.off, rng.choice(left), rng)
+        state.remove(state.gone - state.off, rng.choice(survivors), rng)
 
 
-def _caretaker(stage: SimulatedStage, rng: Random) -> Callable[[Machine, str], None]:
+def _service_manager(stage: SimulatedStage, rng: Random) -> Callable[[Machine, str], None]:
     """Returns a callback that restarts an exited daemon after a random delay, as a service manager would."""
 
-    def care(machine: Machine, _how: str) -> None:
+    def restart_later(machine: Machine, _reason: str) -> None:
         delay_s = rng.expovariate(1 / stage.fault_state.downtime_s)
         stage.world.timeline.after(delay_s, stage.fault_state.settle_down, machine)
 
-    return care
+    return restart_later
 
 
 def guarded(stage: SimulatedStage, play: Callable[[], None]) -> None:
@@ -371,7 +373,7 @@ def guarded(stage: SimulatedStage, play: Callable[[], None]) -> None:
         stage.checkers.report("node", stage.world.now, str(error))
 
 
-def _stage(
+def _make_stage(
     seed: str, layout: Layout, seconds: float, watch: Callable[[float], None], *, cooldown_s: float
 ) -> SimulatedStage:
     checkers = AllCheckers(all_checkers(cooldown_s))
@@ -391,12 +393,12 @@ def _keyring(seed: str) -> KeyRing:
     return KeyRing((Key(rng.randbytes(16)),)) if rng.random() < SEALED else UNSEALED
 
 
-def _agrees(seed: str, drawn: Sequence[str]) -> bool:
+def _forms_by_consensus(seed: str, fault_names: Sequence[str]) -> bool:
     """Returns whether the cluster forms by consensus, which requires that no daemon loses its disk first."""
-    return Random(f"{seed}/birth").random() < AGREEING and not FORGETTING & set(drawn)
+    return Random(f"{seed}/birth").random() < AGREEING and not FORGETTING & set(fault_names)
 
 
-def _seal(layout: Layout) -> str:
+def _describe_encryption(layout: Layout) -> str:
     return "none" if layout.keyring == UNSEALED else f"key {layout.keyring.used.id}"
 
 
@@ -404,7 +406,7 @@ def _cooldown_s(preset: str) -> float:
     return AllocationSettings.preset(preset).cooldown_s
 
 
-def _draw_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
+def _random_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
     length = rng.choice((24, 25, 26, 27, 28))
     tables = [("blue", f"10.32.0.0/{length}")]
     size = 1 << (32 - length)
@@ -415,7 +417,7 @@ def _draw_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
     return pools_of(tables), size
 
 
-def _in_blocks(pool: Pool, rng: Random) -> Pool:
+def _with_blocks(pool: Pool, rng: Random) -> Pool:
     """Returns the pool, sometimes with blocks that are a quarter or an eighth of its first range."""
     first = pool.ranges[0]
     length = first.family.bits - first.range.size.bit_length() + 1 + rng.choice((2, 3))
@@ -425,7 +427,7 @@ def _in_blocks(pool: Pool, rng: Random) -> Pool:
     return pool
 
 
-def _draw_habits(rng: Random, size: int) -> Habits:
+def _random_habits(rng: Random, size: int) -> Habits:
     hold_s = rng.choice((0.5, 3.0, 20.0))
     occupancy = rng.choice((0.1, 0.5, 0.9, 1.2))
     return Habits(
@@ -441,13 +443,13 @@ def _draw_habits(rng: Random, size: int) -> Habits:
     )
 
 
-def _for_a_time(seed: str, habits: Habits) -> Habits:
+def _with_ttls(seed: str, habits: Habits) -> Habits:
     """Returns the habits with random TTL settings, which are independent of all other random choices."""
     rng = Random(f"{seed}/ttl")
     return replace(habits, ttl=rng.choice((0.0, 0.0, 0.3)), ttl_s=rng.choice((6, 20)))
 
 
-def _described(habits: Habits) -> str:
+def _describe_habits(habits: Habits) -> str:
     chances = {
         "ask twice": habits.repeat,
         "vanish": habits.vanish,
@@ -463,7 +465,7 @@ def _described(habits: Habits) -> str:
     return f"{habits.adds_per_s:.1f} a second, who stay {habits.hold_s:g} s" + (f"; {shown}" if shown else "")
 
 
-def _outcome(plan: Plan, stage: SimulatedStage, strengths: Mapping[str, str], wall_s: float) -> Outcome:
+def _build_outcome(plan: Plan, stage: SimulatedStage, choices: Mapping[str, str], wall_s: float) -> Outcome:
     world, observer = stage.world, stage.observer
     sent = sum(world.network.sent_bytes.values())
     nodes = len(world.machines)
@@ -483,8 +485,8 @@ def _outcome(plan: Plan, stage: SimulatedStage, strengths: Mapping[str, str], wa
         convergence_seconds=percentiles(observer.spells),
         ring_runs_max=observer.samples.runs_max,
         ring_runs_final=observer.samples.runs_final,
-        reached=_reached(stage),
-        faults=dict(strengths),
+        reached=_count_landmarks(stage),
+        faults=dict(choices),
         replay=plan.command(),
         commit=commit(),
         tail=world.trace.tail,
@@ -492,7 +494,7 @@ def _outcome(plan: Plan, stage: SimulatedStage, strengths: Mapping[str, str], wa
     )
 
 
-def _reached(stage: SimulatedStage) -> dict[str, int]:
+def _count_landmarks(stage: SimulatedStage) -> dict[str, int]:
     counts: Counter[str] = Counter(stage.fault_state.counts)
     counts.update(stage.world.network.counters)
     counts.update(stage.clients.counters)

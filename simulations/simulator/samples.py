@@ -30,7 +30,7 @@ class Samples:
         """The number of runs in the largest ring after convergence, or 0 if the cluster never converged."""
         self._domains = domains_of(pools)
         self._owners: dict[Peer, int] = {}
-        self._taken: list[Sample] = []
+        self._samples: list[Sample] = []
 
     def take(
         self,
@@ -55,9 +55,9 @@ class Samples:
         """
         views = shown.values()
         serving = [view for view in views if view is not None and view.serving]
-        runs = _largest(serving)
+        runs = _largest_ring_size(serving)
         self.runs_max = max(self.runs_max, runs)
-        self._taken.append(
+        self._samples.append(
             Sample(
                 at=at,
                 running=tuple(view is not None and view.serving for view in views),
@@ -77,7 +77,7 @@ class Samples:
 
     def settle(self, views: Iterable[View]) -> None:
         """Records the size of the largest ring. Call it when the cluster has converged."""
-        self.runs_final = _largest(view for view in views if view.serving)
+        self.runs_final = _largest_ring_size(view for view in views if view.serving)
 
     def chart(self, machines: Iterable[str], marks: Iterable[Mark], spells: Iterable[float]) -> Chart:
         """
@@ -91,9 +91,9 @@ class Samples:
         names = tuple(machines)
         return Chart(
             machines=names,
-            owners=tuple(_named(self._owners)),
-            rings={str(ring): _ends(ring, domain) for ring, domain in self._domains.items()},
-            samples=tuple(_padded(sample, len(names)) for sample in self._taken),
+            owners=tuple(_owner_labels(self._owners)),
+            rings={str(ring): _format_bounds(ring, domain) for ring, domain in self._domains.items()},
+            samples=tuple(_padded(sample, len(names)) for sample in self._samples),
             marks=tuple(marks),
             convergences=tuple(spells),
         )
@@ -101,23 +101,23 @@ class Samples:
     def _band(self, domain: Sequence[Range], rings: Sequence[Sequence[Run]]) -> Iterator[int]:
         size = sum(part.size for part in domain)
         for cell in range(BAND_CELLS):
-            middle = _nth(domain, (2 * cell + 1) * size // (2 * BAND_CELLS))
-            said = [run for runs in rings if (run := _at(runs, middle)) is not None]
-            latest = max(said, key=lambda run: run.token, default=None)
+            middle = _address_at(domain, (2 * cell + 1) * size // (2 * BAND_CELLS))
+            candidates = [run for runs in rings if (run := _run_at(runs, middle)) is not None]
+            latest = max(candidates, key=lambda run: run.token, default=None)
             yield NOBODY if latest is None else self._owners.setdefault(latest.owner, len(self._owners))
 
 
-def _largest(views: Iterable[View]) -> int:
+def _largest_ring_size(views: Iterable[View]) -> int:
     """Returns the number of runs in the largest ring."""
     return max((len(runs) for view in views for runs in view.rings.values()), default=0)
 
 
-def _at(runs: Sequence[Run], address: int) -> Run | None:
+def _run_at(runs: Sequence[Run], address: int) -> Run | None:
     number = bisect_right(runs, address, key=lambda run: run.start) - 1
     return runs[number] if number >= 0 and address < runs[number].stop else None
 
 
-def _named(owners: Iterable[Peer]) -> Iterator[str]:
+def _owner_labels(owners: Iterable[Peer]) -> Iterator[str]:
     """Yields a unique label for each identity, in the format of `Chart.owners`."""
     lives: Counter[str] = Counter()
     for peer in owners:
@@ -125,7 +125,7 @@ def _named(owners: Iterable[Peer]) -> Iterator[str]:
         yield peer.name if lives[peer.name] == 1 else f"{peer.name}'{lives[peer.name]}"
 
 
-def _nth(domain: Sequence[Range], offset: int) -> int:
+def _address_at(domain: Sequence[Range], offset: int) -> int:
     """Returns the address at an offset, skipping the gaps between pools, which in IPv6 dwarf the pools."""
     for part in domain:
         if offset < part.size:
@@ -134,7 +134,7 @@ def _nth(domain: Sequence[Range], offset: int) -> int:
     raise IndexError(offset)
 
 
-def _ends(ring: RingId, domain: Sequence[Range]) -> str:
+def _format_bounds(ring: RingId, domain: Sequence[Range]) -> str:
     """Returns the first and last address of each range, in the format of `Chart.rings`."""
     ends = (address for part in domain for address in (part.start, part.stop - 1))
     return " ".join(format_address(ring.family, address) for address in ends)
@@ -142,11 +142,11 @@ def _ends(ring: RingId, domain: Sequence[Range]) -> str:
 
 def _padded(sample: Sample, machines_count: int) -> Sample:
     """Returns the sample with default values for the machines that were added after it was taken."""
-    none = (0,) * (machines_count - len(sample.running))
+    zeros = (0,) * (machines_count - len(sample.running))
     return replace(
         sample,
-        running=sample.running + (False,) * len(none),
-        free=sample.free + none,
-        used=sample.used + none,
-        sent_bytes=sample.sent_bytes + none,
+        running=sample.running + (False,) * len(zeros),
+        free=sample.free + zeros,
+        used=sample.used + zeros,
+        sent_bytes=sample.sent_bytes + zeros,
     )

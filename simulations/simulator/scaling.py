@@ -25,28 +25,30 @@ def scale_down(state: FaultState, rng: Random) -> str:
     ways = rng.choice(ANNOUNCEMENTS) if rng.random() < 2 / 3 else ()
     notice_s = rng.choice((0.3, 3.0)) if ways else 0.0
 
-    def begin(first: Machine) -> None:
-        others = [name for name in world.machines if name not in {*state.gone, first.name}]
-        if "scaled-down" in state.counts or not (state.all_served and others and _knows(first, others)):
+    def begin(survivor: Machine) -> None:
+        others = [name for name in world.machines if name not in {*state.gone, survivor.name}]
+        if "scaled-down" in state.counts or not (
+            state.all_served and others and _knows_all(survivor, others)
+        ):
             return
         state.count("scaled-down")
-        going = [world.machines[name] for name in rng.sample(others, rng.randint(1, len(others)))]
-        rely_on(state, first)
-        announce(state, going, ways)
-        world.timeline.after(notice_s, end, first, going)
+        departing = [world.machines[name] for name in rng.sample(others, rng.randint(1, len(others)))]
+        rely_on(state, survivor)
+        announce(state, departing, ways)
+        world.timeline.after(notice_s, end, survivor, departing)
 
-    def end(first: Machine, going: Sequence[Machine]) -> None:
-        names = [machine.name for machine in going if machine.name not in state.gone]
-        if names and not state.over and _knows(first, names):
+    def end(survivor: Machine, departing: Sequence[Machine]) -> None:
+        names = [machine.name for machine in departing if machine.name not in state.gone]
+        if names and not state.over and _knows_all(survivor, names):
             state.observer.mark("crash", f"the cluster shrinks by {', '.join(names)}", names)
             state.lose([world.machines[name] for name in names])
-            state.remove(names, first.name, rng)
+            state.remove(names, survivor.name, rng)
 
     state.strike(state.until / 3, rng, begin)
     return f"announced by {' and '.join(ways)}, {notice_s:g} s before" if ways else "unannounced"
 
 
-def _knows(machine: Machine, names: Sequence[str]) -> bool:
+def _knows_all(machine: Machine, names: Sequence[str]) -> bool:
     """Returns whether a daemon is ready and knows all the named members."""
     return machine.idle and is_ready(machine) and members_of(machine).issuperset(names)
 
@@ -59,13 +61,13 @@ def rely_on(state: FaultState, machine: Machine) -> None:
         if other is not machine:
             other.settings = replace(other.settings, join=join)
             if other.running:
-                other.ask(state.world.next_request(), SetJoin(join), lambda _answered: None)
+                other.ask(state.world.next_request(), SetJoin(join), lambda _result: None)
 
 
-def announce(state: FaultState, going: Sequence[Machine], ways: Sequence[str]) -> None:
+def announce(state: FaultState, departing: Sequence[Machine], ways: Sequence[str]) -> None:
     """Drains machines and announces their departure in the given ways, until they are lost or uncordoned."""
-    world, names = state.world, tuple(sorted(machine.name for machine in going))
-    for machine in going if ways else ():
+    world, names = state.world, tuple(sorted(machine.name for machine in departing))
+    for machine in departing if ways else ():
         state.clients.drain(machine)
         if CORDON in ways:
             state.cordon(machine)
@@ -73,7 +75,7 @@ def announce(state: FaultState, going: Sequence[Machine], ways: Sequence[str]) -
     def replace_electors() -> None:
         if any(name in state.clients.cordoned and name not in state.gone for name in names):
             for leader in [machine for machine in world.running() if machine.name not in names][:1]:
-                leader.ask(world.next_request(), ReplaceElectors(names), lambda _answered: None)
+                leader.ask(world.next_request(), ReplaceElectors(names), lambda _result: None)
             world.timeline.after(REPEAT_S, replace_electors)
 
     if CONTROLLER in ways:

@@ -64,7 +64,7 @@ class SessionOptions:
 
 
 @dataclass(slots=True)
-class _Played:
+class _Results:
     outcomes: list[Outcome] = field(default_factory=list)
     interrupted: bool = False
     wall_seconds: float = 0.0
@@ -82,28 +82,28 @@ def carry_out(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int:
     Raises:
         ClusterError: the Dask cluster cannot be used. Nothing was run.
     """
-    played = _play(plans, run, options)
-    outcomes = sorted(played.outcomes, key=lambda outcome: outcome.seed)
+    results = _run_plans(plans, run, options)
+    outcomes = sorted(results.outcomes, key=lambda outcome: outcome.seed)
     if len(plans) == 1:
         lines = [line for outcome in outcomes for line in of_one(outcome)]
     else:
-        lines = of_many(outcomes, played.wall_seconds) if outcomes else []
-    _say(lines, options.screen)
-    if played.interrupted:
-        made = f"{len(outcomes)} of {noun(len(plans), 'run')} were made"
-        _say([f"interrupted: {made}; the first is `{plans[0].command()}`"], sys.stderr)
+        lines = of_many(outcomes, results.wall_seconds) if outcomes else []
+    _print_lines(lines, options.screen)
+    if results.interrupted:
+        progress = f"{len(outcomes)} of {noun(len(plans), 'run')} were made"
+        _print_lines([f"interrupted: {progress}; the first is `{plans[0].command()}`"], sys.stderr)
     _write(outcomes, options)
     failure = next((outcome for outcome in outcomes if not outcome.held), None)
     if failure is None:
-        return EXIT_INTERRUPTED if played.interrupted else EXIT_HELD
-    if options.shrink and not played.interrupted:
+        return EXIT_INTERRUPTED if results.interrupted else EXIT_HELD
+    if options.shrink and not results.interrupted:
         _shrink(next(plan for plan in plans if plan.seed == failure.seed), run, options)
     return EXIT_VIOLATED
 
 
 def conclude(outcome: Outcome, options: SessionOptions) -> int:
     """Prints and writes the outcome of a run that was executed elsewhere, and returns the exit status."""
-    _say(of_one(outcome), options.screen)
+    _print_lines(of_one(outcome), options.screen)
     _write([outcome], options)
     return EXIT_HELD if outcome.held else EXIT_VIOLATED
 
@@ -128,22 +128,22 @@ def _write(outcomes: Sequence[Outcome], options: SessionOptions) -> None:
         Path(options.html_file).write_text(render(outcomes), encoding="utf-8")
 
 
-def _play(plans: Sequence[Plan], run: Run, options: SessionOptions) -> _Played:
-    played = _Played()
+def _run_plans(plans: Sequence[Plan], run: Run, options: SessionOptions) -> _Results:
+    results = _Results()
     began = time.monotonic()
     try:
         if len(plans) == 1 and options.dask is None:
             with Meter(f"seed {plans[0].seed}", sys.stderr) as meter:
-                played.outcomes.append(attempt(plans[0], partial(run, watch=meter.show)))
+                results.outcomes.append(attempt(plans[0], partial(run, watch=meter.show)))
         else:
-            _play_many(plans, run, options, played.outcomes)
+            _run_many(plans, run, options, results.outcomes)
     except KeyboardInterrupt:
-        played.interrupted = True
-    played.wall_seconds = time.monotonic() - began
-    return played
+        results.interrupted = True
+    results.wall_seconds = time.monotonic() - began
+    return results
 
 
-def _play_many(plans: Sequence[Plan], run: Run, options: SessionOptions, outcomes: list[Outcome]) -> None:
+def _run_many(plans: Sequence[Plan], run: Run, options: SessionOptions, outcomes: list[Outcome]) -> None:
     draw = options.html_file is not None
     if options.dask is None:
         results = run_all(plans, run, options.jobs or cores(), draw=draw)
@@ -156,8 +156,8 @@ def _play_many(plans: Sequence[Plan], run: Run, options: SessionOptions, outcome
             outcomes.append(outcome if rank < DRAWN_MAX else replace(outcome, chart=None))
             if not outcome.held:
                 failed.append(str(outcome.seed))
-            shown = ", ".join(failed[:_FAILED_SHOWN_MAX])
-            meter.show(len(outcomes) / len(plans), f"failed: {shown}" if failed else "")
+            failed_seeds = ", ".join(failed[:_FAILED_SHOWN_MAX])
+            meter.show(len(outcomes) / len(plans), f"failed: {failed_seeds}" if failed else "")
             if failed and options.stop_at_first:
                 return
 
@@ -165,20 +165,20 @@ def _play_many(plans: Sequence[Plan], run: Run, options: SessionOptions, outcome
 def _shrink(plan: Plan, run: Run, options: SessionOptions) -> None:
     screen = options.screen
 
-    def say(line: str) -> None:
-        _say([f"  {line}"], screen)
+    def show_progress(line: str) -> None:
+        _print_lines([f"  {line}"], screen)
 
-    _say(["", "looking for the smallest run that fails like it:"], screen)
+    _print_lines(["", "looking for the smallest run that fails like it:"], screen)
     try:
-        smallest = shrink(plan, partial(attempt, run=run, draw=False), say, faults=options.faults)
+        smallest = shrink(plan, partial(attempt, run=run, draw=False), show_progress, faults=options.faults)
     except HeldError as error:
-        _say([f"{error}: the failure is not one of the run itself, but of where it was made"], screen)
+        _print_lines([f"{error}: the failure is not one of the run itself, but of where it was made"], screen)
     except KeyboardInterrupt:
-        _say(["interrupted: the last one is the smallest so far"], screen)
+        _print_lines(["interrupted: the last one is the smallest so far"], screen)
     else:
-        _say(["", "to replay the smallest one:", "", f"  {smallest.command()}"], screen)
+        _print_lines(["", "to replay the smallest one:", "", f"  {smallest.command()}"], screen)
 
 
-def _say(lines: Sequence[str], screen: TextIO) -> None:
+def _print_lines(lines: Sequence[str], screen: TextIO) -> None:
     if lines:
         print("\n".join(lines), file=screen, flush=True)

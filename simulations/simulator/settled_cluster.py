@@ -75,21 +75,25 @@ def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
     genesis = ClusterGenesis(
         rng.randbytes(16), seeds, tuple(sorted(world.layout.pools, key=lambda pool: pool.name))
     )
-    settled = Settled(genesis, [*zip(peers, endpoints, strict=True)], _shares(genesis.pools, peers))
-    common = _written(Disk(rng), settled.common)
-    told = MemberShare(0, PLACES, False, settled.rumours)
-    teller = Seal(world.layout.keyring, rng.randbytes(SESSION_BYTES))
+    settled = Settled(genesis, [*zip(peers, endpoints, strict=True)], _divide_pools(genesis.pools, peers))
+    common = _write_records(Disk(rng), settled.common)
+    member_list = MemberShare(0, PLACES, False, settled.rumours)
+    seal = Seal(world.layout.keyring, rng.randbytes(SESSION_BYTES))
     for number, machine in enumerate(machines):
-        met = [(number + 1 + other) % len(machines) for other in range(ACQUAINTANCES)]
-        known = [settled.known[other] for other in met if other != number]
-        machine.disk = _written(common.copy(Random(rng.random())), [*settled.own(peers[number]), *known])
+        neighbours = [(number + 1 + other) % len(machines) for other in range(ACQUAINTANCES)]
+        known = [settled.known[other] for other in neighbours if other != number]
+        machine.disk = _write_records(
+            common.copy(Random(rng.random())), [*settled.own(peers[number]), *known]
+        )
         machine.start()
-        header = Header(codec.cluster_id(genesis), peers[met[0]], endpoints[met[0]], codec.WIRE_VERSION)
-        packet = teller.seal(codec.encode_content(header, (told,)), stream=True)
+        header = Header(
+            codec.cluster_id(genesis), peers[neighbours[0]], endpoints[neighbours[0]], codec.WIRE_VERSION
+        )
+        packet = seal.seal(codec.encode_content(header, (member_list,)), stream=True)
         machine.deliver(packet, header.endpoint)
 
 
-def _written(disk: Disk, records: Sequence[Record]) -> Disk:
+def _write_records(disk: Disk, records: Sequence[Record]) -> Disk:
     """Writes records to a disk, and returns the disk."""
     disk.open()
     disk.write([Persist(tuple(records), (), Durability.HOST)])
@@ -97,15 +101,15 @@ def _written(disk: Disk, records: Sequence[Record]) -> Disk:
     return disk
 
 
-def _shares(pools: Sequence[Pool], owners: Sequence[Peer]) -> Iterator[Owned]:
+def _divide_pools(pools: Sequence[Pool], owners: Sequence[Peer]) -> Iterator[Owned]:
     """Divides every range of every pool among the owners, as evenly as possible."""
     count = len(owners)
     for pool in pools:
         for addresses in pool.ranges:
-            cuts = [
+            bounds = [
                 addresses.range.start + addresses.range.size * number // count for number in range(count + 1)
             ]
-            for owner, start, stop in zip(owners, cuts, cuts[1:], strict=False):
+            for owner, start, stop in zip(owners, bounds, bounds[1:], strict=False):
                 if start < stop:
                     run = Run(start, stop, Token(0, 1), owner, owner)
                     yield Owned(RingId(pool.network, addresses.family), run)

@@ -69,14 +69,14 @@ class _Runs:
 
     def __init__(self, run: Runner, runs_max: int) -> None:
         self._run = run
-        self._left = runs_max
+        self._runs_left = runs_max
         self._outcomes: dict[Plan, Outcome] = {}
 
     def outcome(self, plan: Plan) -> Outcome:
         if plan not in self._outcomes:
-            if not self._left:
+            if not self._runs_left:
                 raise _ExhaustedError
-            self._left -= 1
+            self._runs_left -= 1
             self._outcomes[plan] = self._run(plan)
         return self._outcomes[plan]
 
@@ -93,35 +93,35 @@ class _Search:
         self._progress = progress
         first = runs.outcome(plan)
         self._checker = first.violations[0].checker
-        progress(f"{self._checker} fails with {self._size(first)}: {plan.command()}")
+        progress(f"{self._checker} fails with {self._describe_size(first)}: {plan.command()}")
 
     def smaller(self) -> bool:
         """Performs one round of the search, and returns whether the plan became smaller."""
         before = self.plan
-        self._fewer_faults()
+        self._reduce_faults()
         nodes = self._runs.outcome(self.plan).nodes
-        self._least(min(nodes, self.plan.nodes or nodes), self._with_nodes)
+        self._minimize(min(nodes, self.plan.nodes or nodes), self._with_nodes)
         seconds = self._runs.outcome(self.plan).virtual_seconds
-        said = seconds if self.plan.minutes is None else self.plan.minutes * 60
-        self._least(math.ceil(min(seconds, said) / STEP_S), self._with_steps)
+        planned_s = seconds if self.plan.minutes is None else self.plan.minutes * 60
+        self._minimize(math.ceil(min(seconds, planned_s) / STEP_S), self._with_steps)
         return self.plan != before
 
-    def _fewer_faults(self) -> None:
+    def _reduce_faults(self) -> None:
         """Omits ever smaller groups of faults as long as the plan still fails (delta debugging)."""
-        left = self._drawn(self._runs.outcome(self.plan))
-        if left and self._fails(replace(self.plan, faults=())):
+        remaining = self._faults_of(self._runs.outcome(self.plan))
+        if remaining and self._fails(replace(self.plan, faults=())):
             return
         parts_count = 2
-        while len(left) > 1:
-            size = math.ceil(len(left) / parts_count)
-            parts = [left[begin : begin + size] for begin in range(0, len(left), size)]
-            found = next((rest for rest in _rests(parts) if self._fails_with(rest)), None)
+        while len(remaining) > 1:
+            size = math.ceil(len(remaining) / parts_count)
+            parts = [remaining[begin : begin + size] for begin in range(0, len(remaining), size)]
+            found = next((rest for rest in _complements(parts) if self._fails_with(rest)), None)
             if found is not None:
-                left, parts_count = found, max(parts_count - 1, 2)
+                remaining, parts_count = found, max(parts_count - 1, 2)
             elif size == 1:
                 return
             else:
-                parts_count = min(parts_count * 2, len(left))
+                parts_count = min(parts_count * 2, len(remaining))
 
     def _fails_with(self, faults: Sequence[str]) -> bool:
         return self._fails(replace(self.plan, faults=tuple(faults)))
@@ -132,7 +132,7 @@ class _Search:
     def _with_steps(self, count: int) -> Plan:
         return replace(self.plan, minutes=count * STEP_S / 60)
 
-    def _least(self, high: int, plan_of: Callable[[int], Plan]) -> None:
+    def _minimize(self, high: int, plan_of: Callable[[int], Plan]) -> None:
         """
         Searches for the smallest number from 1 to `high`, the current value, whose plan still fails.
 
@@ -157,17 +157,17 @@ class _Search:
             return False
         if plan != self.plan:
             self.plan = plan
-            self._progress(f"still with {self._size(outcome)}: {plan.command()}")
+            self._progress(f"still with {self._describe_size(outcome)}: {plan.command()}")
         return True
 
-    def _drawn(self, outcome: Outcome) -> list[str]:
+    def _faults_of(self, outcome: Outcome) -> list[str]:
         return sorted(name for name in outcome.faults if name in self._faults)
 
-    def _size(self, outcome: Outcome) -> str:
-        faults, nodes = noun(len(self._drawn(outcome)), "fault"), noun(outcome.nodes, "node")
+    def _describe_size(self, outcome: Outcome) -> str:
+        faults, nodes = noun(len(self._faults_of(outcome)), "fault"), noun(outcome.nodes, "node")
         return f"{faults}, {nodes}, {duration(outcome.virtual_seconds)}"
 
 
-def _rests(parts: Sequence[Sequence[str]]) -> list[list[str]]:
+def _complements(parts: Sequence[Sequence[str]]) -> list[list[str]]:
     """Returns, for each part, the names in all the other parts."""
     return [[name for other in parts if other is not part for name in other] for part in parts]

@@ -84,7 +84,7 @@ class SimulatedStage:
         self._seconds = seconds
         self._watch = watch
         self._snapshots: dict[str, Restorable] = {}
-        self._keys: NameClients | None = None
+        self._name_clients: NameClients | None = None
         self._drained: list[Client] = []
 
     # Properties
@@ -127,15 +127,15 @@ class SimulatedStage:
 
     def burst(self, count: int, at: Sequence[str]) -> int:
         self.observer.mark("load", f"{count} ADDs at once", at)
-        up = [self.world.machines[name] for name in at if self.world.machines[name].running]
+        running = [self.world.machines[name] for name in at if self.world.machines[name].running]
         pools = self.clients.open_pools()
-        asked = [
-            self.clients.add(up[number % len(up)], Habits(), pools[number % len(pools)].name)
+        clients = [
+            self.clients.add(running[number % len(running)], Habits(), pools[number % len(pools)].name)
             for number in range(count)
-            if up
+            if running
         ]
-        self.wait(partial(_told, asked), ANSWERS_S)
-        return sum(bool(client.size) for client in asked)
+        self.wait(partial(_all_done, clients), ANSWERS_S)
+        return sum(bool(client.size) for client in clients)
 
     def release(self, at: Sequence[str] = ()) -> None:
         for client in list(self.clients.here.values()):
@@ -144,27 +144,27 @@ class SimulatedStage:
         self.run(SLICE_S)
 
     def use_name(self, name: str, at: str, pool: str = "default") -> bool:
-        wish = RequestOptions(wants=(Want(pools=(pool,)),), name=name, sticky=True)
-        client = self.clients.wish(self.world.machines[at], wish)
-        self.wait(partial(_told, [client]), ANSWERS_S, ANSWER_SLICE_S)
+        options = RequestOptions(wants=(Want(pools=(pool,)),), name=name, sticky=True)
+        client = self.clients.wish(self.world.machines[at], options)
+        self.wait(partial(_all_done, [client]), ANSWERS_S, ANSWER_SLICE_S)
         is_served = bool(client.size)
         self.clients.leave(client)
         self.wait(lambda: client.key not in self.clients.here, ANSWERS_S, ANSWER_SLICE_S)
         return is_served
 
     def use_key(self, key: str, at: str) -> None:
-        self._keys = self._keys or NameClients(self.clients, self._rng)
-        self._keys.ask_for(key, self.world.machines[at])
+        self._name_clients = self._name_clients or NameClients(self.clients, self._rng)
+        self._name_clients.ask_for(key, self.world.machines[at])
         self.run(SLICE_S)
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
-        machine, waiting = self.world.machines[at], self.fault_state.changing
+        machine, changes_before = self.world.machines[at], self.fault_state.changing
         self.wait(lambda: machine.idle, ANSWERS_S, ANSWER_SLICE_S)
         base = next((pool for pool in pools_of(machine) if pool.name == name), None)
         wanted = parse_pool({"name": name, "ranges": list(ranges), "manual": True})
         self.world.rings = tuple(sorted({*self.world.rings, *rings_of([wanted])}))
         self.fault_state.change_pool(machine, ChangePool(name, base, wanted))
-        self.wait(lambda: self.fault_state.changing <= waiting, ANSWERS_S, ANSWER_SLICE_S)
+        self.wait(lambda: self.fault_state.changing <= changes_before, ANSWERS_S, ANSWER_SLICE_S)
 
     # The network
 
@@ -201,42 +201,44 @@ class SimulatedStage:
     def join(self, count: int) -> Sequence[str]:
         names = []
         for _ in range(count):
-            up = [machine.name for machine in self.world.running()]
+            running = [machine.name for machine in self.world.running()]
             name = f"n{len(self.world.machines) + 1}"
-            self.world.add(name, up[: self.world.layout.seeds]).start()
+            self.world.add(name, running[: self.world.layout.seeds]).start()
             names.append(name)
         self.observer.mark("join", f"{count} join", names)
         return names
 
     def kill(self, *names: str) -> None:
         self.observer.mark("crash", "kill -9", names)
-        for machine in self._those(names):
+        for machine in self._machines(names):
             machine.kill()
 
     def stop(self, *names: str) -> None:
         self.observer.mark("stop", "stopped in good order", names)
-        for machine in self._those(names):
+        for machine in self._machines(names):
             machine.stop()
 
     def start(self, *names: str) -> None:
         self.observer.mark("start", "started", names)
         self.fault_state.gone.difference_update(names)
-        for machine in self._those(names):
+        for machine in self._machines(names):
             if not machine.running:
                 self._boot(machine)
 
     def leave(self, *names: str) -> None:
         self.observer.mark("stop", "told to leave", names)
-        machines = self._those(names)
+        machines = self._machines(names)
         self.fault_state.retired.update(names)
         for machine in machines:
             self.fault_state.tell_to_leave(machine)
         if not self.wait(lambda: not any(machine.running for machine in machines), LEAVE_MAX_S):
-            still = ", ".join(machine.name for machine in machines if machine.running)
-            self.checkers.report("claim", self.world.now, f"{still} did not leave within {LEAVE_MAX_S:g} s")
+            remaining = ", ".join(machine.name for machine in machines if machine.running)
+            self.checkers.report(
+                "claim", self.world.now, f"{remaining} did not leave within {LEAVE_MAX_S:g} s"
+            )
 
     def set_zone(self, zone: str, *names: str) -> None:
-        for machine in self._those(names):
+        for machine in self._machines(names):
             self.world.set_zone(machine, zone)
 
     def drain(self, *names: str) -> None:
@@ -259,16 +261,16 @@ class SimulatedStage:
 
     def install(self, release: Release, *names: str) -> None:
         self.observer.mark("start", f"the {release} release is installed", names)
-        for machine in self._those(names):
+        for machine in self._machines(names):
             machine.settings = replace(machine.settings, wire=RELEASES[release])
 
     def power_cut(self, *names: str) -> None:
         self.observer.mark("power-cut", "no power", names)
-        self.fault_state.cut_power(self._those(names))
+        self.fault_state.cut_power(self._machines(names))
 
     def lose(self, *names: str) -> None:
         self.observer.mark("crash", "lost for good", names)
-        self.fault_state.lose(self._those(names))
+        self.fault_state.lose(self._machines(names))
 
     def remove(self, names: Sequence[str], at: str, wait_s: float, *, force: bool = False) -> bool:
         removal = self.fault_state.remove(names, at, self._rng, force=force)
@@ -277,17 +279,17 @@ class SimulatedStage:
 
     def slow_down(self, names: Sequence[str], times: float) -> None:
         self.observer.mark("slow", f"work takes {times:g} times as long", names)
-        for machine in self._those(names):
+        for machine in self._machines(names):
             machine.processor.slowness = times
 
     def pause(self, *names: str) -> None:
         self.observer.mark("pause", "stopped for a while", names)
-        for machine in self._those(names):
+        for machine in self._machines(names):
             machine.pause()
 
     def resume(self, *names: str) -> None:
         self.observer.mark("pause", "goes on", names)
-        for machine in self._those(names):
+        for machine in self._machines(names):
             machine.resume()
 
     def snapshot(self, name: str) -> None:
@@ -323,7 +325,7 @@ class SimulatedStage:
     def set_keys(self, at: Sequence[str], *keys: Key) -> None:
         ring = KeyRing(keys)
         self.observer.mark("phase", f"keys {', '.join(key.id for key in keys)}", at)
-        for machine in self._those(at):
+        for machine in self._machines(at):
             self.world.set_keys(machine, ring)
 
     # Judging
@@ -350,7 +352,7 @@ class SimulatedStage:
         """Restarts the pods of all StatefulSets on random nodes, then deletes them and releases all names."""
         stateful = self.fault_state.stateful
         self.wait(partial(self._are_gone, stateful.delete_pods()), ANSWERS_S)
-        self.wait(partial(_told, stateful.start_pods()), ANSWERS_S)
+        self.wait(partial(_all_done, stateful.start_pods()), ANSWERS_S)
         self.wait(partial(self._are_gone, stateful.delete_pods()), ANSWERS_S)
         self.clients.forget_names()
 
@@ -368,12 +370,16 @@ class SimulatedStage:
         self.observer.mark("phase", "all is healed")
         began = self.world.now
         wait_s = SETTLE_ROUNDS * self.world.gossip.probe_interval_s
-        is_agreed = self.wait(self._agreed, self._drains_s + wait_s, self.world.gossip.probe_interval_s)
-        if not is_agreed and not any(machine.idle and is_ready(machine) for machine in self.world.running()):
+        has_converged = self.wait(
+            self._has_converged, self._queued_s + wait_s, self.world.gossip.probe_interval_s
+        )
+        if not has_converged and not any(
+            machine.idle and is_ready(machine) for machine in self.world.running()
+        ):
             wait_s += self.world.allocation.sync_wait_s  # the last member is right to wait for lost ones
-            is_agreed = self.wait(self._agreed, wait_s, self.world.gossip.probe_interval_s)
-        if not is_agreed:
-            state = "; ".join(self._open_ends()) or "they go on changing"
+            has_converged = self.wait(self._has_converged, wait_s, self.world.gossip.probe_interval_s)
+        if not has_converged:
+            state = "; ".join(self._convergence_obstacles()) or "they go on changing"
             self.checkers.report(
                 "convergence", self.world.now, f"no agreement within {wait_s:g} s after healing: {state}"
             )
@@ -386,8 +392,8 @@ class SimulatedStage:
         if "records" in vars(self):
             self.records.finish()
         self.clients.stay()
-        if self._keys is not None:
-            self._keys.stop()
+        if self._name_clients is not None:
+            self._name_clients.stop()
         self.settle()
         self.run(OVER * self.clients.ttl_s_max)  # let the allocations that are no longer renewed expire
         self.recall_names()
@@ -395,46 +401,49 @@ class SimulatedStage:
         # An owner that has missed the release of a lent address keeps it until the loan ends.
         self.wait(self._lends_nothing, self.world.allocation.unrenewed_loan_s, SLICE_S)
         # On slow links, packets of machines that are gone may still be in flight.
-        self.run(self._drains_s + quiet_s(self.world.allocation))
+        self.run(self._queued_s + quiet_s(self.world.allocation))
         if self.clients.release_inherited():  # an operator has removed lost electors meanwhile
             self.run(quiet_s(self.world.allocation))
         # Wait for any commit or grant in progress. If daemons still disagree, the checkers report it below.
-        self.wait(self._agreed, ANSWERS_S, self.world.gossip.probe_interval_s)
+        self.wait(self._has_converged, ANSWERS_S, self.world.gossip.probe_interval_s)
         self.clients.follow()
         self.observer.observe(settled=True, gone=frozenset(self.fault_state.gone))
         # In a larger cluster, allocating every address would take longer than the rest of the run.
         if len(self.world.machines) <= FORMED_MAX:
-            self._drain()
+            self._check_allocatable()
 
     @property
-    def _drains_s(self) -> float:
+    def _queued_s(self) -> float:
         """Seconds until slow links have sent all the datagrams that are queued now."""
         return max(0.0, self.world.network.drained_at - self.world.now)
 
-    def _drain(self) -> None:
+    def _check_allocatable(self) -> None:
         """Checks that every free address can be allocated, and that no allocation has leaked or been lost."""
         views = {name: view for name, view in self.observer.views().items() if view.serving}
         if not views:
             return
         # A client that never got its response may have two allocations, if its daemon left before the retry.
-        twice = {key for key, client in self.clients.here.items() if client.durable and self.world.departed}
+        may_be_duplicated = {
+            key for key, client in self.clients.here.items() if client.durable and self.world.departed
+        }
         for name, view in views.items():
             keys = {client.key for client in self.clients.here.values() if client.machine.name == name}
-            lost = sorted(view.keys - keys - twice)
-            if lost:
+            leaked = sorted(view.keys - keys - may_be_duplicated)
+            if leaked:
                 self.checkers.report(
-                    "durability", self.world.now, f"{name} has keys that no client uses: {lost[:5]}"
+                    "durability", self.world.now, f"{name} has keys that no client uses: {leaked[:5]}"
                 )
-            gone = sorted(self._holders(name) - view.keys)
-            if gone:
-                self.checkers.report("durability", self.world.now, f"{name} has lost the keys {gone[:5]}")
+            missing = sorted(self._held_keys(name) - view.keys)
+            if missing:
+                self.checkers.report("durability", self.world.now, f"{name} has lost the keys {missing[:5]}")
         first = next(iter(views.values()))
         pools = [pool.name for pool in self.clients.open_pools()]
         used = sum(view.used.get(name, 0) for view in views.values() for name in pools)
         fenced = sum(min(view.withheld, view.lent) for view in views.values())
-        kept = sum(view.reserved for view in views.values())
-        away = max(view.unreachable for view in views.values())  # only heirs know a leaver's last ranges
-        expected = first.size - away - used - fenced - kept
+        reserved = sum(view.reserved for view in views.values())
+        # Take the maximum, because only its heirs know the last ranges of a daemon that has left.
+        unreachable = max(view.unreachable for view in views.values())
+        expected = first.size - unreachable - used - fenced - reserved
         if (
             expected > DRAIN_MAX
             or self.checkers.violations
@@ -442,16 +451,16 @@ class SimulatedStage:
         ):
             return
         names = self._rng.sample(list(views), min(len(views), ASKERS_MAX))
-        given = self._use_in_turn(names) + self._use_up(names)
-        if given != expected:
-            text = f"{given} of {expected} addresses could be had in the end; {used} are in use"
+        count = self._allocate_sequentially(names) + self._exhaust_pools(names)
+        if count != expected:
+            text = f"{count} of {expected} addresses could be had in the end; {used} are in use"
             self.checkers.report("work", self.world.now, text)
-        given = self._use_kept(list(views)) if kept else 0
-        if given != kept:
-            text = f"{given} of {kept} addresses that are kept could be had by asking for them in the end"
+        count = self._allocate_reserved(list(views)) if reserved else 0
+        if count != reserved:
+            text = f"{count} of {reserved} addresses that are kept could be had by asking for them in the end"
             self.checkers.report("work", self.world.now, text)
 
-    def _holders(self, name: str) -> set[str]:
+    def _held_keys(self, name: str) -> set[str]:
         """Returns the keys of the clients that hold an allocation from a daemon's current identity."""
         return {
             client.key
@@ -465,54 +474,54 @@ class SimulatedStage:
 
     def _may_be_lost(self, client: Client) -> bool:
         """Returns whether a client's allocation may have been transferred to a machine that lost its disk."""
-        handed = client.durable and client.machine.reports["space-bequeathed"] > 0
+        may_have_moved = client.durable and client.machine.reports["space-bequeathed"] > 0
         lost = bool(self.fault_state.gone) or self.world.forgetful
-        return handed and HANDED in client.tags and lost
+        return may_have_moved and HANDED in client.tags and lost
 
-    def _use_in_turn(self, names: list[str]) -> int:
+    def _allocate_sequentially(self, names: list[str]) -> int:
         """Requests a few addresses, one at a time, from each sequential pool. Returns how many it got."""
-        given = 0
+        allocated = 0
         for pool in self.clients.open_pools():
             for _ in range(IN_TURN if pool.order is Order.SEQUENTIAL else 0):
                 client = self.clients.add(self.world.machines[self._rng.choice(names)], Habits(), pool.name)
-                self.wait(partial(_told, [client]), ANSWERS_S, 0.01)
-                given += client.size
-        return given
+                self.wait(partial(_all_done, [client]), ANSWERS_S, 0.01)
+                allocated += client.size
+        return allocated
 
-    def _use_up(self, names: list[str]) -> int:
+    def _exhaust_pools(self, names: list[str]) -> int:
         """Allocates from the named daemons until all pools are exhausted, and returns the count."""
-        given = 0
+        allocated = 0
         for pool in self.clients.open_pools():
-            asked: list[Client] = []
+            clients: list[Client] = []
             while True:
                 batch = [
                     self.clients.add(self.world.machines[self._rng.choice(names)], Habits(), pool.name)
                     for _ in range(2 * len(names))
                 ]
-                self.wait(partial(_told, batch), ANSWERS_S, 0.05)
-                asked += batch
+                self.wait(partial(_all_done, batch), ANSWERS_S, 0.05)
+                clients += batch
                 if not any(client.size for client in batch):
                     break
-            given += sum(client.size for client in asked)
-        return given
+            allocated += sum(client.size for client in clients)
+        return allocated
 
-    def _use_kept(self, names: list[str]) -> int:
+    def _allocate_reserved(self, names: list[str]) -> int:
         """Requests each reserved or pre-allocated address as an entitled client. Returns how many it got."""
-        asked = [
-            self.clients.wish(self.world.machines[self._rng.choice(names)], wish)
+        clients = [
+            self.clients.wish(self.world.machines[self._rng.choice(names)], options)
             for pool in self.world.pools
-            for wish in exactly(pool)
+            for options in exactly(pool)
         ]
-        self.wait(partial(_told, asked), ANSWERS_S, 0.05)
-        return sum(client.size for client in asked)
+        self.wait(partial(_all_done, clients), ANSWERS_S, 0.05)
+        return sum(client.size for client in clients)
 
     def _lends_nothing(self) -> bool:
         return not any(view.lent for view in self.observer.views().values())
 
-    def _agreed(self) -> bool:
-        return not self._open_ends()
+    def _has_converged(self) -> bool:
+        return not self._convergence_obstacles()
 
-    def _open_ends(self) -> list[str]:
+    def _convergence_obstacles(self) -> list[str]:
         """Returns the reasons why the cluster has not converged, and tells leaving daemons to stay."""
         removing = [removal.told for removal in self.fault_state.removals if not removal.is_resting]
         if removing:
@@ -524,16 +533,16 @@ class SimulatedStage:
         deleted = self._kubernetes.pending if "_kubernetes" in vars(self) else ()
         if deleted:
             return [f"{', '.join(deleted)} deleted, and not removed"]
-        away = self.fault_state.gone | self.fault_state.retired
-        wanted = [machine for machine in self.world.machines.values() if machine.name not in away]
-        down = [machine.name for machine in wanted if not machine.running]
+        excluded = self.fault_state.gone | self.fault_state.retired
+        expected = [machine for machine in self.world.machines.values() if machine.name not in excluded]
+        down = [machine.name for machine in expected if not machine.running]
         if down:
             return [f"{', '.join(down)} down"]
         views = self.observer.views()
-        busy = [machine.name for machine in wanted if machine.name not in views]
+        busy = [machine.name for machine in expected if machine.name not in views]
         if busy:
             return [f"{', '.join(busy)} busy"]
-        leaving = [machine for machine in wanted if self.fault_state.leaving(machine)]
+        leaving = [machine for machine in expected if self.fault_state.leaving(machine)]
         for machine in leaving:
             self.fault_state.tell_to_stay(machine)
         if leaving:
@@ -544,7 +553,7 @@ class SimulatedStage:
     def _boot(self, machine: Machine) -> None:
         self.fault_state.settle_down(machine)
 
-    def _those(self, names: Sequence[str]) -> list[Machine]:
+    def _machines(self, names: Sequence[str]) -> list[Machine]:
         return [self.world.machines[name] for name in names]
 
     def wait(self, holds: Callable[[], bool], seconds: float, slice_s: float = 0.2) -> bool:
@@ -562,6 +571,6 @@ def _is_usable(pool: Pool) -> bool:
     return not (is_mixed(pool) or pool.disabled or pool.node_limit is not None or pool.per_node)
 
 
-def _told(clients: Sequence[Client]) -> bool:
+def _all_done(clients: Sequence[Client]) -> bool:
     """Returns whether every client has either received an allocation or given up."""
     return all(client.size or client.leaving for client in clients)

@@ -25,7 +25,7 @@ class _Parking:
     """The state of the `parked` fault: the isolated node, and the spot nodes that come and go meanwhile."""
 
     def __init__(self, state: FaultState, rng: Random) -> None:
-        self._trouble, self._world, self._rng = state, state.world, rng
+        self._state, self._world, self._rng = state, state.world, rng
         self.apart_s, self.life_s = rng.choice((8.0, 30.0)), rng.choice((1.0, 4.0))
         self.is_hidden = rng.random() < 1 / 2
         """
@@ -34,7 +34,7 @@ class _Parking:
         self._parked: list[str] = []
 
     def park(self, machine: Machine) -> None:
-        state, world = self._trouble, self._world
+        state, world = self._state, self._world
         others = [name for name in world.machines if name not in {*state.gone, machine.name}]
         if self._parked or world.network.is_cut or world.now < state.calm_until or not state.all_served:
             return
@@ -42,20 +42,20 @@ class _Parking:
             return
         self._parked = [machine.name]
         state.observer.mark("cut", f"{machine.name} is parked", [machine.name], self.apart_s)
-        self._cut_off(others)
+        self._isolate_from(others)
         world.timeline.after(self.apart_s, self._unpark)
 
     def add_spot(self) -> None:
-        state = self._trouble
+        state = self._state
         if not self._parked or not self._world.network.is_cut or state.counts.get("spot", 0) >= SPOTS_MAX:
             return
         state.count("spot")
         spot = state.join()
         if self.is_hidden:
-            self._cut_off([spot.name])
-        self._world.timeline.after(self.life_s * self._rng.uniform(0.5, 1.5), self._vanish, spot)
+            self._isolate_from([spot.name])
+        self._world.timeline.after(self.life_s * self._rng.uniform(0.5, 1.5), self._lose_spot, spot)
 
-    def _cut_off(self, names: list[str]) -> None:
+    def _isolate_from(self, names: list[str]) -> None:
         self._world.network.cut(self._parked, names)
         self._world.network.cut(names, self._parked)
 
@@ -63,8 +63,8 @@ class _Parking:
         self._parked = []
         self._world.network.heal()
 
-    def _vanish(self, spot: Machine) -> None:
-        state, at = self._trouble, self._trouble.seeds[0]
+    def _lose_spot(self, spot: Machine) -> None:
+        state, at = self._state, self._state.seeds[0]
         if state.over or spot.name in {*state.gone, at}:
             return
         state.observer.mark("crash", f"{spot.name} is lost", [spot.name])

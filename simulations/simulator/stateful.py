@@ -64,9 +64,9 @@ class StatefulSets:
             if self._world.now >= until:
                 return
             if len(self._names) < rng.randint(1, NAMES_MAX):
-                self._begin()
+                self._create_name()
             elif not (name := rng.choice(self._names)).is_ending:
-                rng.choices((self._move, self._end), (2, 1))[0](name)
+                rng.choices((self._move, self._end_name), (2, 1))[0](name)
             self._world.timeline.after(rng.expovariate(ACTIONS_PER_S), act)
 
         act()
@@ -91,25 +91,25 @@ class StatefulSets:
     def _has_pod(self, name: _Name) -> bool:
         return name.pod is not None and name.pod.key in self._clients.here
 
-    def _begin(self) -> None:
+    def _create_name(self) -> None:
         pools = [pool.name for pool in self._clients.open_pools() if pool.network == DEFAULT_NETWORK]
         if not pools:
             return
-        name, exactly = _Name(f"db-{next(self._numbers)}", self._rng.choice(pools)), None
+        name, previous = _Name(f"db-{next(self._numbers)}", self._rng.choice(pools)), None
         if self._freed and self._rng.random() < 1 / 2:
-            exactly = self._freed.pop(0)
-            name.pool = exactly.given[0].pool
+            previous = self._freed.pop(0)
+            name.pool = previous.given[0].pool
         self._names.append(name)
-        self._start_pod(name, exactly)
+        self._start_pod(name, previous)
 
-    def _start_pod(self, name: _Name, exactly: Allocation | None = None) -> Client | None:
+    def _start_pod(self, name: _Name, previous: Allocation | None = None) -> Client | None:
         machines = [host for host in self._world.running() if host.name not in self._clients.cordoned]
         if not machines:
             return None
         kind = kind_for(next((pool for pool in self._world.pools if pool.name == name.pool), None))
         want = Want(pools=(name.pool,), kind=kind)
-        if exactly is not None:
-            want = Want(exactly.given[0].family, (name.pool,), (exactly.given[0].range,), kind=kind)
+        if previous is not None:
+            want = Want(previous.given[0].family, (name.pool,), (previous.given[0].range,), kind=kind)
         name.pod = self._clients.wish(
             self._rng.choice(machines), RequestOptions(wants=(want,), name=name.text, sticky=True)
         )
@@ -121,7 +121,7 @@ class StatefulSets:
         else:
             self._start_pod(name)
 
-    def _end(self, name: _Name) -> None:
+    def _end_name(self, name: _Name) -> None:
         """Deletes a name's pod, and then releases the name on the daemon that has it."""
         name.is_ending = True
         self._names.remove(name)
@@ -132,17 +132,19 @@ class StatefulSets:
     def _release(self, name: _Name, tries: int) -> None:
         """Releases a name once its pod is gone. After `tries` retries, leaves it to the final cleanup."""
         key = kept_key(name.text)
-        machine = next((host for host in self._world.running() if self._keeps(host, key)), None)
+        machine = next((host for host in self._world.running() if self._has_key(host, key)), None)
         if machine is not None and not self._has_pod(name):
-            self._world.ask(machine, Release(key), self._released)
+            self._world.ask(machine, Release(key), self._handle_release_response)
         elif tries:
             self._world.timeline.after(RETRY_S, self._release, name, tries - 1)
 
-    def _keeps(self, machine: Machine, key: str) -> bool:
-        shown = machine.show(GetAllocations(key=key)) if self._world.serving(machine) else None
-        return isinstance(shown, Allocations) and any(kept.key == key for kept in shown.allocations)
+    def _has_key(self, machine: Machine, key: str) -> bool:
+        listing = machine.show(GetAllocations(key=key)) if self._world.serving(machine) else None
+        return isinstance(listing, Allocations) and any(
+            allocation.key == key for allocation in listing.allocations
+        )
 
-    def _released(self, response: Response | None) -> None:
+    def _handle_release_response(self, response: Response | None) -> None:
         if isinstance(response, Released) and response.allocations:
             self._clients.counters["name-ended"] += 1
             self._freed += response.allocations

@@ -38,7 +38,7 @@ class Streams:
             self._medium.counters["stream.nobody"] += 1
             return
         connection = self._outgoing.get(target)
-        if connection is not None and self._idle_for_long(connection):
+        if connection is not None and self._has_idled_out(connection):
             connection.finish()
         if connection is None or connection.over:
             self._make_room()
@@ -51,22 +51,22 @@ class Streams:
         """Closes the outgoing connections gracefully, and resets the incoming ones."""
         for connection in self._outgoing.values():
             connection.finish()
-        self._forget_peers(tell=True)
+        self._drop_incoming(tell=True)
 
     def abort(self, *, silent: bool) -> None:
         """Closes all connections immediately. Peers get a reset unless `silent` indicates a power failure."""
         for connection in self._outgoing.values():
             connection.abandon(powerless=silent)
-        self._forget_peers(tell=not silent)
+        self._drop_incoming(tell=not silent)
 
-    def _forget_peers(self, *, tell: bool) -> None:
+    def _drop_incoming(self, *, tell: bool) -> None:
         known = list(self._listener.incoming)
         self._listener.incoming.clear()
         if tell:
             for connection in known:
                 connection.refuse()
 
-    def _idle_for_long(self, connection: Connection) -> bool:
+    def _has_idled_out(self, connection: Connection) -> bool:
         return connection.idle and self._medium.timeline.now - connection.used_at >= self._limits.idle_s
 
     def _make_room(self) -> None:

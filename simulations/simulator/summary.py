@@ -25,16 +25,16 @@ def of_one(outcome: Outcome) -> list[str]:
     head = f"{outcome.scenario}, seed {outcome.seed}, {noun(outcome.nodes, 'node')}"
     took = f"{duration(outcome.virtual_seconds)} in {duration(outcome.wall_seconds)}"
     lines = [f"{_verdict(outcome)}: {head}, {took}, {noun(outcome.events, 'event')}"]
-    lines += _row("allocations", _given(outcome.allocations, outcome.failures_by_reason))
+    lines += _row("allocations", _format_allocations(outcome.allocations, outcome.failures_by_reason))
     lines += _row("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s by each node")
-    spells = [f"{name} {duration(taken_s)}" for name, taken_s in outcome.convergence_seconds.items()]
-    lines += _row("convergence", ", ".join(spells))
+    convergence = [f"{name} {duration(taken_s)}" for name, taken_s in outcome.convergence_seconds.items()]
+    lines += _row("convergence", ", ".join(convergence))
     lines += _row(
-        "ring", f"{_runs(outcome.ring_runs_max)} at most, {count(outcome.ring_runs_final)} at the end"
+        "ring", f"{_format_runs(outcome.ring_runs_max)} at most, {count(outcome.ring_runs_final)} at the end"
     )
     drawn = "; ".join(f"{name} {strength}".strip() for name, strength in outcome.faults.items())
     lines += _row("drawn", drawn)
-    lines += _reached(outcome.reached)
+    lines += _reached_row(outcome.reached)
     for sentence in outcome.unavailable:
         lines += _row("not done", sentence)
     lines += _row("trace", outcome.trace_hash)
@@ -59,18 +59,21 @@ def of_many(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
     events = noun(sum(outcome.events for outcome in outcomes), "event")
     lines = [f"{verdict}, {virtual} in {duration(wall_s)}, {events}"]
     refused = _sums(outcome.failures_by_reason for outcome in outcomes)
-    lines += _row("allocations", _given(sum(outcome.allocations for outcome in outcomes), refused))
+    lines += _row(
+        "allocations", _format_allocations(sum(outcome.allocations for outcome in outcomes), refused)
+    )
     slowest = [
         outcome.convergence_seconds["max"] for outcome in outcomes if "max" in outcome.convergence_seconds
     ]
     lines += _row("convergence", f"{duration(max(slowest))} at most" if slowest else "")
-    lines += _row("ring", f"{_runs(max(outcome.ring_runs_max for outcome in outcomes))} at most")
+    lines += _row("ring", f"{_format_runs(max(outcome.ring_runs_max for outcome in outcomes))} at most")
     drawn = Counter(name for outcome in outcomes for name in outcome.faults)
     lines += _row("drawn", ", ".join(f"{name} {count(runs)}" for name, runs in sorted(drawn.items())))
     reached = _sums(outcome.reached for outcome in outcomes)
-    lines += _reached(reached) + _never_reached(reached)
+    lines += _reached_row(reached) + _never_reached_row(reached)
     lines += _row(
-        "failed by", ", ".join(f"{name} {count(runs)}" for name, runs in _checkers(failures).items())
+        "failed by",
+        ", ".join(f"{name} {count(runs)}" for name, runs in _failures_by_checker(failures).items()),
     )
     for failure in failures[:TOLD_MAX]:
         lines += ["", *of_failure(failure)]
@@ -97,23 +100,25 @@ def _verdict(outcome: Outcome) -> str:
     return "held" if outcome.held else f"FAILED by {outcome.violations[0].checker}"
 
 
-def _given(allocations: int, failures: Mapping[str, int]) -> str:
+def _format_allocations(allocations: int, failures: Mapping[str, int]) -> str:
     reasons = ", ".join(f"{reason} {count(times)}" for reason, times in sorted(failures.items()) if times)
     refused = sum(failures.values())
     return f"{count(allocations)}, {count(refused)} refused" + (f" ({reasons})" if reasons else "")
 
 
-def _runs(number: int) -> str:
+def _format_runs(number: int) -> str:
     return noun(number, "run")
 
 
-def _reached(reached: Mapping[str, int]) -> list[str]:
+def _reached_row(reached: Mapping[str, int]) -> list[str]:
     """Returns the row that lists the rare situations that were reached, with their counts."""
-    often = [f"{name} {count(times)}" for name, times in sorted(reached.items()) if times]
-    return _row("reached", f"{len(often)} of {len(reached)}: {', '.join(often) or 'none'}" if reached else "")
+    entries = [f"{name} {count(times)}" for name, times in sorted(reached.items()) if times]
+    return _row(
+        "reached", f"{len(entries)} of {len(reached)}: {', '.join(entries) or 'none'}" if reached else ""
+    )
 
 
-def _never_reached(reached: Mapping[str, int]) -> list[str]:
+def _never_reached_row(reached: Mapping[str, int]) -> list[str]:
     never = [name for name, times in sorted(reached.items()) if not times]
     warning = ", ".join(never) + " - these seeds prove nothing about them"
     return _row("never reached", warning if never else "")
@@ -128,7 +133,7 @@ def _sums(counts: Iterable[Mapping[str, int]]) -> dict[str, int]:
     return sums
 
 
-def _checkers(failures: Sequence[Outcome]) -> dict[str, int]:
+def _failures_by_checker(failures: Sequence[Outcome]) -> dict[str, int]:
     """Returns the number of runs in which each checker was the first to fail, in descending order."""
     return dict(Counter(failure.violations[0].checker for failure in failures).most_common())
 

@@ -57,7 +57,7 @@ class Trace:
         only its content, so renaming a class or a field does not change the hash.
         """
         now = self._now()
-        content = detail if isinstance(detail, bytes) else json.dumps(detail, default=_plain).encode()
+        content = detail if isinstance(detail, bytes) else json.dumps(detail, default=_to_json).encode()
         self._hash.update(_TIME.pack(now) + f"{machine} {event} {len(content)} ".encode() + content)
         self._tail.append((now, machine, event, detail))
 
@@ -76,7 +76,7 @@ class Trace:
         return self._hash.hexdigest()
 
 
-def _plain(value: object) -> object:
+def _to_json(value: object) -> object:
     """Converts a value that JSON cannot encode into one that it can."""
     if isinstance(value, bytes):
         return value.hex()

@@ -18,10 +18,10 @@ def change_releases(state: FaultState, rng: Random) -> str:
     world.layout = replace(world.layout, wire=rng.choice((older, newer)))  # takes effect at the next start
     for machine in world.machines.values():
         machine.settings = replace(machine.settings, wire=world.layout.wire)
-    goals = rng.choice(((older, newer), (older, newer, newer, newer)))
+    targets = rng.choice(((older, newer), (older, newer, newer, newer)))
 
     def change(machine: Machine) -> None:
-        wire = rng.choice(goals)
+        wire = rng.choice(targets)
         others = [other for other in world.running() if other.settings.wire is not wire]
         for changed in others if wire is newer and rng.random() < 1 / 2 else [machine]:
             install(state, changed, wire)

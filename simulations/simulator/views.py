@@ -88,8 +88,10 @@ def _configuration_of(
     progress, networks = progress_of(machine, names), machine.show(GetNetworks())
     if progress is None or not isinstance(networks, Networks):
         return None
-    shown = tuple(network.name for network in networks.networks)
-    return Configuration(progress.number, progress.electors, pools, shown, progress.removed, progress.closed)
+    network_names = tuple(network.name for network in networks.networks)
+    return Configuration(
+        progress.number, progress.electors, pools, network_names, progress.removed, progress.closed
+    )
 
 
 def free_for(machine: Machine, request: Allocate) -> int | None:
@@ -109,15 +111,15 @@ def free_for(machine: Machine, request: Allocate) -> int | None:
         return None
     response = machine.show(GetPools())
     assert isinstance(response, PoolList)
-    asked = [pool for pool in response.pools if pool.pool.name in want.pools]
+    requested = [pool for pool in response.pools if pool.pool.name in want.pools]
     return (
         None
-        if any(_is_hidden(pool_use.pool) for pool_use in asked)
-        else sum(pool_use.free for pool_use in asked if not pool_use.pool.disabled)
+        if any(_has_unreliable_counter(pool_use.pool) for pool_use in requested)
+        else sum(pool_use.free for pool_use in requested if not pool_use.pool.disabled)
     )
 
 
-def _is_hidden(pool: Pool) -> bool:
+def _has_unreliable_counter(pool: Pool) -> bool:
     limited = pool.node_limit is not None or bool(pool.per_node)
     return is_mixed(pool) or limited or pool.order is Order.SEQUENTIAL
 
@@ -133,14 +135,14 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
     """
     status = machine.show(GetStatus())
     members = machine.show(GetMembers())
-    leases = machine.show(GetAllocations())
+    listing = machine.show(GetAllocations())
     assert isinstance(status, Status)
     assert isinstance(members, MemberList)
     counted = [pool for pool in status.pools if not is_for_names(pool.pool)]
     for_names = rings_of(use.pool for use in status.pools if is_for_names(use.pool))
     alive = [member for member in members.members if member.state is MemberState.ALIVE]
     profiles = {member.peer.name: member.profile for member in alive if member.profile}
-    allocations = leases.allocations if isinstance(leases, Allocations) else ()
+    allocations = listing.allocations if isinstance(listing, Allocations) else ()
     pools = tuple(pool.pool for pool in status.pools)
     return View(
         life=machine.life,

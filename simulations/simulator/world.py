@@ -115,10 +115,8 @@ class World:
     """
     The machines, network and timeline of one run.
 
-    Args:
-        seed: The seed from which the random generators of the network and the machines are derived.
-        layout: The initial configuration of the cluster.
-        hear: Called with each fact. Other modules also report their facts through `World.hear`.
+    The random generators of the network and the machines are derived from `seed`. The callback `hear` passes
+    a fact to the checkers. It is also an attribute, through which other modules report their facts.
     """
 
     def __init__(self, seed: str, layout: Layout, hear: Callable[[Fact], None]) -> None:
@@ -135,7 +133,7 @@ class World:
         """The pools that existed when the daemons were last observed."""
         self.machines: dict[str, Machine] = {}
         self.hear = hear
-        self.on_end: Callable[[Machine, str], None] = lambda _machine, _how: None
+        self.on_end: Callable[[Machine, str], None] = lambda _machine, _reason: None
         """Called with the machine and the reason when a daemon's process exits."""
         self.on_ownership: Callable[[], None] = lambda: None
         """Called when any daemon's ring may have changed."""
@@ -161,13 +159,13 @@ class World:
         self.failures: dict[str, int] = {}
         """The number of failed allocation requests, by reason."""
         self._seed = seed
-        self._requests = count(1)
+        self._request_numbers = count(1)
         # The generations of the owned ranges and the decision number that each machine last reported.
-        self._shown: dict[str, object] = {}
+        self._reported_ranges: dict[str, object] = {}
         # The identity and the decision number for which each machine's electors were last reported.
-        self._elected: dict[str, object] = {}
+        self._reported_electors: dict[str, object] = {}
         # The time of the latest release of each range of addresses.
-        self._released: dict[tuple[RingId, Range], float] = {}
+        self._released_at: dict[tuple[RingId, Range], float] = {}
         self.gossip = GossipSettings.preset(layout.preset)
         if layout.probe_interval_s:
             self.gossip = replace(self.gossip, probe_interval_s=layout.probe_interval_s)
@@ -195,12 +193,13 @@ class World:
         """Creates the machines that form the cluster, as the layout specifies, without starting them."""
         endpoints = {name: self._endpoint(number) for number, name in enumerate(names)}
         if self.layout.consensus:
-            join, agreed = tuple(endpoints.values()), Init(consensus=len(names))
-            return [self._add(name, endpoints[name], join, agreed) for name in names]
+            join, by_consensus = tuple(endpoints.values()), Init(consensus=len(names))
+            return [self._add(name, endpoints[name], join, by_consensus) for name in names]
         seeds = tuple(names[: self.layout.seeds])
-        join, listed = tuple(endpoints[name] for name in seeds), Init(tuple(sorted(seeds)))
+        join, by_seeds = tuple(endpoints[name] for name in seeds), Init(tuple(sorted(seeds)))
         return [
-            self._add(name, endpoints[name], join, listed if name in seeds else NOT_TO_FORM) for name in names
+            self._add(name, endpoints[name], join, by_seeds if name in seeds else NOT_TO_FORM)
+            for name in names
         ]
 
     def add(self, name: str, join: Sequence[str]) -> Machine:
@@ -219,26 +218,26 @@ class World:
             consensus=init.consensus,
             pools=self.layout.pools if init != NOT_TO_FORM else (),
             gossip=self.gossip,
-            allocation=self._allocation(len(self.machines)),
+            allocation=self._allocation_settings(len(self.machines)),
             wire=self.layout.wire,
             keyring=self.keyring,
         )
         machine = Machine(name, settings, self.timeline, self.network, self.trace, f"{self._seed}/{name}")
         if self.layout.clocks_set:
             machine.clock.set_wall(self.timeline.now - machine.clock.read())
-        return self._watched(machine)
+        return self._register(machine)
 
-    def _allocation(self, number: int) -> AllocationSettings:
+    def _allocation_settings(self, number: int) -> AllocationSettings:
         labels = self.layout.node_labels
         return (
             replace(self.allocation, node_labels=labels[number % len(labels)]) if labels else self.allocation
         )
 
-    def _watched(self, machine: Machine) -> Machine:
-        machine.on_ownership = self._owns
-        machine.on_end = self._ended
-        machine.on_left = self._left
-        machine.on_report = self._reported
+    def _register(self, machine: Machine) -> Machine:
+        machine.on_ownership = self._report_ownership
+        machine.on_end = self._on_exit
+        machine.on_left = self._on_left
+        machine.on_report = self._on_report
         machine.measure = self._measure
         machine.disk.longest_s = self._longest_commit_s
         self.machines[machine.name] = machine
@@ -254,7 +253,7 @@ class World:
         """Creates a machine with a copy of `machine`'s disk, and thus its identity, without starting it."""
         endpoint = self._endpoint(len(self.machines))
         settings = replace(machine.settings, endpoint=endpoint)
-        copied = self._watched(
+        copied = self._register(
             Machine(name, settings, self.timeline, self.network, self.trace, f"{self._seed}/{name}")
         )
         copied.disk = machine.disk.copy(Random(f"{self._seed}/{name}/disk"))
@@ -264,10 +263,10 @@ class World:
         """Sets a daemon's encryption keys, both for the running process and for later starts."""
         machine.settings = replace(machine.settings, keyring=ring)
         known = self.trace.keyring.keys
-        fresh = [key for key in ring.keys if key not in known]
-        self.trace.keyring = KeyRing((*fresh, *known)[:KEYS_MAX])
+        new_keys = [key for key in ring.keys if key not in known]
+        self.trace.keyring = KeyRing((*new_keys, *known)[:KEYS_MAX])
         if machine.running:
-            machine.ask(self.next_request(), SetKeyring(ring), lambda _answered: None)
+            machine.ask(self.next_request(), SetKeyring(ring), lambda _result: None)
 
     def set_zone(self, machine: Machine, zone: str) -> None:
         """Sets the zone label of a machine's Node, both for the running daemon and for later starts."""
@@ -276,26 +275,26 @@ class World:
         allocation = replace(machine.settings.allocation, object_labels=labels)
         machine.settings = replace(machine.settings, allocation=allocation)
         if machine.running:
-            machine.ask(self.next_request(), SetNodeLabels(labels), lambda _answered: None)
+            machine.ask(self.next_request(), SetNodeLabels(labels), lambda _result: None)
 
-    def _ended(self, machine: Machine, how: str) -> None:
-        self._shown.pop(machine.name, None)
+    def _on_exit(self, machine: Machine, reason: str) -> None:
+        self._reported_ranges.pop(machine.name, None)
         self.hear(Down(self.now, machine.name))
-        self.on_end(machine, how)
+        self.on_end(machine, reason)
 
-    def _left(self, machine: Machine) -> None:
+    def _on_left(self, machine: Machine) -> None:
         if machine.life not in self.departed:
             self.departed.add(machine.life)
             self.hear(Departed(self.now, machine.name, machine.life))
 
-    def _reported(self, machine: Machine, report: Report) -> None:
+    def _on_report(self, machine: Machine, report: Report) -> None:
         if report.event == "next-life":  # the new identity reports no ranges until it is ready
-            self._shown.pop(machine.name, None)
+            self._reported_ranges.pop(machine.name, None)
             self.hear(Owns(self.now, machine.name, machine.life, {}, 0, {}))
         if report.event == "name-moved":
             self.on_name_granted(machine)
 
-    def _owns(self, machine: Machine) -> None:
+    def _report_ownership(self, machine: Machine) -> None:
         """Reports a daemon's owned ranges and its electors to the checkers, if they have changed."""
         self.on_ownership()
         if len(self.machines) > WATCH_CLOSELY_MAX or not self.serving(machine):
@@ -303,15 +302,15 @@ class World:
         name, life, progress = machine.name, machine.life, progress_of(machine)
         if progress is None:
             return
-        if self._elected.get(name) != (life, progress.number):
-            self._elected[name] = life, progress.number
+        if self._reported_electors.get(name) != (life, progress.number):
+            self._reported_electors[name] = life, progress.number
             self.hear(Elected(self.now, name, life, progress.number, progress.electors))
         runs = owned_by(machine, self.rings)
         if runs is None:
             return
         generations = {(ring, run.range): run.token.generation for ring in runs for run in runs[ring]}
-        if self._shown.get(name) != (generations, progress.number):
-            self._shown[name] = generations, progress.number
+        if self._reported_ranges.get(name) != (generations, progress.number):
+            self._reported_ranges[name] = generations, progress.number
             ranges = {ring: tuple(run.range for run in runs[ring]) for ring in runs}
             self.hear(Owns(self.now, name, life, ranges, progress.number, generations))
 
@@ -322,7 +321,7 @@ class World:
 
     # Clients
 
-    def ask(self, machine: Machine, request: Allocate | Release, then: Heard) -> int:
+    def ask(self, machine: Machine, request: Allocate | Release, callback: Heard) -> int:
         """
         Sends a client request to a running daemon, and returns the request number.
 
@@ -330,40 +329,56 @@ class World:
         """
         number = self.next_request()
         key = request.key or ""
-        give = isinstance(request, Allocate)
-        durable, size, wish = False, 1, None
+        is_allocation = isinstance(request, Allocate)
+        durable, size, allocate_request = False, 1, None
         if isinstance(request, Allocate):
-            durable, wish = request.durable, request
+            durable, allocate_request = request.durable, request
             size = max((1 << _block_bits(want) for want in request.wants), default=1)
         labels = machine.settings.allocation.node_labels
-        asked = Asked(self.now, number, machine.name, machine.life, key, give, durable, size, wish, labels)
+        asked = Asked(
+            self.now,
+            number,
+            machine.name,
+            machine.life,
+            key,
+            is_allocation,
+            durable,
+            size,
+            allocate_request,
+            labels,
+        )
         self.hear(replace(asked, network=request.network))
 
-        def heard(answered: Answered | None) -> None:
-            self._answered(number, give, answered, then)
-            if wish is not None and wish.sticky and answered and isinstance(answered.response, Allocated):
+        def on_result(result: Answered | None) -> None:
+            self._report_result(number, is_allocation, result, callback)
+            if (
+                allocate_request is not None
+                and allocate_request.sticky
+                and result
+                and isinstance(result.response, Allocated)
+            ):
                 self.on_name_given(machine)
 
-        machine.ask(number, request, heard)
+        machine.ask(number, request, on_result)
         return number
 
-    def change(self, machine: Machine, request: ChangePool, then: Heard) -> None:
+    def change(self, machine: Machine, request: ChangePool, callback: Heard) -> None:
         """Sends a pool change to a running daemon, and reports the request and its result to the checkers."""
         number = self.next_request()
         is_repeat = request.base == request.wanted
         self.hear(Changing(self.now, number, request.name, request.wanted, _only_adds(request), is_repeat))
 
-        def heard(answered: Answered | None) -> None:
-            match None if answered is None else answered.response:
+        def on_result(result: Answered | None) -> None:
+            match None if result is None else result.response:
                 case PoolChanged(pool):
                     self.hear(Changed(self.now, number, pool))
                 case Refusal(reason, detail):
                     self.hear(Refused(self.now, number, str(reason), detail))
                 case _:
                     self.hear(Vanished(self.now, number))
-            then(None if answered is None else answered.response)
+            callback(None if result is None else result.response)
 
-        machine.ask(number, request, heard)
+        machine.ask(number, request, on_result)
 
     def moved(self, machine: Machine, key: str, to: Machine) -> None:
         """Reports to the checkers that a key's allocation has moved from one machine to another."""
@@ -371,7 +386,7 @@ class World:
 
     def next_request(self) -> int:
         """Returns a request number that is unique in the run."""
-        return next(self._requests)
+        return next(self._request_numbers)
 
     def cancel(self, machine: Machine, number: int) -> None:
         """Disconnects the client that is waiting for a request."""
@@ -383,37 +398,39 @@ class World:
         self.forgetful = True
         self.hear(Forgot(self.now, machine.name, older, apart, cause))
 
-    def _answered(self, number: int, give: bool, answered: Answered | None, then: Heard) -> None:
+    def _report_result(
+        self, number: int, is_allocation: bool, result: Answered | None, callback: Heard
+    ) -> None:
         now = self.now
-        if answered is None:
+        if result is None:
             self.hear(Vanished(now, number))
-            self._count_failure("no-answer", give)
-            then(None)
+            self._count_failure("no-answer", is_allocation)
+            callback(None)
             return
-        match answered.response:
+        match result.response:
             case Allocated(allocation):
                 self.given_count += 1
-                self.counters["waited"] += not answered.immediate
+                self.counters["waited"] += not result.immediate
                 addresses = addresses_of(allocation)
-                if answered.free_before == 0:
-                    self._count_early(addresses)
+                if result.free_before == 0:
+                    self._count_early_reuse(addresses)
                 held_s = None if allocation.ttl_s is None else self.sure_part * allocation.ttl_s
-                free_before = answered.free_before
-                self.hear(Given(now, number, addresses, answered.immediate, free_before, held_s))
+                free_before = result.free_before
+                self.hear(Given(now, number, addresses, result.immediate, free_before, held_s))
             case Released(allocations):
                 taken = tuple(address for allocation in allocations for address in addresses_of(allocation))
-                self._released.update(dict.fromkeys(taken, now))
+                self._released_at.update(dict.fromkeys(taken, now))
                 self.hear(Taken(now, number, taken))
             case Refusal(reason, detail):
-                self.hear(Refused(now, number, str(reason), detail, answered.free_before))
-                self._count_failure(str(reason), give)
-        then(answered.response)
+                self.hear(Refused(now, number, str(reason), detail, result.free_before))
+                self._count_failure(str(reason), is_allocation)
+        callback(result.response)
 
-    def _count_early(self, addresses: Sequence[tuple[RingId, Range]]) -> None:
+    def _count_early_reuse(self, addresses: Sequence[tuple[RingId, Range]]) -> None:
         """Counts an allocation that reuses an address during the first half of its cooldown."""
-        rested_s = [self.now - self._released.get(address, -math.inf) for address in addresses]
-        self.counters["rested-given"] += any(seconds < self.allocation.cooldown_s / 2 for seconds in rested_s)
+        cooled_s = [self.now - self._released_at.get(address, -math.inf) for address in addresses]
+        self.counters["rested-given"] += any(seconds < self.allocation.cooldown_s / 2 for seconds in cooled_s)
 
-    def _count_failure(self, reason: str, give: bool) -> None:
-        if give:
+    def _count_failure(self, reason: str, is_allocation: bool) -> None:
+        if is_allocation:
             self.failures[reason] = self.failures.get(reason, 0) + 1

@@ -107,12 +107,12 @@ class Answered:
 class _PendingRequest:
     """A request whose client is waiting for the response."""
 
-    __slots__ = ("free_before", "handed", "request", "then")
+    __slots__ = ("callback", "free_before", "is_submitted", "request")
 
     def __init__(self, request: Request, callback: Callback) -> None:
         self.request = request
-        self.then = callback
-        self.handed = False
+        self.callback = callback
+        self.is_submitted = False
         """Whether the request was submitted to the node, which did not respond immediately."""
         self.free_before: int | None = None
 
@@ -257,8 +257,8 @@ class Machine:
         self._trace.note(self.name, "restart", f"{life} {len(records)}")
         self.lives_count += 1
         self._make_node(life, records, effect.keyring)
-        for request_id in [number for number, pending in self._pending.items() if pending.handed]:
-            self._timeline.after(0.0, self._pending.pop(request_id).then, None)
+        for request_id in [number for number, pending in self._pending.items() if pending.is_submitted]:
+            self._timeline.after(0.0, self._pending.pop(request_id).callback, None)
         self.on_ownership(self)
 
     def kill(self, reason: str = "killed") -> None:
@@ -342,7 +342,7 @@ class Machine:
         pending, self._pending = self._pending, {}
         self.on_end(self, reason)
         for client in pending.values():
-            self._timeline.after(0.0, client.then, None)
+            self._timeline.after(0.0, client.callback, None)
 
     # Inputs
 
@@ -357,7 +357,7 @@ class Machine:
     def cancel(self, request_id: int) -> None:
         """Disconnects the client of a request. Does nothing if the request has already been served."""
         pending = self._pending.pop(request_id, None)
-        if pending is not None and pending.handed:
+        if pending is not None and pending.is_submitted:
             self._requests.append((request_id, False))
             self._process_inputs()
 
@@ -432,7 +432,7 @@ class Machine:
             return ()
         pending.free_before = self.measure(self, pending.request)
         effects = self._call(node.request, request_id, pending.request, now)
-        pending.handed = not any(
+        pending.is_submitted = not any(
             isinstance(effect, Reply) and effect.request_id == request_id for effect in effects
         )
         return effects
@@ -569,9 +569,11 @@ class Machine:
         self._trace.note(self.name, "reply", (reply.request_id, reply.response))
         pending = self._pending.pop(reply.request_id, None)
         if pending is not None:
-            result = Answered(reply.response, immediate=not pending.handed, free_before=pending.free_before)
+            result = Answered(
+                reply.response, immediate=not pending.is_submitted, free_before=pending.free_before
+            )
             # Defer the callback, because the client may send its next request before this batch is done.
-            self._timeline.after(0.0, pending.then, result)
+            self._timeline.after(0.0, pending.callback, result)
 
     def _maybe_kill(self, effects: Sequence[Effect], number: int) -> bool:
         """Kills the daemon at random before the effect at index `number`, and returns whether it did."""

@@ -198,7 +198,9 @@ class Clients:
         """Releases all idle sticky names, as an operator would."""
         for machine in self.world.running():
             listing = machine.show(GetAllocations())
-            for allocation in listing.allocations if isinstance(listing, Allocations) else ():
+            if not isinstance(listing, Allocations):
+                continue
+            for allocation in listing.allocations:
                 if allocation.waits:
                     self.counters["name-forgotten"] += 1
                     self.world.ask(
@@ -216,7 +218,9 @@ class Clients:
         before = self.counters["inherited-released"]
         for machine in self.world.running():
             listing = machine.show(GetAllocations())
-            for allocation in listing.allocations if isinstance(listing, Allocations) else ():
+            if not isinstance(listing, Allocations):
+                continue
+            for allocation in listing.allocations:
                 client = self.here.get(allocation.key)
                 is_used = allocation.cluster_wide or (client is not None and client.machine is machine)
                 if KEPT_FROM_LABEL in dict(allocation.labels) and not is_used and machine.running:

@@ -79,7 +79,8 @@ class NameClients:
             if self._stopped:
                 return
             if self._world.running() and self._wants(0):
-                self._rng.choices(actions, (4, 1, 2, 1, 1))[0](self._rng.randrange(KEYS_COUNT))
+                (action,) = self._rng.choices(actions, (4, 1, 2, 1, 1))
+                action(self._rng.randrange(KEYS_COUNT))
             self._world.timeline.after(self._rng.expovariate(ACTIONS_PER_S), act)
 
         act()
@@ -89,7 +90,9 @@ class NameClients:
         self._stopped = True
         for machine in self._world.running():
             listing = machine.show(GetAllocations()) if self._world.serving(machine) else None
-            for allocation in listing.allocations if isinstance(listing, Allocations) else ():
+            if not isinstance(listing, Allocations):
+                continue
+            for allocation in listing.allocations:
                 if machine.running and (allocation.cluster_wide or allocation.name in VIRTUAL_MACHINES):
                     self._world.hear(NameAsked(self._world.now, 0, machine.name, allocation.name, None))
                     self._send(machine, Release(allocation.key), lambda _response: None)

@@ -143,10 +143,8 @@ class Controller:
             return
         if self._leader not in running or not self._rng.randrange(20):
             self._leader = self._rng.choice(running)
-            self._removal_planner, self._end_detector = (
-                RemovalPlanner(grace_s=GRACE_S),
-                ClusterEndDetector(GRACE_S),
-            )
+            self._removal_planner = RemovalPlanner(grace_s=GRACE_S)
+            self._end_detector = ClusterEndDetector(GRACE_S)
         machine = self._machines[self._leader]
         node = machine.show(GetForming())
         if isinstance(node, Forming):

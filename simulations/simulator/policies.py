@@ -125,7 +125,8 @@ def _with_reservations(pool_range: PoolRange, rng: Random) -> PoolRange:
     """Returns a copy of a range with one or two more reserved subranges, if it is large enough."""
     found = [*pool_range.reserved]
     limit = sum(free.size for free in _usable_ranges(pool_range)) // KEPT_PART // 2
-    for _ in range(rng.randint(1, 2) if limit else 0):
+    count = rng.randint(1, 2) if limit else 0
+    for _ in range(count):
         free = rng.choice(_usable_ranges(pool_range))
         start = rng.randrange(free.start, free.stop)
         found.append(Range(start, min(free.stop, start + rng.randint(1, min(3, limit)))))

@@ -156,7 +156,8 @@ class RecordClients:
         found = [(client, *each) for client in self.by_key.values() for each in self.find(client)]
         for client, machine, allocation in found:
             if not client.is_busy and machine.running:
-                self._report_request(client, machine, give=False)(None, set(), None)
+                report_result = self._report_request(client, machine, give=False)
+                report_result(None, set(), None)
                 self._send(machine, Release(allocation.key), lambda _response: None)
         return is_complete and not found
 

@@ -67,7 +67,9 @@ def rely_on(state: FaultState, machine: Machine) -> None:
 def announce(state: FaultState, departing: Sequence[Machine], ways: Sequence[str]) -> None:
     """Drains machines and announces their departure in the given ways, until they are lost or uncordoned."""
     world, names = state.world, tuple(sorted(machine.name for machine in departing))
-    for machine in departing if ways else ():
+    if not ways:
+        return
+    for machine in departing:
         state.clients.drain(machine)
         if CORDON in ways:
             state.cordon(machine)

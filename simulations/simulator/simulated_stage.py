@@ -482,7 +482,9 @@ class SimulatedStage:
         """Requests a few addresses, one at a time, from each sequential pool. Returns how many it got."""
         allocated = 0
         for pool in self.clients.open_pools():
-            for _ in range(IN_TURN if pool.order is Order.SEQUENTIAL else 0):
+            if pool.order is not Order.SEQUENTIAL:
+                continue
+            for _ in range(IN_TURN):
                 client = self.clients.add(self.world.machines[self._rng.choice(names)], Habits(), pool.name)
                 self.wait(partial(_all_done, [client]), ANSWERS_S, 0.01)
                 allocated += client.size

@@ -66,7 +66,8 @@ class StatefulSets:
             if len(self._names) < rng.randint(1, NAMES_MAX):
                 self._create_name()
             elif not (name := rng.choice(self._names)).is_ending:
-                rng.choices((self._move, self._end_name), (2, 1))[0](name)
+                (action,) = rng.choices((self._move, self._end_name), (2, 1))
+                action(name)
             self._world.timeline.after(rng.expovariate(ACTIONS_PER_S), act)
 
         act()

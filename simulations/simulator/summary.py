@@ -50,11 +50,10 @@ def of_many(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
         wall_s: The wall-clock time that all runs took together.
     """
     failures = [outcome for outcome in outcomes if not outcome.held]
-    verdict = (
-        f"FAILED: {count(len(failures))} of {noun(len(outcomes), 'run')}"
-        if failures
-        else (f"held: {noun(len(outcomes), 'run')}")
-    )
+    if failures:
+        verdict = f"FAILED: {count(len(failures))} of {noun(len(outcomes), 'run')}"
+    else:
+        verdict = f"held: {noun(len(outcomes), 'run')}"
     virtual = duration(sum(outcome.virtual_seconds for outcome in outcomes))
     events = noun(sum(outcome.events for outcome in outcomes), "event")
     lines = [f"{verdict}, {virtual} in {duration(wall_s)}, {events}"]

@@ -23,7 +23,9 @@ def change_releases(state: FaultState, rng: Random) -> str:
     def change(machine: Machine) -> None:
         wire = rng.choice(targets)
         others = [other for other in world.running() if other.settings.wire is not wire]
-        for changed in others if wire is newer and rng.random() < 1 / 2 else [machine]:
+        upgrades_all = wire is newer and rng.random() < 1 / 2
+        machines = others if upgrades_all else [machine]
+        for changed in machines:
             install(state, changed, wire)
 
     state.strike(mean_s, rng, change)

@@ -112,11 +112,9 @@ def free_for(machine: Machine, request: Allocate) -> int | None:
     response = machine.show(GetPools())
     assert isinstance(response, PoolList)
     requested = [pool for pool in response.pools if pool.pool.name in want.pools]
-    return (
-        None
-        if any(_has_unreliable_counter(pool_use.pool) for pool_use in requested)
-        else sum(pool_use.free for pool_use in requested if not pool_use.pool.disabled)
-    )
+    if any(_has_unreliable_counter(pool_use.pool) for pool_use in requested):
+        return None
+    return sum(pool_use.free for pool_use in requested if not pool_use.pool.disabled)
 
 
 def _has_unreliable_counter(pool: Pool) -> bool:

@@ -53,11 +53,7 @@ def test_each_job_has_the_least_rights() -> None:
 
 
 def test_nothing_is_published_before_the_tests() -> None:
-<<<<<<< HEAD
     """The quick tests on the oldest and newest supported Python, and all of `.ci/run`, gate a release."""
-=======
-    """Nothing is published before the tests pass on the oldest and the newest supported Python."""
->>>>>>> 041b01f1 (Make the docstrings in tests/tools stand alone)
     jobs = workflow()["jobs"]
     tests = yaml.safe_load((ROOT / jobs["test"]["uses"]).read_text())["jobs"]["test"]
     oldest, *_, newest = re.findall(r"Python :: (3\.\d+)", (ROOT / "pyproject.toml").read_text())

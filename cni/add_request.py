@@ -6,7 +6,7 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
 
-from cni.annotations import FIRST, Choice, addresses_of
+from cni.annotations import PRIMARY_INTERFACE, Choice, addresses_of
 from cni.environ import Arguments, Verb
 from cni.gateways import used_gateways
 from cni.ipam import Ipam, exactly, read_ipam, refuse_surplus
@@ -69,7 +69,7 @@ def for_interface(request: AddRequest, ifname: str) -> AddRequest:
     addresses come from the pools of ordinary pods, so on a secondary interface their routes would hide the
     primary interface's routes.
     """
-    if ifname == FIRST:
+    if ifname == PRIMARY_INTERFACE:
         return request
     # All nodes use the same NetworkAttachmentDefinition, so a range that covers only part of a subnet is
     # shared, rather than this node's own.

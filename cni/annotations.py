@@ -24,9 +24,9 @@ from weaveipam.daemon.kubernetes.pod_cache import Found, Pod
 
 OWN_PREFIX = "weaveipam.io/"
 """The prefix of weaveipam's annotations. For a secondary interface, it becomes `INTERFACE.weaveipam.io/`."""
-FIRST = "eth0"
+PRIMARY_INTERFACE = "eth0"
 """The name of a pod's primary interface, which the kubelet requests."""
-TIED = "statefulset"
+TIED_TO_STATEFULSET = "statefulset"
 """The value of the `sticky` annotation for addresses that are released together with their StatefulSet."""
 SHOWN_MAX = 200
 """The maximum number of characters of a value that an error message quotes."""
@@ -48,7 +48,7 @@ def _split_commas(text: str) -> list[str]:
 
 
 def _parse_sticky(text: str) -> list[str] | None:
-    return [text.lower()] if text in ("true", "false") or text.lower() == TIED else None
+    return [text.lower()] if text in ("true", "false") or text.lower() == TIED_TO_STATEFULSET else None
 
 
 def _parse_families(text: str) -> object:
@@ -72,7 +72,9 @@ NAMES_JSON = Syntax(json.loads, 'names or CIDRs of pools as a JSON list: ["fast"
 ADDRESSES = Syntax(_split_commas, "addresses, separated by commas: 10.32.0.9,fd00::9")
 ADDRESSES_JSON = Syntax(json.loads, 'addresses as a JSON list: ["10.32.0.9"]')
 FAMILIES = Syntax(_parse_families, 'address families as a JSON list: ["IPv4", "IPv6"]')
-STICKINESS = Syntax(_parse_sticky, f'"true" or "false", or "{TIED}" for addresses that end with it')
+STICKINESS = Syntax(
+    _parse_sticky, f'"true" or "false", or "{TIED_TO_STATEFULSET}" for addresses that end with it'
+)
 _SPIDERPOOL = 'names of pools as JSON: {"ipv4": ["fast"], "ipv6": ["fast6"]}'
 
 BOTH = (Family.V4, Family.V6)
@@ -198,14 +200,14 @@ def _applies(sticky: AnnotationValue, pod: Pod | None) -> bool:
 
     It cannot if no later pod will have the same name, or if it requires a StatefulSet and the pod has none.
     """
-    if sticky.values == (TIED,):
+    if sticky.values == (TIED_TO_STATEFULSET,):
         return pod is not None and pod.is_stateful
-    return sticky.values == ("false",) or pod is None or pod.name_returns
+    return sticky.values == ("false",) or pod is None or pod.has_stable_name
 
 
 def _annotation_values(found: Found, interface: str) -> Iterator[tuple[Annotation, AnnotationValue]]:
     """Yields the non-empty annotations for an interface with their values, in order of precedence."""
-    prefix = "" if interface == FIRST else f"{interface}."
+    prefix = "" if interface == PRIMARY_INTERFACE else f"{interface}."
     owners: list[tuple[str, str, Mapping[str, str]]] = []
     if found.pod is not None:
         owners.append(("pod", f"{found.pod.namespace}/{found.pod.name}", found.pod.annotations))

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from cni.add_request import AddRequest
-from cni.annotations import FIRST, SHOWN_MAX
+from cni.annotations import PRIMARY_INTERFACE, SHOWN_MAX
 from cni.codes import CniError, Code
 from cni.ipam import exactly
 from ring.address import Family
@@ -46,7 +46,7 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
     Raises:
         CniError: code 7; the annotation contains an invalid claim name.
     """
-    is_primary = interface == FIRST
+    is_primary = interface == PRIMARY_INTERFACE
     key = FIRST_NETWORK if is_primary else NETWORKS
     try:
         elements = json.loads(pod.annotations.get(key, ""))
@@ -71,7 +71,7 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
     return None
 
 
-def wants_again(
+def wants_to_restore(
     request: AddRequest, allocation: Allocation, shown: Iterable[tuple[Family, int]]
 ) -> tuple[Want, ...]:
     """

@@ -139,7 +139,7 @@ def install_conflist(conf_dir: Path, example: Example, *, force: bool = False) -
     return config
 
 
-def put_back_conflist(bin_dir: Path, conf_dir: Path, socket: Path) -> bool:
+def restore_conflist(bin_dir: Path, conf_dir: Path, socket: Path) -> bool:
     """
     Writes the `routed` example if our binary is installed, but the node has no network configuration.
 

@@ -17,7 +17,7 @@ from cni.environ import Arguments
 from cni.fields import Block, interface_of, wrong
 from cni.knownkeys import ADDRESS, DNS, IPAM, ROUTE, refuse_unknown
 from cni.netconf import ONE_OF_EACH_FAMILY, Network
-from cni.ranges import RangeSet, Span, needs_gateways, read_range_sets, without_gateways
+from cni.ranges import RangeSet, Span, exclude_implicit_gateways, needs_gateways, read_range_sets
 from cni.whereabouts import read_whereabouts
 from ring.address import Family, Range, format_address
 from weaveipam.config.pool_settings import NAME
@@ -206,7 +206,7 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
     fixed = () if requested else _read_static_addresses(ipam)
     return Ipam(
         pools=tuple(ipam.texts("pools")),
-        range_sets=without_gateways(range_sets) if needs_gateway else range_sets,
+        range_sets=exclude_implicit_gateways(range_sets) if needs_gateway else range_sets,
         fixed=fixed,
         # The specification says that `args` overrides `IP` of CNI_ARGS.
         requested=_parse_requested(requested if cni_args.get("ips") else requested + args.ips),

@@ -128,7 +128,7 @@ def _check_version(verb: Verb, version: object) -> None:
         )
 
 
-def read_previous(network: Network) -> frozenset[tuple[Family, int]]:
+def read_previous_result(network: Network) -> frozenset[tuple[Family, int]]:
     """
     Returns the addresses in `prevResult`, which CHECK compares with the allocation.
 
@@ -141,7 +141,7 @@ def read_previous(network: Network) -> frozenset[tuple[Family, int]]:
     return frozenset(address.interface("address")[:2] for address in addresses)
 
 
-def read_valid(network: Network) -> tuple[str, ...]:
+def read_valid_attachments(network: Network) -> tuple[str, ...]:
     """
     Returns the sorted allocation keys of the attachments that GC must keep in this network.
 

@@ -26,8 +26,16 @@ from typing import NamedTuple, TypeVar
 
 from cni import result
 from cni.add_request import AddRequest, annotated, for_interface, read_request
-from cni.annotations import FIRST, NOTHING, TIED, Choice, has_cidrs, read_annotations, with_names
-from cni.claims import IpamClaim, claim_of, wants_again
+from cni.annotations import (
+    NOTHING,
+    PRIMARY_INTERFACE,
+    TIED_TO_STATEFULSET,
+    Choice,
+    has_cidrs,
+    read_annotations,
+    with_names,
+)
+from cni.claims import IpamClaim, claim_of, wants_to_restore
 from cni.claimstatus import ClaimStatuses
 from cni.codes import CniError, Code, refused
 from cni.environ import Environment, Verb, parse_environment
@@ -45,8 +53,8 @@ from cni.netconf import (
     VERSIONS,
     Network,
     read_network,
-    read_previous,
-    read_valid,
+    read_previous_result,
+    read_valid_attachments,
     version_of,
 )
 from cni.resolvconf import read_resolv_conf
@@ -54,7 +62,7 @@ from cni.routed import await_routes, last_known, refuse_unrouted, routable_by, r
 from cni.virtual_machines import machine_of
 from cni.whereabouts import apply_defaults
 from ring.address import format_address
-from weaveipam.client.names import place_of
+from weaveipam.client.names import name_address_of
 from weaveipam.core.protocol.keys import claim_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Response
 from weaveipam.core.protocol.requests.allocation import (
@@ -190,7 +198,10 @@ class Plugin:
         elif verb is Verb.CHECK:
             await self._check(network, key)
         elif verb is Verb.GC:
-            _expect(Released, await self._ask(Collect(network.prefix, read_valid(network), network=None)))
+            _expect(
+                Released,
+                await self._ask(Collect(network.prefix, read_valid_attachments(network), network=None)),
+            )
         else:
             await self._require_ready()
         return b""
@@ -297,7 +308,7 @@ class Plugin:
         self, error: CniError, environment: Environment, wanted: AddRequest, pod: PodInfo
     ) -> CniError:
         """Adds the state of the NetworkAttachmentDefinition and the pod's annotations to an error."""
-        is_secondary = environment.ifname != FIRST
+        is_secondary = environment.ifname != PRIMARY_INTERFACE
         if is_secondary and error.code in {Code.BAD_CONFIG, Code.EXHAUSTED} and not wanted.names_pools:
             with suppress(CniError):  # keep the original error if the pools cannot be listed
                 pools = await self._list_pools(wanted.address_space, wait_s=0.0)
@@ -315,7 +326,7 @@ class Plugin:
             # The claim's sticky name is lost if its node and all electors lose their disks. The status
             # still lists the old addresses then, so try to get those back.
             in_status = await claims.shown(claim, CLAIM_S - pod.elapsed_s)
-            if old_addresses := wants_again(wanted, allocation, in_status):
+            if old_addresses := wants_to_restore(wanted, allocation, in_status):
                 await self._release(wanted.network.key(environment.container_id, environment.ifname))
                 pod = pod._replace(elapsed_s=WAIT_S - CLAIM_S)  # leaves CLAIM_S for each attempt
                 restoring = wanted._replace(wants=old_addresses, other_families=False)
@@ -438,7 +449,7 @@ class Plugin:
         annotation = pod.choice.sticky
         if annotation is None:
             is_sticky = bool(pod_name) and wanted.ipam.sticks_to(pod_name)
-        elif annotation.values == (TIED,):
+        elif annotation.values == (TIED_TO_STATEFULSET,):
             # The label lets the controller release the addresses when the StatefulSet no longer has the pod.
             name = await self._choose_sticky_name(environment, wanted, pod_name)
             return Sticky(name, labels=((STATEFUL_POD_LABEL, pod_name),))
@@ -459,7 +470,7 @@ class Plugin:
         machine = machine_of(pod_name)
         if machine:  # a VM's pod gets a new name on every restart and migration, so use the VM's name
             return f"{machine}/{environment.ifname}"
-        found = await self._ask(Lookup(address=place_of(pod_name), network=wanted.address_space))
+        found = await self._ask(Lookup(address=name_address_of(pod_name), network=wanted.address_space))
         if not isinstance(found, LookupResult) or found.allocation is None:
             return pod_name
         holder, _, ifname = found.allocation.key.rpartition("/")
@@ -490,7 +501,7 @@ class Plugin:
 
     async def _check(self, network: Network, key: str) -> None:
         """Fails unless the key has addresses, and `prevResult` contains all of them."""
-        previous = read_previous(network)
+        previous = read_previous_result(network)
         response = await self._ask(Lookup(key=key))
         if isinstance(response, Refusal) and (in_other_networks := await self._find_allocations(key)):
             response = await self._ask(Lookup(key=key, network=in_other_networks[0].network))

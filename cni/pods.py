@@ -2,7 +2,7 @@
 Assembles the CNI plugin in the daemon, together with the background tasks that prevent address leaks.
 
 A runtime does not always call DEL: pods also disappear in a reboot, or when the runtime loses its state.
-`Boots` handles the first case, and `cni.vanished_pods` the second.
+`BootTracker` handles the first case, and `cni.vanished_pods` the second.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ from cni.latepods import LatePods
 from cni.nadstatus import NadStatus
 from cni.plugin import Plugin
 from cni.podobjects import PodObjects
-from cni.vanished_pods import INTERVAL_S, Vanished
+from cni.vanished_pods import INTERVAL_S, VanishedPodDetector
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.keys import CNI
 from weaveipam.core.protocol.requests import Ask, Request, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations, Release, Released
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
-from weaveipam.daemon.tasks import run_beside
+from weaveipam.daemon.tasks import run_in_background
 
 SETTLED_S = 10.0
 """Seconds after startup by which spooled deletions have been replayed, and runtimes have usually called."""
 
 
-def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
+def create_plugin(  # noqa: PLR0913 - most arguments are optional
     stack: contextlib.AsyncExitStack,
     ask: Ask,
     report: Callable[[Report], None],
@@ -55,7 +55,7 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
         waits_for_api: Whether a pod gets no addresses until the API server has described it.
         last_routes: Determines which pools to prefer while `weaveipam routes` is not ready.
     """
-    boots = Boots(ask, report, this_boot())
+    boots = BootTracker(ask, report, this_boot())
     find = pods = claims = pod_warnings = nad_status = None
     if directory is not None:
         find = directory.find
@@ -64,10 +64,10 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
         pods = PodObjects(directory, boots.ask, report)
         claims = ClaimStatuses(directory.client, boots.ask, report)
         stack.callback(claims.close)
-    vanished = Vanished(boots.ask, report, interval_s=interval_s, pods=pods)
-    run_beside(stack, _run_checks(boots, vanished, claims, report, settled_s), "pods")
+    vanished = VanishedPodDetector(boots.ask, report, interval_s=interval_s, pods=pods)
+    run_in_background(stack, _run_checks(boots, vanished, claims, report, settled_s), "pods")
     if pod_warnings is not None:
-        run_beside(stack, pod_warnings.run(), "late pods")
+        run_in_background(stack, pod_warnings.run(), "late pods")
     return Plugin(
         boots.ask,
         find,
@@ -81,8 +81,8 @@ def plugin_of_host(  # noqa: PLR0913 - most arguments are optional
 
 
 async def _run_checks(
-    boots: Boots,
-    vanished: Vanished,
+    boots: BootTracker,
+    vanished: VanishedPodDetector,
     claims: ClaimStatuses | None,
     report: Callable[[Report], None],
     settled_s: float,
@@ -110,7 +110,7 @@ def this_boot(path: Path = BOOT_ID) -> str:
         return ""
 
 
-class Boots:
+class BootTracker:
     """
     Forwards the plugin's requests to the daemon, and releases the addresses of pods from earlier boots.
 

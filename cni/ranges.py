@@ -202,7 +202,7 @@ def needs_gateways(document: Block) -> bool:
     return is_gateway and document.get("type") == "bridge"
 
 
-def without_gateways(range_sets: tuple[RangeSet, ...]) -> tuple[RangeSet, ...]:
+def exclude_implicit_gateways(range_sets: tuple[RangeSet, ...]) -> tuple[RangeSet, ...]:
     """Excludes the subnet's first address from each range without a gateway, as it becomes the gateway."""
     return tuple(tuple(map(_exclude_first_address, range_set)) for range_set in range_sets)
 

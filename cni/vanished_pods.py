@@ -76,7 +76,7 @@ class ConsecutiveMatches:
         self._counts = {key: count for key, count in self._counts.items() if f"/{container_id}/" not in key}
 
 
-class Vanished:
+class VanishedPodDetector:
     """Finds attachments that have disappeared from this host, and releases their addresses."""
 
     def __init__(

@@ -31,8 +31,8 @@ from simulations.options import (
 from simulations.progress import Meter
 from simulations.simulator.cluster_dask import ClusterError
 from simulations.simulator.plan import SWARM, Plan
-from simulations.simulator.session import EXIT_INTERRUPTED, SessionOptions, carry_out, conclude
-from simulations.simulator.stage import CannotError
+from simulations.simulator.session import EXIT_INTERRUPTED, SessionOptions, conclude, run_session
+from simulations.simulator.stage import UnsupportedError
 from simulations.testbeds.kubernetes.cli import kubernetes
 
 _RANDOM_SEEDS_COUNT = 10**9
@@ -148,7 +148,7 @@ def run(  # noqa: PLR0913 - an argument for each option
     from simulations.simulator.run import run as run_plan  # noqa: PLC0415 - keeps --help fast
 
     try:
-        sys.exit(carry_out([replace(plan, seed=seed) for seed in seeds], run_plan, options))
+        sys.exit(run_session([replace(plan, seed=seed) for seed in seeds], run_plan, options))
     except ClusterError as error:
         raise CommandError(str(error)) from None
 
@@ -210,7 +210,7 @@ def hosts(
     try:
         with Meter(scenario, sys.stderr) as meter:
             outcome = play(scenario, nodes=nodes, minutes=minutes, seed=chosen_seed, watch=meter.show)
-    except CannotError as error:
+    except UnsupportedError as error:
         raise CommandError(str(error)) from None
     except KeyboardInterrupt:
         print("interrupted", file=sys.stderr)

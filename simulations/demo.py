@@ -49,7 +49,7 @@ NAMES = ("alpha", "beta", "gamma")
 POOL = "10.32.0.0/24"
 """The pool, with 253 addresses for pods. It is so small that the daemons have to transfer ranges."""
 
-FIRST, CROWD, NEIGHBOURS, ISLANDERS = 8, 90, 12, 30
+FIRST, ON_ALPHA, ON_BETA, ON_GAMMA = 8, 90, 12, 30
 """
 The number of containers per daemon before the partition, and on alpha, beta and gamma during it.
 
@@ -72,14 +72,14 @@ class Pod:
 class Demo:
     """The chapters of the demo. Each is a method that performs one step and records its claims."""
 
-    def __init__(self, story: DemoOutput, directory: Path, network: Network) -> None:
+    def __init__(self, output: DemoOutput, directory: Path, network: Network) -> None:
         """
         Installs the CNI plugin and prepares the daemons, without starting them.
 
         Raises:
             subprocess.CalledProcessError: `weaveipam cni install` failed.
         """
-        self.story = story
+        self.output = output
         self.network = network
         self._lab = network if isinstance(network, Lab) else None
         plans = plan_cluster(NAMES, network, directory, (f"pods={POOL}",))
@@ -107,28 +107,30 @@ class Demo:
         self.form()
         self.allocate()
         self.cut()
-        self.allocate_apart()
+        self.allocate_in_partition()
         self.heal()
         self.kill()
-        self.give_back()
-        self.story.claim(
+        self.release_all()
+        self.output.claim(
             "no address was allocated twice",
             not self.cluster.responses.duplicates,
             "; ".join(self.cluster.responses.duplicates[:3])
-            or f"{self.cluster.responses.answers_count} responses from the CNI plugin",
+            or f"{self.cluster.responses.assigned_count} responses from the CNI plugin",
         )
 
     def form(self) -> None:
         """Starts the three daemons, and checks that they agree on one ring."""
-        self.story.chapter("Form a three-node cluster")
-        with self.story.waiting("three daemons start, discover each other and divide the pool"):
+        self.output.chapter("Form a three-node cluster")
+        with self.output.waiting("three daemons start, discover each other and divide the pool"):
             self.cluster.start()
             self.cluster.wait_agreed()
         parts = [self._owned_count(name) for name in NAMES]
         whole = parse_cidr(POOL)[1].size
         evidence = " + ".join(map(str, parts)) + f" = {sum(parts)} addresses"
-        self.story.claim("three daemons agreed on one ring", min(parts) > 0 and sum(parts) == whole, evidence)
-        self.story.say(
+        self.output.claim(
+            "three daemons agreed on one ring", min(parts) > 0 and sum(parts) == whole, evidence
+        )
+        self.output.say(
             f"the ring (each letter stands for {whole // STRIP_CELLS} addresses, and is their owner's "
             "initial):"
         )
@@ -138,45 +140,45 @@ class Demo:
 
     def allocate(self) -> None:
         """Allocates the first addresses on every daemon."""
-        self.story.chapter("Allocate addresses through the CNI plugin")
+        self.output.chapter("Allocate addresses through the CNI plugin")
         if self._lab is not None:
             for name in NAMES:
                 self._add_pod(name)
         seconds = self._add_all(dict.fromkeys(NAMES, FIRST), "first")
-        self.story.table(NAMES, self._addresses_by_host())
+        self.output.table(NAMES, self._addresses_by_host())
         evidence = f"{len(seconds)} ADDs, median {1000 * statistics.median(seconds):.1f} ms"
-        self.story.claim("every ADD got an address", len(seconds) == FIRST * len(NAMES), evidence)
+        self.output.claim("every ADD got an address", len(seconds) == FIRST * len(NAMES), evidence)
         self._ping_all("pods ping each other across hosts")
 
     def cut(self) -> None:
         """Isolates gamma from the other daemons."""
-        self.story.chapter("Partition gamma from the network")
+        self.output.chapter("Partition gamma from the network")
         self.network.cut("gamma")
         method = (
             "gamma's network link is disconnected"
             if self._lab is not None
             else "the relay drops all of gamma's packets"
         )
-        self.story.say(f"{method}; the daemons are not notified")
+        self.output.say(f"{method}; the daemons are not notified")
 
-    def allocate_apart(self) -> None:
+    def allocate_in_partition(self) -> None:
         """Allocates on both sides of the partition. alpha runs out, and needs addresses from beta."""
-        self.story.chapter("Allocate on both sides of the partition")
+        self.output.chapter("Allocate on both sides of the partition")
         before, runs = self._owned_count("alpha"), self.cluster.daemons["alpha"].ask("GET", "/v1/ring")
-        wanted = {"alpha": CROWD, "beta": NEIGHBOURS, "gamma": ISLANDERS}
-        with self.story.waiting(", ".join(f"{count} ADDs on {name}" for name, count in wanted.items())):
+        wanted = {"alpha": ON_ALPHA, "beta": ON_BETA, "gamma": ON_GAMMA}
+        with self.output.waiting(", ".join(f"{count} ADDs on {name}" for name, count in wanted.items())):
             seconds = self._add_all(wanted, "apart")
         evidence = f"{len(seconds)} of {sum(wanted.values())} ADDs, slowest {1000 * max(seconds):.0f} ms"
-        self.story.claim("both sides kept allocating", len(seconds) == sum(wanted.values()), evidence)
-        with self.story.waiting("both sides detect the partition"):
+        self.output.claim("both sides kept allocating", len(seconds) == sum(wanted.values()), evidence)
+        with self.output.waiting("both sides detect the partition"):
             self.cluster.daemons["alpha"].wait(self._is_partition_detected, "aware of the partition")
-        self.story.claim("each side marked the other as dead", held=True)
+        self.output.claim("each side marked the other as dead", held=True)
         for viewer in ("alpha", "gamma"):
             states = ", ".join(f"{name} {state}" for name, state in self.cluster.states(viewer).items())
-            self.story.say(f"{viewer} sees {states}; its ring:")
-            self.story.strip(POOL, self.cluster.daemons[viewer].ask("GET", "/v1/ring"))
+            self.output.say(f"{viewer} sees {states}; its ring:")
+            self.output.strip(POOL, self.cluster.daemons[viewer].ask("GET", "/v1/ring"))
         after = self._owned_count("alpha")
-        self.story.claim(
+        self.output.claim(
             "addresses moved to where they were needed", after > before, f"alpha owned {before}, now {after}"
         )
         if self._lab is not None:
@@ -187,17 +189,17 @@ class Demo:
 
     def heal(self) -> None:
         """Heals the partition, and checks that all daemons converge."""
-        self.story.chapter("Heal the partition")
+        self.output.chapter("Heal the partition")
         self.network.heal("gamma")
         started = time.monotonic()
-        with self.story.waiting("all three agree on the ring, and on who is alive"):
+        with self.output.waiting("all three agree on the ring, and on who is alive"):
             self.cluster.wait_agreed()
         evidence = f"{1000 * (time.monotonic() - started):.0f} ms after reconnecting"
-        self.story.claim("the cluster converged", held=True, evidence=evidence)
+        self.output.claim("the cluster converged", held=True, evidence=evidence)
         self._show_ring()
         self._ping_all("pods from both sides ping each other")
         held, listed = set(self._addresses_held()), self._addresses_listed()
-        self.story.claim(
+        self.output.claim(
             "allocations match the CNI responses",
             len(listed) == len(held) and set(listed) == held,
             f"{len(held)} addresses in use",
@@ -205,34 +207,34 @@ class Demo:
 
     def kill(self) -> None:
         """Kills beta, deletes one of its containers while it is down, and restarts it."""
-        self.story.chapter("Kill beta with kill -9, and restart it")
+        self.output.chapter("Kill beta with kill -9, and restart it")
         beta, runtime = self.cluster.daemons["beta"], self.cluster.runtimes["beta"]
         beta.kill()
         gone = runtime.containers()[0]
         runtime.delete(gone)
-        self.story.say(f"{gone} is deleted while beta is down, so the CNI plugin queues its release")
+        self.output.say(f"{gone} is deleted while beta is down, so the CNI plugin queues its release")
         self._ping_all("pods ping without beta's daemon")
-        with self.story.waiting("beta restarts"):
+        with self.output.waiting("beta restarts"):
             beta.start()
             beta.wait_ready()
         kept = [name for name in runtime.containers() if self._passes_check("beta", name)]
-        self.story.claim(
+        self.output.claim(
             "kill -9 lost no allocation",
             kept == runtime.containers(),
             f"CHECK passes for {len(kept)} of {len(runtime.containers())}",
         )
         keys = [allocation["key"] for allocation in beta.ask("GET", "/v1/allocations")]
-        self.story.claim(
+        self.output.claim(
             "the queued release was applied",
             not any(f"/{gone}/" in key for key in keys),
             gone,
         )
-        with self.story.waiting("all three agree again"):
+        with self.output.waiting("all three agree again"):
             self.cluster.wait_agreed()
 
-    def give_back(self) -> None:
+    def release_all(self) -> None:
         """Deletes every container, and checks that no address has leaked."""
-        self.story.chapter("Release all addresses")
+        self.output.chapter("Release all addresses")
         for pod in self._pods:
             self.cluster.responses.returned(pod.attachment.container_id)
             self._runtimes[pod.host].delete(pod.attachment)
@@ -242,18 +244,18 @@ class Demo:
             for container in runtime.containers()
         ]
         with (
-            self.story.waiting(f"{len(jobs) + len(self._pods)} DELs"),
+            self.output.waiting(f"{len(jobs) + len(self._pods)} DELs"),
             ThreadPoolExecutor(WORKERS) as workers,
         ):
             list(workers.map(lambda job: self.cluster.runtimes[job[0]].delete(job[1]), jobs))
         left = self._addresses_listed()
-        self.story.claim("no address leaked", not left, f"{len(left)} left")
+        self.output.claim("no address leaked", not left, f"{len(left)} left")
 
     def _start_routes(self) -> None:
         """Starts `weaveipam routes` on each host, and waits until the kernel's routes match the ring."""
         assert self._lab is not None
         protocol = RoutesConfig().protocol
-        with self.story.waiting(
+        with self.output.waiting(
             "weaveipam routes installs a route for each range of the ring, on every host"
         ):
             for process in self.routes.values():
@@ -262,8 +264,8 @@ class Demo:
                 daemon.wait(partial(_has_routes, daemon), "in all routes")
         routes = {name: routes_via(self._lab.place(name).namespace, protocol) for name in NAMES}
         counts = ", ".join(f"{name} {len(found)}" for name, found in routes.items())
-        self.story.claim("every host has routes to the others' pods", all(routes.values()), counts)
-        self.story.say(f"for example, on alpha: {' via '.join(routes['alpha'][0])}")
+        self.output.claim("every host has routes to the others' pods", all(routes.values()), counts)
+        self.output.say(f"for example, on alpha: {' via '.join(routes['alpha'][0])}")
 
     def _add_all(self, wanted: dict[str, int], label: str) -> list[float]:
         """Sends `wanted[name]` ADDs to each daemon concurrently, and returns the seconds of each success."""
@@ -275,7 +277,7 @@ class Demo:
         if len(refusals) == len(jobs):
             raise refusals[0]  # no ADD succeeded, so there is nothing to show
         for refusal in refusals[:3]:
-            self.story.say(str(refusal))
+            self.output.say(str(refusal))
         return [outcome for outcome in outcomes if isinstance(outcome, float)]
 
     def _add(self, name: str, container: str) -> float | PluginError:
@@ -294,14 +296,14 @@ class Demo:
         addresses = addresses_of(self._runtimes[host].add(attachment))
         self.cluster.responses.given(container, addresses)
         self._pods.append(Pod(host, attachment, addresses[0]))
-        self.story.say(f"{container} has {', '.join(addresses)}")
+        self.output.say(f"{container} has {', '.join(addresses)}")
 
     def _report_previous_owner(self, pod: Pod, runs: Sequence[Mapping[str, Any]]) -> None:
         """Prints a remark if the pod's address belonged to another daemon in the earlier ring `runs`."""
         address = parse_cidr(f"{pod.address}/32")[1]
         owner = next(run["owner"] for run in runs if parse_range(run["range"])[1].covers(address))
         if owner != pod.host:
-            self.story.say(
+            self.output.say(
                 f"{pod.address} belonged to {owner} before the partition, and its route has moved with it"
             )
 
@@ -309,16 +311,16 @@ class Demo:
         pairs = [pair for pair in combinations(self._pods, 2) if pair[0].host != pair[1].host]
         if pairs:
             replied = [ping(source.attachment.netns, target.address) is not None for source, target in pairs]
-            self.story.claim(claim, all(replied), f"{sum(replied)} of {len(pairs)} pairs")
+            self.output.claim(claim, all(replied), f"{sum(replied)} of {len(pairs)} pairs")
 
     def _ping_across_partition(self) -> None:
         """Checks that the newest pods reach each other within one side of the partition, but not across."""
         alpha, beta, gamma = self._pods[-len(NAMES) :]
         inside = ping(alpha.attachment.netns, beta.address), ping(beta.attachment.netns, alpha.address)
         across = ping(alpha.attachment.netns, gamma.address, timeout_s=0.6)
-        self.story.claim("pods on one side ping each other", None not in inside, "alpha and beta")
+        self.output.claim("pods on one side ping each other", None not in inside, "alpha and beta")
         response = "no reply" if across is None else "a reply"
-        self.story.claim("no ping crosses the partition", across is None, f"alpha to gamma: {response}")
+        self.output.claim("no ping crosses the partition", across is None, f"alpha to gamma: {response}")
 
     def _is_partition_detected(self) -> bool:
         """Returns whether each side of the partition considers the other side dead."""
@@ -338,7 +340,7 @@ class Demo:
             name: sum(len(allocation["addresses"]) for allocation in daemon.ask("GET", "/v1/allocations"))
             for name, daemon in self.cluster.daemons.items()
         }
-        self.story.ring(POOL, self.cluster.rings()[0], used)
+        self.output.ring(POOL, self.cluster.rings()[0], used)
 
     def _addresses_by_host(self) -> list[tuple[str, ...]]:
         """Returns the first few allocated addresses as table rows, with one column per host."""
@@ -360,7 +362,7 @@ class Demo:
         try:
             self.cluster.runtimes[name].check(container)
         except PluginError as error:
-            self.story.say(f"{container}: {error}")
+            self.output.say(f"{container}: {error}")
             return False
         return True
 
@@ -412,39 +414,39 @@ def main(*, loopback: bool = False) -> int:
     Args:
         loopback: Whether to use loopback addresses even if network namespaces are available.
     """
-    story = DemoOutput(NAMES)
+    output = DemoOutput(NAMES)
     if sys.platform != "linux":
-        story.failure("the demo requires Linux, because the CNI plugin runs only on Linux")
+        output.failure("the demo requires Linux, because the CNI plugin runs only on Linux")
         return 1
     reason = "as requested" if loopback else why_no_namespaces()
     directory = Path(tempfile.mkdtemp(prefix="weaveipam-demo-"))
     where = "in network namespaces" if reason is None else f"on loopback addresses ({reason})"
-    story.title("weaveipam demo", f"three daemons {where}", f"files in {directory}")
+    output.title("weaveipam demo", f"three daemons {where}", f"files in {directory}")
     before = signal.signal(signal.SIGTERM, signal.default_int_handler)  # clean up on SIGTERM as on Ctrl-C
     try:
         with ExitStack() as stack:
             network = _lab() if reason is None else Relay(list(NAMES))
             stack.enter_context(network)
-            demo = Demo(story, directory, network)
+            demo = Demo(output, directory, network)
             stack.enter_context(demo.cluster)
             for process in demo.routes.values():
                 stack.enter_context(process)
             demo.run()
     except (DaemonError, PluginError, HttpError, OSError, subprocess.SubprocessError) as error:
-        story.claim("the demo ran to completion", False, type(error).__name__)
-        story.failure(str(error))
+        output.claim("the demo ran to completion", False, type(error).__name__)
+        output.failure(str(error))
     except KeyboardInterrupt:
-        story.failure("interrupted")
+        output.failure("interrupted")
         shutil.rmtree(directory)
         return 130
     finally:
         signal.signal(signal.SIGTERM, before)
-    story.summary()
-    if story.held:
+    output.summary()
+    if output.held:
         shutil.rmtree(directory)
         return 0
-    story.failure(f"the logs, data and this output are kept in {directory}")
-    story.save(directory / "demo.txt")
+    output.failure(f"the logs, data and this output are kept in {directory}")
+    output.save(directory / "demo.txt")
     return 1
 
 

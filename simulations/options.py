@@ -14,7 +14,7 @@ import click
 
 from simulations import scenarios
 from simulations.simulator.plan import SWARM
-from simulations.simulator.session import EXIT_CANNOT, STDOUT
+from simulations.simulator.session import EXIT_ERROR, STDOUT
 
 C = TypeVar("C", bound=click.Command)
 F = TypeVar("F", bound=Callable[..., object])
@@ -25,7 +25,7 @@ NO_FAULTS = "none"
 class CommandError(click.ClickException):
     """An error that prints its message to standard error, and exits because the command cannot run."""
 
-    exit_code = EXIT_CANNOT
+    exit_code = EXIT_ERROR
 
 
 def examples(*lines: str) -> Callable[[C], C]:

@@ -13,7 +13,7 @@ from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.hosts.conflist import MissingPluginError
 from simulations.testbeds.hosts.processes import Daemon
 from support import skips
-from weaveipam.daemon.lazy_imports import lasting
+from weaveipam.daemon.lazy_imports import long_lived_objects
 
 SOURCES = Path(__file__).parents[1] / "weaveipam"
 WITHOUT_IO = (Path(__file__).parent / "core", Path(__file__).parent / "ring")
@@ -50,7 +50,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 def pytest_collection() -> Generator[None, object, object]:
     """Hide the collected tests from the garbage collector, whose pauses would break short time limits."""
     _start_hypothesis()
-    with lasting():
+    with long_lived_objects():
         return (yield)
 
 

@@ -48,12 +48,12 @@ ROUND_S = 4.0
 """Seconds per round, which is long enough for the web UI to show each one."""
 
 
-def start_pods(daemon: Daemon, pool: str, count: int, chance: Random) -> list[str]:
+def start_pods(daemon: Daemon, pool: str, count: int, rng: Random) -> list[str]:
     """Allocates addresses as the CNI plugin does, and returns their keys."""
-    keys = [f"{chance.getrandbits(48):012x}/eth0" for _ in range(count)]
+    keys = [f"{rng.getrandbits(48):012x}/eth0" for _ in range(count)]
     for key in keys:
-        namespace, application = chance.choice(APPLICATIONS).split("/")
-        pod = f"{application}-{''.join(chance.choices('bcdfghjklmnpqrstvwxz2456789', k=5))}"
+        namespace, application = rng.choice(APPLICATIONS).split("/")
+        pod = f"{application}-{''.join(rng.choices('bcdfghjklmnpqrstvwxz2456789', k=5))}"
         labels = {"namespace": namespace, "pod": pod}
         daemon.ask("POST", "/v1/allocations", {"key": key, "pools": [pool], "labels": labels})
     return keys

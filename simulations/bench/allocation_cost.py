@@ -29,7 +29,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Release, Want
 from weaveipam.core.protocol.values import Allocation, Assigned, ClusterGenesis, Endpoint, Pool, RingId
 from weaveipam.core.settings import NodeSettings
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.daemon.lazy_imports import lasting
+from weaveipam.daemon.lazy_imports import long_lived_objects
 
 ROUNDS = 2000
 MANY_POOLS = 1_000
@@ -47,7 +47,7 @@ def pool(name: str, ranges: str) -> Pool:
     return parse_pool({"name": name, "ranges": ranges, "set_aside": False, "gateway": "none"})
 
 
-def leases(count: int) -> Iterable[Leased]:
+def stored_allocations(count: int) -> Iterable[Leased]:
     """Yields the stored records of `count` pod allocations, which use the first addresses of the pool `p`."""
     for index in range(count):
         addresses = Range(0x0A00_0000 + index, 0x0A00_0001 + index)
@@ -55,7 +55,7 @@ def leases(count: int) -> Iterable[Leased]:
         yield Leased(Allocation(f"cni/pods/{index:064x}/eth0", "default", (assigned,), durable=False))
 
 
-def scattered(count: int) -> Iterable[Owned]:
+def foreign_ranges(count: int) -> Iterable[Owned]:
     """Yields `count` small ranges that another daemon owns, each followed by a gap of the same size."""
     other = Peer("n2", 1)
     for index in range(count):
@@ -63,7 +63,7 @@ def scattered(count: int) -> Iterable[Owned]:
         yield Owned(RingId("default", Family.V4), Run(start, start + 64, Token(0, 1), other, other))
 
 
-class Lone:
+class SingleNode:
     """
     The state machine of a daemon that is the only member of its cluster, ready to allocate.
 
@@ -75,12 +75,12 @@ class Lone:
 
     def __init__(self, pools: list[Pool], live: int, owned: Iterable[Owned] = ()) -> None:
         genesis = ClusterGenesis(bytes(16), (ME,), tuple(sorted(pools, key=lambda pool: pool.name)))
-        stored: Iterable[Record] = chain((Identity(ME), Born(genesis)), owned, leases(live))
+        stored: Iterable[Record] = chain((Identity(ME), Born(genesis)), owned, stored_allocations(live))
         # Sorting the encoded records orders them by digest, which shuffles them like real pod keys and
         # addresses.
         records = sorted(map(codec.encode_record, stored))
         empty_bytes = resident_bytes()
-        with lasting():
+        with long_lived_objects():
             decoded = map(codec.decode_record, records)
             self.node = Node.restore(ME, settings(), Random(1), decoded, 0.0)
         self.now = 0.0
@@ -95,7 +95,7 @@ class Lone:
         """Submits a request to the node, and returns the effects."""
         return self.node.request(1, request, self.now)
 
-    def turn(self) -> float:
+    def time_cycle(self) -> float:
         """Allocates and releases one address, and returns the seconds that both took."""
         began = perf_counter()
         allocate_effects = self.ask(Allocate("bench", wants=(Want(pools=("p",)),)))
@@ -125,16 +125,16 @@ def measure(bench: Bench) -> list[Table]:
     """Times an allocation and its release in each case, and measures the memory used per allocation."""
     others = [pool(f"q{index}", f"11.{index // 256}.{index % 256}.0/24") for index in range(MANY_POOLS - 1)]
     live = bench.rounds(MANY_LIVE)
-    bench.tell(f"starting with {live:,} allocations")
-    large = Lone([pool("p", "10.0.0.0/8")], live)
+    bench.progress(f"starting with {live:,} allocations")
+    large = SingleNode([pool("p", "10.0.0.0/8")], live)
     cases = {
-        "one pool, 100 live": Lone([pool("p", "10.0.0.0/8")], 100),
-        f"{MANY_POOLS:,} pools": Lone([pool("p", "10.0.0.0/8"), *others], 100),
-        f"{MANY_RANGES:,} ranges": Lone([pool("p", "10.0.0.0/15")], 0, scattered(MANY_RANGES)),
-        "a pool of an IPv6 /32": Lone([pool("p", "fd00::/32")], 0),
+        "one pool, 100 live": SingleNode([pool("p", "10.0.0.0/8")], 100),
+        f"{MANY_POOLS:,} pools": SingleNode([pool("p", "10.0.0.0/8"), *others], 100),
+        f"{MANY_RANGES:,} ranges": SingleNode([pool("p", "10.0.0.0/15")], 0, foreign_ranges(MANY_RANGES)),
+        "a pool of an IPv6 /32": SingleNode([pool("p", "fd00::/32")], 0),
         f"{live:,} live": large,
     }
-    timings = in_turn({name: case.turn for name, case in cases.items()}, bench.rounds(ROUNDS))
+    timings = in_turn({name: case.time_cycle for name, case in cases.items()}, bench.rounds(ROUNDS))
     medians = [median(each) for each in timings.values()]
     growth = [seconds / medians[0] for seconds in medians]
     rows = [

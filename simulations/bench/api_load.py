@@ -41,7 +41,7 @@ from weaveipam.kube.client import CONFIG_MAPS, NAMESPACES, NODES, PODS, Client, 
 from weaveipam.kube.discovery import OBJECT, SLICES
 from weaveipam.kube.service_status import SERVICES, Announced
 
-RIGHTS = Path("deploy/services/node-rights.yaml")
+RBAC_MANIFEST = Path("deploy/services/node-rights.yaml")
 SLICE = 100
 """The number of endpoints per EndpointSlice, which matches the Kubernetes default."""
 NAMESPACE_PODS = 100
@@ -66,7 +66,7 @@ class Sizes(NamedTuple):
     """The number of nodes for which the benchmark runs a daemon's Kubernetes clients."""
     idle_s: float = 620.0
     """Seconds for which the idle load is measured. This must exceed the timeout of the longest watch."""
-    calm_s: float = 40.0
+    settle_s: float = 40.0
     """Seconds that the daemons get to settle after a change. This must exceed their longest retry delay."""
 
 
@@ -83,7 +83,7 @@ class Load(NamedTuple):
     """Events sent to watches. `sent_bytes` does not include all of them until the watch has ended."""
     watches: float
 
-    def without(self, other: Load) -> Load:
+    def minus(self, other: Load) -> Load:
         """Returns this load minus `other`, field by field."""
         return Load(*(own - subtracted for own, subtracted in zip(self, other, strict=True)))
 
@@ -156,7 +156,7 @@ async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, L
     """Returns the total load of all daemons, keyed by the column heading that describes the situation."""
     access = from_kubeconfig([server.kubeconfig])
     async with Client(access, timeout_s=60) as admin, AsyncExitStack() as stack:
-        bench.tell(f"creating {sizes.nodes:,} Nodes and {sizes.pods:,} pods")
+        bench.progress(f"creating {sizes.nodes:,} Nodes and {sizes.pods:,} pods")
         token = await _create_objects(admin, sizes)
         access = replace(access, certificate=None, key=None, token=token, namespace=NAMESPACE)
         running = [await stack.enter_async_context(AsyncExitStack()) for _ in range(sizes.daemons)]
@@ -164,7 +164,7 @@ async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, L
         async def restart_server() -> Load:
             await asyncio.to_thread(server.stop)
             await asyncio.to_thread(server.start)
-            await asyncio.sleep(sizes.calm_s)
+            await asyncio.sleep(sizes.settle_s)
             return await _read_load(admin)
 
         async def update() -> Load:
@@ -176,37 +176,37 @@ async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, L
                     await running[number].aclose()
                     await _start_clients(running[number], access, bench.directory, number, sizes)
                 await _write_slice(admin, sizes, number, is_serving=True)
-            await asyncio.sleep(sizes.calm_s)
+            await asyncio.sleep(sizes.settle_s)
             after = await _read_load(admin)
-            return after.without(before)._replace(watches=after.watches - baseline.watches)
+            return after.minus(before)._replace(watches=after.watches - baseline.watches)
 
-        bench.tell("restarting the server without daemons")
+        bench.progress("restarting the server without daemons")
         # The baseline: the load that a restarted server causes without any daemon.
         baseline = await restart_server()
         # This first update also starts the daemons.
-        bench.tell("a rolling update")
+        bench.progress("a rolling update")
         updated = await update()
-        bench.tell(f"idle for {sizes.idle_s:g} s")
+        bench.progress(f"idle for {sizes.idle_s:g} s")
         before = await _read_load(admin)
         await asyncio.sleep(sizes.idle_s)
-        idle = Load(*(count * 60 / sizes.idle_s for count in (await _read_load(admin)).without(before)))
+        idle = Load(*(count * 60 / sizes.idle_s for count in (await _read_load(admin)).minus(before)))
         loads = {"an idle minute": idle._replace(watches=updated.watches), "a rolling update": updated}
-        bench.tell("restarting the server")
-        loads["a restart of the server"] = (await restart_server()).without(baseline)
-        bench.tell("a rolling update with Services")
+        bench.progress("restarting the server")
+        loads["a restart of the server"] = (await restart_server()).minus(baseline)
+        bench.progress("a rolling update with Services")
         await _create_services(admin)
-        await asyncio.sleep(sizes.calm_s)
+        await asyncio.sleep(sizes.settle_s)
         loads["a rolling update with Services"] = await update()
         for title, change in (
             ("churn of other Services", _change_other_services),
             ("a new LoadBalancer", _create_balancer),
         ):
-            bench.tell(title)
+            bench.progress(title)
             before = await _read_load(admin)
             await change(admin)
-            await asyncio.sleep(sizes.calm_s)
+            await asyncio.sleep(sizes.settle_s)
             after = await _read_load(admin)
-            loads[title] = after.without(before)._replace(watches=after.watches - baseline.watches)
+            loads[title] = after.minus(before)._replace(watches=after.watches - baseline.watches)
         return loads
 
 
@@ -217,7 +217,7 @@ async def _create_services(admin: Client) -> None:
         service = {"metadata": {"name": f"other-{number}"}, "spec": {"ports": [{"port": 80}]}}
         await admin.create(SERVICES, service, "default")
         await create_slice(admin, f"other-{number}", ["node-0", "node-1"])
-    await apply(admin, RIGHTS)
+    await apply(admin, RBAC_MANIFEST)
 
 
 async def _create_balancer(admin: Client, number: int = BALANCERS) -> None:

@@ -30,7 +30,7 @@ def measure(bench: Bench) -> list[Table]:
     file.write_bytes(encode_backup(Backup("2026-01-01T00:00:00Z", "0" * 16, "", [], [], records)))
     restore_s, repeat_s, backup_s = [], [], []
     for size in CLUSTER_SIZES:
-        bench.tell(f"restoring {count} allocations into a cluster of {size}")
+        bench.progress(f"restoring {count} allocations into a cluster of {size}")
         directory = bench.directory / str(size)
         with ExitStack() as stack:
             daemons = [stack.enter_context(daemon) for daemon in together(directory, size, RANGE)]

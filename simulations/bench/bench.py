@@ -17,7 +17,7 @@ class Bench:
 
     directory: Path
     """An empty directory that is removed afterwards. Its path is short enough to hold Unix sockets."""
-    tell: Callable[[str], None]
+    progress: Callable[[str], None]
     """Called with a progress message for each step that takes more than a few seconds."""
     share: float = 1.0
     """The amount of work relative to the published results, greater than 0. Less is faster but noisier."""

@@ -16,7 +16,7 @@ from statistics import mean
 from ring.address import Family
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.pools import size_of
 from simulations.simulator.run import pools_of
 from simulations.simulator.world import Layout, World
@@ -40,7 +40,7 @@ BUSY = (0.3, 1.0, 1.0, 2.5)
 """The weights from which each node draws its relative share of new pods."""
 SECONDS = 600
 FORMED_S = 10.0
-LOOK_S = 20.0
+SAMPLE_S = 20.0
 
 
 @dataclass(slots=True)
@@ -65,7 +65,7 @@ class _Pods:
         machine.ask(next(self.numbers), Allocate(key), partial(self._on_response, machine, key))
         self.world.timeline.after(self.rng.expovariate(self.starts_per_s), self.start)
 
-    def _on_response(self, machine: Machine, key: str, answered: Answered | None) -> None:
+    def _on_response(self, machine: Machine, key: str, answered: RequestResult | None) -> None:
         if answered is not None and isinstance(answered.response, Allocated):
             self.world.timeline.after(self.rng.expovariate(1 / HOLD_S), self._release, machine, key)
 
@@ -105,7 +105,7 @@ def _simulate(block_size: str, used: float, seconds: float) -> tuple[float, floa
     world.timeline.run(FORMED_S + seconds / 3)
     samples: list[tuple[int, int]] = []
     while not samples or world.now < FORMED_S + seconds:
-        world.timeline.run(world.now + LOOK_S)
+        world.timeline.run(world.now + SAMPLE_S)
         samples.append(_count_ranges_and_routes(world, machines[0]))
     return mean(ranges for ranges, _ in samples), mean(routes for _, routes in samples)
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from simulations.sources import HOME
 
 SOURCE = Path(__file__).with_name("callers.c")
-ANSWER_CHARACTERS = 500
+OUTPUT_CHARACTERS = 500
 """The most characters of a plugin's output that an error message quotes."""
 
 
@@ -72,7 +72,7 @@ class Program:
             )
             if result.returncode != 0:
                 responses.seek(0)
-                output = responses.read().decode(errors="replace")[-ANSWER_CHARACTERS:]
+                output = responses.read().decode(errors="replace")[-OUTPUT_CHARACTERS:]
                 raise CallError(f"{self.path.name} {verb} failed; the end of its answers: {output}")
         wall_ns, *each_ns = map(int, result.stdout.split())
         return CallSeries(tuple(duration_ns / 1e9 for duration_ns in each_ns), wall_ns / 1e9)

@@ -42,7 +42,7 @@ COUNT = 100
 SLOWER_MAX = 1.2
 """The maximum duration of a round with many addresses in use, as a multiple of the duration with few."""
 AT_ONCE = 16
-SPACE = "default"
+CLAIM_NAMESPACE = "default"
 NETWORKS = "10.{}.0.0/16"
 """The CIDR template of the pools. A pool is identified by its second octet, and the first pool has 64."""
 POOLS = Kind("inclusterippools", GROUP, "v1alpha2", "InClusterIPPool")
@@ -88,15 +88,15 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
         await define(client, *definitions("v1beta2"))
         await apply(client, MANIFEST)
         for pool, count in enumerate(in_use, 64):
-            bench.tell(f"creating {count:,} addresses")
+            bench.progress(f"creating {count:,} addresses")
             spec = {"addresses": [NETWORKS.format(pool)], "prefix": 16}
             base = {"apiVersion": POOLS.api_version, "kind": POOLS.name, "metadata": {"name": f"p{pool}"}}
-            await client.create(POOLS, {**base, "spec": spec}, SPACE)
+            await client.create(POOLS, {**base, "spec": spec}, CLAIM_NAMESPACE)
             await for_each(range(count), partial(_reserve_address, client, pool))
-        log = Log(lambda report: bench.tell(f"{report.event} {dict(report.fields)}"))
+        log = Log(lambda report: bench.progress(f"{report.event} {dict(report.fields)}"))
         await lead(stack, controller.register, client, socket, log)
         await _time_round(client, 64, 1)  # wait until the controller is ready
-        bench.tell("claiming")
+        bench.progress("claiming")
         durations: list[list[float]] = [[] for _ in in_use]
         for _ in range(bench.rounds(ROUNDS)):
             for pool, times in enumerate(durations, 64):
@@ -140,7 +140,7 @@ async def _reserve_address(client: Client, pool: int, number: int) -> None:
     name, address = f"kept-{pool}-{number}", format_address(family, first.start + 1 + number)
     spec = {"claimRef": {"name": name}, "poolRef": _pool_reference(pool), "address": address, "prefix": 16}
     base = {"apiVersion": ADDRESSES.api_version, "kind": ADDRESSES.name, "metadata": {"name": name}}
-    await client.create(ADDRESSES, {**base, "spec": spec}, SPACE)
+    await client.create(ADDRESSES, {**base, "spec": spec}, CLAIM_NAMESPACE)
 
 
 async def _time_round(client: Client, pool: int, count: int) -> float:
@@ -149,17 +149,17 @@ async def _time_round(client: Client, pool: int, count: int) -> float:
     began = time.perf_counter()
     await for_each(
         range(count),
-        lambda number: client.create(CLAIMS, {**base, "metadata": {"name": f"m{number}"}}, SPACE),
+        lambda number: client.create(CLAIMS, {**base, "metadata": {"name": f"m{number}"}}, CLAIM_NAMESPACE),
     )
     served: set[str] = set()
-    async for changes in follow(client, CLAIMS, SPACE):
+    async for changes in follow(client, CLAIMS, CLAIM_NAMESPACE):
         served |= {
             item["metadata"]["name"] for item in changes.items if "addressRef" in item.get("status", {})
         }
         if len(served) == count:
             break
     took = time.perf_counter() - began
-    await for_each(range(count), lambda number: client.delete(CLAIMS, f"m{number}", SPACE))
-    while (await client.listing(CLAIMS, SPACE)).items:  # noqa: ASYNC110 - there is no asyncio event to wait for
+    await for_each(range(count), lambda number: client.delete(CLAIMS, f"m{number}", CLAIM_NAMESPACE))
+    while (await client.listing(CLAIMS, CLAIM_NAMESPACE)).items:  # noqa: ASYNC110 - there is no asyncio event to wait for
         await asyncio.sleep(0.1)
     return took

@@ -12,7 +12,7 @@ import click
 from simulations.bench.bench import FailedError
 from simulations.bench.page import missed, section
 from simulations.bench.published import PART_ALIASES, benchmarks_page, scale_page
-from simulations.bench.results import Entry, FleetRun, Results, Table, Taken
+from simulations.bench.results import BenchmarkRun, Entry, FleetRun, Results, Table
 from simulations.options import CommandError, examples, names_option
 from simulations.simulator.session import EXIT_INTERRUPTED
 
@@ -69,19 +69,19 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     """
     if not out.parent.is_dir():
         raise CommandError(f"the directory {out.parent} does not exist. Create it, or use another --out")
-    results = _load_results(out.with_suffix(".json"), Taken)
+    results = _load_results(out.with_suffix(".json"), BenchmarkRun)
     chosen = _parts() if only is None else {PART_ALIASES.get(name, name) for name in only}
     status = _run_jobs((_run_part(name, share) for name in _parts() if name in chosen), results)
     out.write_text(benchmarks_page([*results]))
     sys.exit(status)
 
 
-def _run_part(name: str, share: float) -> Iterator[Taken]:
+def _run_part(name: str, share: float) -> Iterator[BenchmarkRun]:
     """Runs one benchmark and yields its result. Prints the tables after the caller has stored the result."""
     from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
-    from simulations.bench.run_benchmark import take  # noqa: PLC0415 - as above
+    from simulations.bench.run_benchmark import run_part  # noqa: PLC0415 - as above
 
-    result = take(name, PARTS[name], share, _print_progress)
+    result = run_part(name, PARTS[name], share, _print_progress)
     yield result
     _print_tables(result.tables)
 
@@ -98,7 +98,7 @@ def bench_compare(*, old: Path, new: Path) -> None:
     """
     from simulations.bench.compare import slower  # noqa: PLC0415 - keeps --help fast
 
-    changes = slower(_load_results(old, Taken), _load_results(new, Taken))
+    changes = slower(_load_results(old, BenchmarkRun), _load_results(new, BenchmarkRun))
     for change in changes:
         print(f"{change.factor:6.2f} times  {change.where}: {change.old} -> {change.new}")
     if not changes:

@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 from simulations.bench.bench import Bench
 from simulations.bench.callers import CallSeries
-from simulations.bench.plugins import ECHO, HOST_LOCAL, NOTHING, OURS, Peers, peers, version
+from simulations.bench.plugins import ECHO, HOST_LOCAL, NOTHING, OURS, Plugins, prepare_plugins, version
 from simulations.bench.results import Row, Table
 from simulations.bench.timing import percentile
 
@@ -46,7 +46,7 @@ Load: TypeAlias = tuple[str, int, int]
 class Times:
     """Calls the plugins, and collects the timings by verb and load."""
 
-    def __init__(self, plugins: Peers) -> None:
+    def __init__(self, plugins: Plugins) -> None:
         self._plugins = plugins
         self._series: dict[tuple[str, Load], list[CallSeries]] = {}
 
@@ -75,16 +75,16 @@ class Times:
 
 def measure(bench: Bench, columns: Sequence[int] = HELD) -> list[Table]:
     """Measures sequential and concurrent calls, for each number of addresses in use in `columns`."""
-    with peers(bench, columns) as programs:
+    with prepare_plugins(bench, columns) as programs:
         times = Times(programs)
         for number in range(rounds := bench.rounds(ROUNDS)):
-            bench.tell(f"one caller, round {number + 1} of {rounds}")
+            bench.progress(f"one caller, round {number + 1} of {rounds}")
             for name, calls in CALLS.items():
                 for in_use in (column for column in columns if column in calls):
                     times.take((name, in_use, 1), calls[in_use])
         bursts = {in_use: count for in_use, count in BURST_CALLS.items() if in_use in columns}
         for in_use, count in bursts.items():
-            bench.tell(f"many callers, {in_use:,} addresses in use")
+            bench.progress(f"many callers, {in_use:,} addresses in use")
             for _ in range(BURST_ROUNDS):
                 for at_once in AT_ONCE:
                     for name in (OURS, HOST_LOCAL):

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from simulations.bench.results import Results, Taken
+from simulations.bench.results import BenchmarkRun, Results
 from simulations.report.formatting import reading
 
 FACTOR_MIN = 1.15
@@ -28,7 +28,9 @@ class Change:
     new: str
 
 
-def slower(old: Results[Taken], new: Results[Taken], factor_min: float = FACTOR_MIN) -> list[Change]:
+def slower(
+    old: Results[BenchmarkRun], new: Results[BenchmarkRun], factor_min: float = FACTOR_MIN
+) -> list[Change]:
     """
     Returns the values that became worse by at least `factor_min`, worst first.
 
@@ -44,7 +46,7 @@ def slower(old: Results[Taken], new: Results[Taken], factor_min: float = FACTOR_
     return sorted(changes, key=lambda change: -change.factor)
 
 
-def _changes(old: Taken, new: Taken) -> Iterator[Change]:
+def _changes(old: BenchmarkRun, new: BenchmarkRun) -> Iterator[Change]:
     pace_ratio = new.pace_s / old.pace_s
     before = {
         (table.title, row.text, column): value

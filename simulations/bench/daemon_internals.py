@@ -36,7 +36,7 @@ from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Rel
 from weaveipam.core.protocol.values import Endpoint, MemberState
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.inbox import Inbox
-from weaveipam.daemon.lazy_imports import lasting
+from weaveipam.daemon.lazy_imports import long_lived_objects
 from weaveipam.daemon.store import Store
 from weaveipam.daemon.transport import Transport
 
@@ -120,7 +120,7 @@ async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple
     inbox, store = Inbox(), Store.open(directory / "store.db").store
     transport = await Transport.open(Endpoint("127.0.0.1", 0), inbox.deliver)
     node_settings = replace(settings(), pools=(pool("p", RANGE),))
-    with lasting():
+    with long_lived_objects():
         node = Node(ME, node_settings, Random(1), asyncio.get_running_loop().time())
     driver = Driver(node, store, transport, lambda _report: None, inbox)
     driving = asyncio.ensure_future(driver.run())
@@ -227,11 +227,11 @@ def _join(count: int) -> None:
         for number in range(count - 1)
     ]
     member.kill()
-    member.know(policy, others)
-    with lasting():
+    member.configure(policy, others)
+    with long_lived_objects():
         member.start()
     newcomer = fleet.newcomer()
-    newcomer.know(replace(policy, node=_TimedNode), ())
+    newcomer.configure(replace(policy, node=_TimedNode), ())
     newcomer.start()
     has_converged = fleet.run_until(
         lambda: (

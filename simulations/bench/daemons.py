@@ -103,7 +103,7 @@ def start(daemon: Daemon) -> float:
         with suppress(OSError, HttpError):
             daemon.ask("GET", "/readyz")
             return time.perf_counter() - began
-        daemon.demand_running()
+        daemon.assert_running()
         time.sleep(POLL_S)
     raise DaemonError(f"{daemon.name} is not ready after {_READY_S_MAX:g} s:\n{daemon.log_tail()}")
 
@@ -138,7 +138,7 @@ def call(daemon: Daemon, verb: str, container: str) -> float:
     return took
 
 
-def give(daemon: Daemon, count: int) -> None:
+def add_allocations(daemon: Daemon, count: int) -> None:
     """Writes `count` pod allocations into the store of a stopped daemon that has run before."""
     store = Store.open(daemon.plan.directory / "data" / STORE_NAME).store
     store.write([Persist(tuple(_allocation_records(daemon.name, count)), (), Durability.HOST)])

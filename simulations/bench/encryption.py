@@ -26,7 +26,7 @@ RINGS = {
 WORK = ("seal", "open", "refuse")
 
 
-def each_s(job: Callable[[bytes], object], packets: Sequence[bytes]) -> float:
+def seconds_per_packet(job: Callable[[bytes], object], packets: Sequence[bytes]) -> float:
     """Calls `job` for each packet, and returns the average seconds per packet."""
     began = perf_counter()
     for packet in packets:
@@ -34,7 +34,7 @@ def each_s(job: Callable[[bytes], object], packets: Sequence[bytes]) -> float:
     return (perf_counter() - began) / len(packets)
 
 
-def refusing(receiver: Seal) -> Callable[[bytes], None]:
+def expect_rejection(receiver: Seal) -> Callable[[bytes], None]:
     """Returns a function that tries to open a packet, and asserts that the receiver rejects it."""
 
     def attempt(packet: bytes) -> None:
@@ -54,9 +54,9 @@ def round_s(ring: KeyRing, number: int) -> tuple[float, ...]:
     packets = [sender.seal(content, stream=False) for content in contents]
     forged = [packet[:-1] + bytes((packet[-1] ^ 1,)) for packet in packets]
     return (
-        each_s(lambda content: sender.seal(content, stream=False), contents),
-        each_s(receiver.open, packets),
-        each_s(refusing(Seal(ring, bytes(8))), forged),
+        seconds_per_packet(lambda content: sender.seal(content, stream=False), contents),
+        seconds_per_packet(receiver.open, packets),
+        seconds_per_packet(expect_rejection(Seal(ring, bytes(8))), forged),
     )
 
 

@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from ring.address import Family, format_address, parse_address
 from simulations.bench.bench import Bench
 from simulations.bench.daemons import start_all, together
-from simulations.bench.pod_burst import rush
+from simulations.bench.pod_burst import run_burst
 from simulations.bench.results import Row, Table
 
 DAEMONS = 10
@@ -33,9 +33,9 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         for daemon in daemons:
             stack.enter_context(daemon)
         start_all(daemons)
-        fresh = rush(daemons, "ADD", count)
-        rush(daemons, "DEL", count)
-        reused = rush(daemons, "ADD", count, "other")
+        fresh = run_burst(daemons, "ADD", count)
+        run_burst(daemons, "DEL", count)
+        reused = run_burst(daemons, "ADD", count, "other")
     bursts = {"fresh": fresh, "just given back": reused}
     rows = [
         Row(text="pods refused", unit="", values=[len(each.refused) for each in bursts.values()], bar=0),

@@ -35,7 +35,7 @@ from simulations.testbeds.hosts.segments import UPLINK
 from weaveipam.kube.service_status import Announced
 from weaveipam.routing.services.gratuitous_arp import ARP
 
-RIGHTS = Path("deploy/services/node-rights.yaml")
+RBAC_MANIFEST = Path("deploy/services/node-rights.yaml")
 NODES = (2, 5)
 ROUNDS, FAST_ROUNDS = 8, 3
 LONGER_S, FAST_S = 0.5, 1.5
@@ -44,16 +44,16 @@ Targets in seconds: how much slower than keepalived a failover may be, and its l
 """
 GAP_S = 2.5
 PROBES_MAX, CORE_PERCENT_MAX = 5, 1
-OURS, THEIRS = ("172.30.0.200", "fd30::200"), ("172.30.0.210", "fd30::210")
+WEAVEIPAM_IPS, KEEPALIVED_IPS = ("172.30.0.200", "fd30::200"), ("172.30.0.210", "fd30::210")
 """The IPv4 and IPv6 addresses that weaveipam announces, and those that keepalived announces."""
 LOST, NEXT = "node-1", "node-2"
 """The node that initially announces the addresses and then fails, and a second node that stays up."""
 _ALL_PROTOCOLS = 3
-CALM_S = 4.0
+SETTLE_S = 4.0
 """Seconds to wait before each round, so that gossip recovers from the previous one."""
-AWAY_S = 10.0
+DOWN_S = 10.0
 SERVICES = (1, 20, 200)
-TOLD_S, IDLE_S = 65.0, 30.0
+ANNOUNCE_S, IDLE_S = 65.0, 30.0
 """Seconds to wait until new addresses have been announced, and seconds for which packets are then counted."""
 
 CUT_TEXT = (
@@ -68,11 +68,11 @@ CUT_TEXT = (
 WORK_TEXT = (
     f"For each family, a client keeps {OPEN} connections open and in use, and makes a new one about every"
     " 20 ms. A rule of each node translates the addresses, in place of kube-proxy."
-    f" On the busy node, the processes are stopped for {AWAY_S:g} s. In the upgrade they end, and start again"
+    f" On the busy node, the processes are stopped for {DOWN_S:g} s. In the upgrade they end, and start again"
     " as much later; meanwhile the pod is not ready."
     " In the drain, the node is cordoned, the endpoint moves and keepalived ends."
     f" In a gap, the switch passes no packets of the node for {GAP_S:g} s, three times. Another node is"
-    f" cut off in this way for {AWAY_S:g} s."
+    f" cut off in this way for {DOWN_S:g} s."
 )
 IDLE_TEXT = (
     f"The mean of the nodes over {IDLE_S:g} s. Each Service has one address, and endpoints on all nodes."
@@ -93,9 +93,12 @@ class _Testbed(NamedTuple):
         cluster = self.cluster
 
         def is_settled() -> bool:
-            for address in THEIRS:  # the client may have cached a node that briefly had the address
+            for address in KEEPALIVED_IPS:  # the client may have cached a node that briefly had the address
                 cluster.ip("client", "neighbour", "flush", "to", address)
-            return all(cluster.holders(text) == [cluster.reach(text)] == [LOST] for text in OURS + THEIRS)
+            return all(
+                cluster.holders(text) == [cluster.reach(text)] == [LOST]
+                for text in WEAVEIPAM_IPS + KEEPALIVED_IPS
+            )
 
         if is_settled():
             return
@@ -118,7 +121,7 @@ def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
         raise PermissionError(why)
     failovers, other_tables = [], []
     for count in counts:
-        bench.tell(f"{count} nodes")
+        bench.progress(f"{count} nodes")
         with _testbed(bench.directory / str(count), count) as testbed:
             failovers.append(_measure_power_cuts(bench, testbed))
             if count == counts[-1]:
@@ -144,12 +147,12 @@ def _testbed(folder: Path, count: int) -> Iterator[_Testbed]:
     with ExitStack() as stack:
         server = stack.enter_context(ApiServer(folder))
         cluster = stack.enter_context(AnnouncingCluster(folder, server.kubeconfig, count, "lan"))
-        cluster.allow(RIGHTS)
-        cluster.add_service("web", [Announced(address, "local") for address in OURS], [LOST])
-        cluster.proxy(OURS + THEIRS)
+        cluster.allow(RBAC_MANIFEST)
+        cluster.add_service("web", [Announced(address, "local") for address in WEAVEIPAM_IPS], [LOST])
+        cluster.proxy(WEAVEIPAM_IPS + KEEPALIVED_IPS)
         keepalived = {}
         for name, daemon in cluster.daemons.items():
-            keepalived[name] = stack.enter_context(Keepalived(daemon, THEIRS, is_first=name == LOST))
+            keepalived[name] = stack.enter_context(Keepalived(daemon, KEEPALIVED_IPS, is_first=name == LOST))
             keepalived[name].start()
         cluster.start(*cluster.daemons)
         yield _Testbed(cluster, keepalived)
@@ -169,7 +172,7 @@ def _measure_power_cuts(bench: Bench, testbed: _Testbed) -> tuple[float, float, 
     daemon.ask(
         "POST",
         "/v1/pools?wait=60",
-        {"name": "fast", "ranges": OURS, "services": "local", "fast_failover": True},
+        {"name": "fast", "ranges": WEAVEIPAM_IPS, "services": "local", "fast_failover": True},
     )
     fast = [_measure_power_cut(testbed)[0] for _ in range(bench.rounds(FAST_ROUNDS))]
     daemon.ask("DELETE", "/v1/pools/fast?wait=60")
@@ -185,17 +188,17 @@ def _measure_power_cut(testbed: _Testbed) -> tuple[float, float]:
         return time.monotonic()
 
     testbed.settle()
-    time.sleep(CALM_S + random.random())
+    time.sleep(SETTLE_S + random.random())
     testbed.settle()
     began = time.monotonic()
     cluster.kill(LOST)
     testbed.keepalived[LOST].close()
-    with ThreadPoolExecutor(len(OURS + THEIRS)) as pool:
-        seconds = [at - began for at in pool.map(reached_at, OURS + THEIRS)]
+    with ThreadPoolExecutor(len(WEAVEIPAM_IPS + KEEPALIVED_IPS)) as pool:
+        seconds = [at - began for at in pool.map(reached_at, WEAVEIPAM_IPS + KEEPALIVED_IPS)]
     cluster.lab.heal(LOST)
     testbed.keepalived[LOST].start()
     cluster.start(LOST)
-    return max(seconds[: len(OURS)]), max(seconds[len(OURS) :])
+    return max(seconds[: len(WEAVEIPAM_IPS)]), max(seconds[len(WEAVEIPAM_IPS) :])
 
 
 def _freeze(testbed: _Testbed, down_s: float) -> None:
@@ -223,10 +226,10 @@ def _upgrade(testbed: _Testbed, down_s: float) -> None:
 def _drop_packets_briefly(testbed: _Testbed, _down_s: float) -> None:
     """Makes the switch drop the announcing node's packets three times, for `GAP_S` seconds each."""
     for _ in range(3):
-        time.sleep(CALM_S + random.random())
+        time.sleep(SETTLE_S + random.random())
         with testbed.cluster.lab.gap(LOST):
             time.sleep(GAP_S)
-    time.sleep(CALM_S)
+    time.sleep(SETTLE_S)
 
 
 def _isolate_other_node(testbed: _Testbed, down_s: float) -> None:
@@ -240,7 +243,7 @@ def _drain(testbed: _Testbed, _down_s: float) -> None:
     testbed.keepalived[LOST].send(signal.SIGTERM)
     with testbed.cluster.cordoned(LOST):
         testbed.cluster.wait(
-            lambda: all(testbed.cluster.holders(text) == [NEXT] for text in OURS), "they have moved"
+            lambda: all(testbed.cluster.holders(text) == [NEXT] for text in WEAVEIPAM_IPS), "they have moved"
         )
 
 
@@ -255,12 +258,15 @@ def _measure_disruptions(bench: Bench, testbed: _Testbed) -> Table:
     }
     cluster, rows = testbed.cluster, []
     for name, disrupt in disruptions.items():
-        bench.tell(f"a node is {name}")
+        bench.progress(f"a node is {name}")
         testbed.settle()
-        with cluster.callers(OURS) as weaveipam_clients, cluster.callers(THEIRS) as keepalived_clients:
-            cluster.wait(partial(weaveipam_clients.are_answered, LOST), "connections are open")
-            cluster.wait(partial(keepalived_clients.are_answered, LOST), "connections are open")
-            disrupt(testbed, AWAY_S * min(1.0, bench.share))
+        with (
+            cluster.callers(WEAVEIPAM_IPS) as weaveipam_clients,
+            cluster.callers(KEEPALIVED_IPS) as keepalived_clients,
+        ):
+            cluster.wait(partial(weaveipam_clients.has_served, LOST), "connections are open")
+            cluster.wait(partial(keepalived_clients.has_served, LOST), "connections are open")
+            disrupt(testbed, DOWN_S * min(1.0, bench.share))
             time.sleep(2.0)
         failed = [len(callers.failures) for callers in (weaveipam_clients, keepalived_clients)]
         moved = [
@@ -282,10 +288,10 @@ def _measure_idle(bench: Bench, testbed: _Testbed) -> Table:
         keepalived.send(signal.SIGTERM)
 
     for existing, count in zip([1, *counts], counts, strict=False):
-        bench.tell(f"{count} Services")
+        bench.progress(f"{count} Services")
         for number in range(existing, count):
             cluster.add_service(f"web-{number}", [Announced(f"fd30::1:{number}", "local")], cluster.daemons)
-        time.sleep(TOLD_S * min(1.0, bench.share))
+        time.sleep(ANNOUNCE_S * min(1.0, bench.share))
         rates.append(_measure_rates(cluster, IDLE_S * min(1.0, bench.share)))
     arp, packets, size, core = map(list, zip(*rates, strict=True))
     rows = [

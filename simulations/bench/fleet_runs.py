@@ -22,9 +22,9 @@ from simulations.scale.policies import POLICIES
 from simulations.simulator.timeline import Timeline
 from simulations.sources import commit
 
-LOOK_EVERY_S = 0.01
+CHECK_EVERY_S = 0.01
 """Virtual seconds between checks of the wall clock."""
-TELL_EVERY_S = 60.0
+PROGRESS_EVERY_S = 60.0
 """Wall-clock seconds between progress messages."""
 
 
@@ -86,10 +86,10 @@ def _reporting_timeline(progress: Callable[[str], None]) -> Timeline:
 
     def report_progress() -> None:
         nonlocal reported_at
-        if time.monotonic() - reported_at >= TELL_EVERY_S:
+        if time.monotonic() - reported_at >= PROGRESS_EVERY_S:
             reported_at = time.monotonic()
             progress(f"  {timeline.now:.2f} virtual seconds")
-        timeline.after(LOOK_EVERY_S, report_progress)
+        timeline.after(CHECK_EVERY_S, report_progress)
 
     report_progress()
     return timeline

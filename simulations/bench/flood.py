@@ -22,11 +22,11 @@ from simulations.testbeds.hosts.flood import Flood, Kind
 from simulations.testbeds.hosts.processes import Daemon
 from simulations.testbeds.ports import free_port
 
-STRANGER = "127.0.0.2"
+FLOOD_SOURCE = "127.0.0.2"
 ROUNDS = 5
 CALLS = 200
 """The number of ADDs per round, for each kind of flood."""
-WORDS: dict[Kind | None, str] = {None: "quiet", "noise": "random bytes", "foreign": "another cluster's"}
+LABELS: dict[Kind | None, str] = {None: "quiet", "noise": "random bytes", "foreign": "another cluster's"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,11 +45,13 @@ class FloodResult:
     """The datagrams sent per second in each round."""
 
     @contextmanager
-    def blowing(self) -> Iterator[None]:
+    def flooding(self) -> Iterator[None]:
         """Runs the flood for the duration of the `with` block, and records its rate."""
         with ExitStack() as stack:
             flood = (
-                None if self.kind is None else stack.enter_context(Flood(STRANGER, self.target, self.kind))
+                None
+                if self.kind is None
+                else stack.enter_context(Flood(FLOOD_SOURCE, self.target, self.kind))
             )
             began = perf_counter()
             yield
@@ -57,7 +59,7 @@ class FloodResult:
 
     def take(self, daemon: Daemon, calls: int) -> None:
         """Times `calls` ADDs during the flood, and then releases their addresses."""
-        with self.blowing():
+        with self.flooding():
             began, used_s = perf_counter(), daemon.cpu_s
             self.seconds.extend(call(daemon, "ADD", f"pod-{number}") for number in range(calls))
             self.shares.append((daemon.cpu_s - used_s) / (perf_counter() - began))
@@ -73,7 +75,7 @@ def measure(bench: Bench) -> list[Table]:
         floods = {
             "quiet": FloodResult(target),
             "sent elsewhere": FloodResult(f"127.0.0.1:{free_port()}", "noise"),
-            **{WORDS[kind]: FloodResult(target, kind) for kind in get_args(Kind)},
+            **{LABELS[kind]: FloodResult(target, kind) for kind in get_args(Kind)},
         }
         for _ in range(bench.rounds(ROUNDS)):
             for sample in floods.values():

@@ -9,7 +9,7 @@ from functools import partial
 from statistics import median
 
 from simulations.bench.bench import Bench, FailedError
-from simulations.bench.daemons import POLL_S, alone, give, start
+from simulations.bench.daemons import POLL_S, add_allocations, alone, start
 from simulations.bench.fleet_runs import fleet_runs
 from simulations.bench.plugins import install
 from simulations.bench.results import FleetRun, Row, Table
@@ -19,7 +19,7 @@ from simulations.sources import HOME
 
 MEMBERS = (3, 100, 1000)
 """The cluster sizes, including the measured daemon."""
-CALM_S = 10
+SETTLE_S = 10
 """Seconds to wait between the daemon becoming ready and the start of the measurement."""
 IDLE_S = 15
 """Seconds for which an idle daemon is measured."""
@@ -47,7 +47,7 @@ def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
     """Measures the memory and CPU usage of a real daemon in idle clusters of the given sizes."""
     measurement = Measurement(
         name="idle",
-        run=partial(live.daemon, calm_s=bench.rounds(CALM_S), burst_s=1.0),
+        run=partial(live.daemon, settle_s=bench.rounds(SETTLE_S), burst_s=1.0),
         seeds={0: 1},
         seconds={0: bench.rounds(IDLE_S)},
         loopback=True,
@@ -56,9 +56,9 @@ def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
     simulated = [members - 1 for members in sizes]
     for count in simulated:
         try:
-            (runs[count],) = fleet_runs([measurement], [count], bench.tell)
+            (runs[count],) = fleet_runs([measurement], [count], bench.progress)
         except FailedError as error:  # a thousand real-time nodes need an otherwise idle machine
-            bench.tell(str(error))
+            bench.progress(str(error))
     rows = [
         Row(text=text, unit=unit, values=[_reading(runs.get(count), name) for count in simulated])
         for text, unit, name in READINGS
@@ -85,7 +85,7 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
         with daemon:
             start(daemon)
     for count, daemon in full.items():
-        give(daemon, count)
+        add_allocations(daemon, count)
     daemons = {"again": restarted} | {f"with {count:,} allocations": daemon for count, daemon in full.items()}
     samples: dict[str, list[tuple[float, float, int]]] = {}
     for number in range(bench.rounds(STARTS)):

@@ -41,7 +41,7 @@ GROWTH_MAX = 2.0
 """The maximum factor by which gossip may increase the 99th percentile of the ADD latency."""
 
 
-class Talker:
+class FakeMember:
     """A fake member that sends ownership changes for the upper half of the pool, one per datagram."""
 
     def __init__(self, daemon: Daemon) -> None:
@@ -51,7 +51,7 @@ class Talker:
         self._numbers = count(1)
 
     @contextmanager
-    def talking(self) -> Iterator[None]:
+    def gossiping(self) -> Iterator[None]:
         """Sends datagrams from a background thread for the duration of the `with` block."""
         stopped = Event()
         thread = Thread(target=self._send_changes, args=(stopped,))
@@ -93,12 +93,12 @@ def measure(bench: Bench) -> list[Table]:
         other.kill()  # otherwise it would contradict the fake changes to its half of the pool
         config = configuration(bench.directory / "conf", {"type": OURS, "socket": str(daemon.cni_socket)})
         program = Program(install(bench.directory), config, build(SOURCE, bench.directory / "callers"))
-        talker = Talker(daemon)
+        talker = FakeMember(daemon)
         for _ in range(bench.rounds(ROUNDS)):
             for name in seconds:
                 with ExitStack() as gossip_load:
                     if name != "quiet":
-                        gossip_load.enter_context(talker.talking())
+                        gossip_load.enter_context(talker.gossiping())
                     seconds[name] += program.call("ADD", 0, CALLS).seconds
                     program.call("DEL", 0, CALLS)
     p99_s = [percentile(durations, 0.99) for durations in seconds.values()]

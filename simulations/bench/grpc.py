@@ -15,7 +15,7 @@ from typing import Any
 import grpc
 
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import alone, give, start
+from simulations.bench.daemons import add_allocations, alone, start
 from simulations.bench.results import Row, Table
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.integrations.grpc import schemas
@@ -65,7 +65,7 @@ def measure(bench: Bench, held: int = HELD) -> list[Table]:
     with alone(bench.directory) as daemon:
         start(daemon)
         daemon.terminate()
-        give(daemon, held)
+        add_allocations(daemon, held)
         start(daemon)
         command = ["weaveipam", "grpc", "--listen", str(path), "--socket", str(daemon.socket)]
         with subprocess.Popen([sys.executable, "-m", *command], stderr=subprocess.DEVNULL) as server:

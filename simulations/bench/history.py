@@ -35,7 +35,7 @@ def measure(bench: Bench) -> list[Table]:
     (directory / "none.toml").write_text("history_days = 0\n")
     plan = replace(alone(directory, "none").plan, config=directory / "none.toml")
     with alone(directory, "full") as full, Daemon(plan) as disabled:
-        bench.tell("filling the history")
+        bench.progress("filling the history")
         _fill(full, bench.rounds(PODS))
         programs = {}
         for daemon in (full, disabled):

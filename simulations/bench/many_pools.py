@@ -26,7 +26,7 @@ from pathlib import Path
 from statistics import median
 
 from simulations.bench.bench import Bench
-from simulations.bench.claims import MANIFEST, SPACE, for_each
+from simulations.bench.claims import CLAIM_NAMESPACE, MANIFEST, for_each
 from simulations.bench.claims import POOLS as MACHINE_POOLS
 from simulations.bench.daemons import alone, start
 from simulations.bench.results import Row, Table
@@ -46,14 +46,14 @@ from weaveipam.kube.watch import follow
 INSTANCES_MANIFEST = Path("deploy/nephio/network-instances.yaml")
 SERVED_S_MAX = 5.0
 """The most seconds that a new leader may take to serve a pending claim."""
-COSTLIER_MAX = 2.0
+GROWTH_MAX = 2.0
 """The maximum CPU time for creating the last pool or instance, as a multiple of the time for the first."""
 POOLS_MAX, INSTANCES_MAX = 10_000, 1_000
 ROUNDS = 15
 """The number of objects that are measured at the start, and again at the end."""
 PAUSE_S = 0.5
 """Seconds to wait after each new object. The controller then reads the pools, which is part of the cost."""
-PATIENCE_S = 900.0
+TIMEOUT_S = 900.0
 _CLAIM_KINDS = (CLAIMS, cluster_api.CLAIMS)
 """The kinds of claim that are pending when a new leader starts: Nephio IPClaims and Cluster API claims."""
 
@@ -169,7 +169,7 @@ class _Testbed:
         daemon, which already has their allocations. The third controller gets a new daemon, in which it must
         recreate every allocation.
         """
-        self._bench.tell("the first leader")
+        self._bench.progress("the first leader")
         count = sizes.leader_instances
         await for_each(range(count), self._create_instance)
         await for_each(range(count), lambda number: self._create_claim(f"c{number}", number))
@@ -178,7 +178,7 @@ class _Testbed:
             with self._run_controller(daemon, "--only-claims"):
                 await self._wait_for(CLAIMS, count)
                 await self._wait_for(MACHINE_POOLS, sizes.leader_pools)
-            self._bench.tell("new leaders")
+            self._bench.progress("new leaders")
             async with self._take_over(daemon, "second", sizes) as (_, _, with_old_data_s):
                 pass
         with self._run_daemon() as daemon:
@@ -241,7 +241,7 @@ class _Testbed:
         with self._run_daemon() as daemon, self._run_controller(daemon) as leader:
             await create_and_wait(0)  # wait until the controller is ready
             first_s = await _cpu_per_object(leader, create_and_wait, range(1, rounds + 1))
-            self._bench.tell(f"creating {count:,} instances")
+            self._bench.progress(f"creating {count:,} instances")
             await for_each(range(rounds + 1, count - rounds), self._create_instance)
             await self._wait_for(INSTANCES, count - rounds)
             last_s = await _cpu_per_object(leader, create_and_wait, range(count - rounds, count))
@@ -267,7 +267,7 @@ class _Testbed:
             # Wait until the controller has created the WeavePool for the daemon's default pool.
             await self._wait_for(POOLS, 1)
             first_s = await _cpu_per_object(leader, create_and_wait, range(rounds))
-        self._bench.tell(f"creating {count:,} pools")
+        self._bench.progress(f"creating {count:,} pools")
         await self._reset()
         existing = count - rounds - 1  # the daemon's default pool also counts
         with self._run_daemon(existing) as daemon, self._run_controller(daemon) as leader:
@@ -282,7 +282,7 @@ class _Testbed:
             "metadata": {"name": name},
             "spec": spec,
         }
-        await self._client.create(kind, manifest, None if kind is POOLS else SPACE)
+        await self._client.create(kind, manifest, None if kind is POOLS else CLAIM_NAMESPACE)
 
     async def _create_instance(self, number: int) -> None:
         await self._create_object(INSTANCES, f"i{number:05}", prefixes=[{"prefix": "10.0.0.0/8"}])
@@ -303,7 +303,7 @@ class _Testbed:
         """
         ready: set[str] = set()
         watch = follow(self._client, kind, fields=f"metadata.name={name}" if name else "")
-        async with asyncio.timeout(PATIENCE_S), aclosing(watch):
+        async with asyncio.timeout(TIMEOUT_S), aclosing(watch):
             async for changes in watch:
                 ready.update(
                     item["metadata"]["name"] for item in filter(predicate or _is_ready, changes.items)
@@ -336,7 +336,7 @@ def _is_ready(item: Object) -> bool:
 async def _wait_for_allocations(daemon: Daemon, count: int) -> None:
     """Waits until the daemon has at least `count` allocations."""
     async with (
-        asyncio.timeout(PATIENCE_S),
+        asyncio.timeout(TIMEOUT_S),
         aclosing(internal_client.InternalClient(str(daemon.socket))) as client,
     ):
         while len(await client.ask("GET", "/v1/allocations")) < count:  # noqa: ASYNC110 - polls another process
@@ -372,7 +372,7 @@ def _growth_table(
     for process, few_s, many_s in zip(("controller", "daemon"), first_s, last_s, strict=True):
         rows += [
             Row(text=f"processor time of the {process}", unit="s", values=[few_s, many_s]),
-            Row(text=f"{process}, beside the first", unit="x", values=[1, many_s / few_s], bar=COSTLIER_MAX),
+            Row(text=f"{process}, beside the first", unit="x", values=[1, many_s / few_s], bar=GROWTH_MAX),
         ]
     text = (
         f"{kind} is created. All that a process does counts, until {PAUSE_S:g} s after the object is ready."

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 from simulations.bench.bench import Bench
 from simulations.bench.daemons import RANGE, start_all, together
-from simulations.bench.pod_burst import rush
+from simulations.bench.pod_burst import run_burst
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.processes import Daemon
 
@@ -26,15 +26,15 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         for daemon in daemons:
             stack.enter_context(daemon)
         formed_s = start_all(daemons)
-        single = rush(daemons[-1:], "ADD", on_one)
-        rush(daemons[-1:], "DEL", on_one)
-        spread = rush(daemons, "ADD", on_all)
+        single = run_burst(daemons[-1:], "ADD", on_one)
+        run_burst(daemons[-1:], "DEL", on_one)
+        spread = run_burst(daemons, "ADD", on_all)
         before_kill = _allocations(daemons)
         for daemon in daemons:
             daemon.kill()
         restarted_s = start_all(daemons)
         lost_count = len(before_kill - _allocations(daemons))
-        repeated = rush(daemons, "ADD", on_all)
+        repeated = run_burst(daemons, "ADD", on_all)
         moved_count = len(_allocations(daemons) - before_kill)
     sizes, bursts = (on_one, on_all, on_all), (single, spread, repeated)
     rows = [

@@ -12,7 +12,7 @@ from random import Random
 
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.world import Layout, World
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Allocations, GetAllocations
@@ -77,7 +77,7 @@ def _allocate(world: World, machines: Sequence[Machine], count: int, *, durable:
     """Spreads `count` requests over the machines, and returns the allocations once all have been made."""
     allocated: list[Allocation] = []
 
-    def on_response(answered: Answered | None) -> None:
+    def on_response(answered: RequestResult | None) -> None:
         assert answered is not None
         assert isinstance(answered.response, Allocated), answered.response
         allocated.append(answered.response.allocation)

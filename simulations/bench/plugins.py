@@ -12,7 +12,7 @@ from typing import TypeAlias
 
 from simulations.bench.bench import Bench
 from simulations.bench.callers import SOURCE, Program, build, configuration
-from simulations.bench.daemons import RANGE, alone, give, start
+from simulations.bench.daemons import RANGE, add_allocations, alone, start
 from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS, find_plugin
 
 OURS = "weaveipam"
@@ -24,12 +24,12 @@ NOTHING = "a program that does nothing"
 PLUGIN_DIRECTORIES = (Path("/opt/cni/bin"), DEBIAN_PLUGINS)
 """The directories that are searched for the standard plugins, starting with the one that runtimes use."""
 
-Peers: TypeAlias = Mapping[tuple[str, int], Program]
+Plugins: TypeAlias = Mapping[tuple[str, int], Program]
 """Plugins, keyed by name and by the number of addresses in use. That number is 0 for the baselines."""
 
 
 @contextmanager
-def peers(bench: Bench, held: Sequence[int]) -> Iterator[Peers]:
+def prepare_plugins(bench: Bench, held: Sequence[int]) -> Iterator[Plugins]:
     """
     Yields all plugins, ready to be called, and stops their daemons afterwards.
 
@@ -45,12 +45,12 @@ def peers(bench: Bench, held: Sequence[int]) -> Iterator[Peers]:
     programs: dict[tuple[str, int], Program] = {}
     with ExitStack() as stack:
         for count in held:
-            bench.tell(f"filling with {count:,} addresses")
+            bench.progress(f"filling with {count:,} addresses")
             daemon = stack.enter_context(alone(directory, f"held-{count}"))
             start(daemon)
             if count:
                 daemon.terminate()
-                give(daemon, count)
+                add_allocations(daemon, count)
                 start(daemon)
             config = configuration(
                 directory / f"ours-{count}", {"type": OURS, "socket": str(daemon.cni_socket)}

@@ -33,7 +33,7 @@ class BurstResult:
         return self.seconds[count - 1] if len(self.seconds) >= count else inf
 
 
-def rush(daemons: Sequence[Daemon], verb: str, count: int, name: str = "pod") -> BurstResult:
+def run_burst(daemons: Sequence[Daemon], verb: str, count: int, name: str = "pod") -> BurstResult:
     """Sends one CNI request for each of `count` pods, round-robin across the daemons and without retries."""
     began = time.perf_counter()
 

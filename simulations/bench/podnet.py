@@ -42,7 +42,7 @@ PRESENT = (0, 250)
 CHAIN_ROUNDS = 50
 PAUSE_S = 1.0
 """Seconds between two pods on the same node. A tight loop would keep all caches unrealistically warm."""
-FLOOR, CROWDED = "only the kernel's work", f"weaveipam with {POOLS_MAX:,} pools"
+FLOOR, MANY_POOLS = "only the kernel's work", f"weaveipam with {POOLS_MAX:,} pools"
 ABOVE_FLOOR_MAX = 1.6
 TIMES_MIN = 3.0
 """The minimum speedup of ADD over the standard plugins."""
@@ -100,7 +100,7 @@ def measure(bench: Bench) -> list[Table]:
         start(daemon)
         start(crowded)
         bridge = _measure_bridge(bench, daemon, programs, callers)
-        return [_measure_chains(bench, {OURS: daemon, CROWDED: crowded}, programs, callers), bridge]
+        return [_measure_chains(bench, {OURS: daemon, MANY_POOLS: crowded}, programs, callers), bridge]
 
 
 def _daemon_with_many_pools(bench: Bench) -> Daemon:
@@ -131,7 +131,7 @@ def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path,
     with Lab() as lab:
         nodes = {name: Node(lab, programs, callers, document) for name, document in documents.items()}
         for present in PRESENT:
-            bench.tell(f"{present} pods on the node")
+            bench.progress(f"{present} pods on the node")
             for node in nodes.values():
                 while node.pods < present:
                     node.keep_pod()
@@ -165,7 +165,7 @@ def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path,
             values=ratios(OURS, FLOOR),
             bar=ABOVE_FLOOR_MAX,
         ),
-        Row(text="ADD, many pools beside one", unit="x", values=ratios(CROWDED, OURS), bar=1.1),
+        Row(text="ADD, many pools beside one", unit="x", values=ratios(MANY_POOLS, OURS), bar=1.1),
     ]
     text = (
         "Once a second, a new pod without host ports gets an interface, an IPv4 address and routes; medians."

@@ -5,7 +5,7 @@ There are three measurements:
 
 - `growth` compares the cost of pool operations in a new cluster and in one with nearly the most pools
   allowed.
-- `filling` measures the cost per prefix of `weaveipam fill`.
+- `measure_fill` measures the cost per prefix of `weaveipam fill`.
 - `pauses` measures how long a change to a very large pool delays unrelated allocations.
 """
 
@@ -46,7 +46,7 @@ BATCH = 20
 """The number of operations of one kind that are measured together."""
 ROUNDS = 3
 IDLE_S = 10
-CALM_S = 12
+SETTLE_S = 12
 """Seconds to wait until restarted daemons have finished their startup work."""
 GROWTH_MAX = 2.0
 PREFIXES = (30, 300, 1_500)
@@ -68,7 +68,7 @@ class Cost(NamedTuple):
 
 def measure(bench: Bench) -> list[Table]:
     """Measures pool operations for each cluster size, then `fill`, and then changes to large pools."""
-    return [*(growth(bench, members) for members in MEMBERS), filling(bench), pauses(bench)]
+    return [*(growth(bench, members) for members in MEMBERS), measure_fill(bench), pauses(bench)]
 
 
 # Pool operations in a new cluster and in a full one
@@ -148,7 +148,7 @@ def running_cluster(directory: Path, members: int) -> Iterator[list[Daemon]]:
         yield daemons
 
 
-def with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
+def restart_with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
     """
     Restarts a cluster with many additional pools and networks, and returns the seconds until it is ready.
 
@@ -227,8 +227,8 @@ def growth(bench: Bench, members: int) -> Table:
         running_cluster(bench.directory / f"new{members}", members) as new,
         running_cluster(bench.directory / f"full{members}", members) as full,
     ):
-        restart_s = with_many_pools(full, min(1.0, bench.share))
-        time.sleep(bench.rounds(CALM_S))
+        restart_s = restart_with_many_pools(full, min(1.0, bench.share))
+        time.sleep(bench.rounds(SETTLE_S))
         idle = [
             _measure_cost(each, partial(time.sleep, bench.rounds(IDLE_S)), bench.rounds(IDLE_S))
             for each in (new, full)
@@ -252,7 +252,7 @@ def growth(bench: Bench, members: int) -> Table:
         f"A new cluster beside one with nearly {POOLS_MAX:,} pools and {NETWORKS_MAX:,} networks. A third of"
         " these pools is in one aggregate. One client sends requests over HTTP. The figures are sums over all"
         " daemons, and medians of the rounds. Written bytes include the log and the answers."
-        f" The idle time begins {CALM_S} s after a restart of the full cluster."
+        f" The idle time begins {SETTLE_S} s after a restart of the full cluster."
     )
     title = "One daemon" if members == 1 else f"{members} daemons"
     return Table(title=title, text=text, columns=["new", "full"], rows=rows)
@@ -296,7 +296,7 @@ def _children_cpu_s() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-def filling(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
+def measure_fill(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
     """Measures `weaveipam fill` for each number of prefixes in `counts`, each time with a new daemon."""
     daemon_s, own_s = [], []
     for count in (0, *counts):

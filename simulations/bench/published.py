@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from simulations.bench.page import Cell, Excerpt, Page
-from simulations.bench.results import Table, Taken
+from simulations.bench.results import BenchmarkRun, Table
 
 _CHAIN, _ONE, _RUSH, _PAUSE = "The whole chain", "One caller", "Pods at once", "Meanwhile"
 _CRASH, _POOL = "Crash and return", "A new pool"
@@ -263,13 +263,13 @@ It can also measure larger clusters, network partitions and false failure detect
 )
 
 
-def benchmarks_page(parts: Sequence[Taken]) -> str:
+def benchmarks_page(parts: Sequence[BenchmarkRun]) -> str:
     """Returns the benchmarks page, which states the date, commit and machine of each table."""
     origins = {table.title: _origin(part) for part in parts for table in part.tables}
     return BENCHMARKS.write((table for part in parts for table in part.tables), origins)
 
 
-def _origin(part: Taken) -> str:
+def _origin(part: BenchmarkRun) -> str:
     display_names = {name: alias for alias, name in PART_ALIASES.items()}
     options = f"--only {display_names.get(part.name, part.name)}"
     if part.share != 1:

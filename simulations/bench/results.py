@@ -61,7 +61,7 @@ class Table:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Taken:
+class BenchmarkRun:
     """The result of one run of a benchmark."""
 
     name: str
@@ -132,7 +132,7 @@ class FleetRun:
         return cls(**document)
 
 
-Entry = TypeVar("Entry", Taken, FleetRun)
+Entry = TypeVar("Entry", BenchmarkRun, FleetRun)
 
 
 class Results(Generic[Entry]):

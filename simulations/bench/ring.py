@@ -40,7 +40,7 @@ def ring_of(runs_count: int) -> Ring:
     )
 
 
-def granted(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
+def prepare_grant(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
     """Returns an operation that grants half of a random run to another peer, and merges the grant."""
     index = rng.randrange(runs_count)
     addresses = Range(index * RUN_ADDRESSES, index * RUN_ADDRESSES + RUN_ADDRESSES // 2)
@@ -48,14 +48,14 @@ def granted(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
     return lambda: merge(ring, grant(ring, addresses, owner, PEERS[(index + 1) % len(PEERS)]))
 
 
-def looked_up(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
+def prepare_lookups(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
     """Returns an operation that looks up the owners of 100 random addresses, with a warm CPU cache."""
-    cold = looked_up_cold(ring, runs_count, rng)
+    cold = prepare_cold_lookups(ring, runs_count, rng)
     cold()
     return cold
 
 
-def looked_up_cold(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
+def prepare_cold_lookups(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
     """
     Returns an operation that looks up the owners of 100 random addresses, with a cold CPU cache.
 
@@ -65,7 +65,7 @@ def looked_up_cold(ring: Ring, runs_count: int, rng: Random) -> Callable[[], obj
     return lambda: [ring.at(address) for address in addresses]
 
 
-def merged(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
+def prepare_merge(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
     """Returns an operation that merges ownership changes for ten random runs."""
     delta = Ring.of(
         Run(
@@ -81,12 +81,12 @@ def merged(ring: Ring, runs_count: int, rng: Random) -> Callable[[], object]:
 
 
 WORK = {
-    "a grant": granted,
-    "100 look-ups": looked_up,
-    "the same in cold memory": looked_up_cold,
-    "a merge of 10 runs": merged,
+    "a grant": prepare_grant,
+    "100 look-ups": prepare_lookups,
+    "the same in cold memory": prepare_cold_lookups,
+    "a merge of 10 runs": prepare_merge,
 }
-UNBARRED = "the same in cold memory"
+WITHOUT_TARGET = "the same in cold memory"
 """The operation that has no target, because it measures the machine's memory more than the search."""
 
 
@@ -103,7 +103,7 @@ def measure(bench: Bench) -> list[Table]:
     rows: list[Row] = []
     for name in WORK:
         values = [medians[name, count] for count in RUNS]
-        bar = None if name == UNBARRED else GROWTH_MAX
+        bar = None if name == WITHOUT_TARGET else GROWTH_MAX
         growth = [value / values[0] for value in values]
         rows.append(Row(text=name, unit="s", values=values))
         rows.append(Row(text=f"{name}, beside the smallest ring", unit="x", values=growth, bar=bar))

@@ -12,13 +12,13 @@ from simulations.bench.bench import Bench, FailedError
 from simulations.bench.callers import CallError
 from simulations.bench.hardware import machine, pace_s
 from simulations.bench.parts import Part
-from simulations.bench.results import Taken
+from simulations.bench.results import BenchmarkRun
 from simulations.sources import commit
 from simulations.testbeds.hosts.conflist import PluginError
 from simulations.testbeds.hosts.processes import DaemonError
 
 
-def take(name: str, part: Part, share: float, progress: Callable[[str], None]) -> Taken:
+def run_part(name: str, part: Part, share: float, progress: Callable[[str], None]) -> BenchmarkRun:
     """
     Runs one benchmark, and returns its results.
 
@@ -34,7 +34,7 @@ def take(name: str, part: Part, share: float, progress: Callable[[str], None]) -
             tables = part.measure(bench)
         except (CallError, DaemonError, OSError, PluginError, subprocess.CalledProcessError) as error:
             raise FailedError(f"{name} was not measured: {error}") from error
-    return Taken(
+    return BenchmarkRun(
         name=name,
         commit=commit(),
         date=time.strftime("%Y-%m-%d"),

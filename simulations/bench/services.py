@@ -30,7 +30,7 @@ ROUNDS = 100
 LONGEST_S = 1.0
 SLOWER_MAX = 1.5
 """The maximum median latency with many Services, as a multiple of the latency with few."""
-SPACE = "default"
+NAMESPACE = "default"
 
 
 def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
@@ -68,7 +68,7 @@ async def _measure(bench: Bench, in_use: Sequence[int]) -> list[list[float]]:
     """Returns the seconds that every round took, as one list for each entry of `in_use`."""
     async with AsyncExitStack() as stack:
         clients = [await _start_cluster(bench, stack, count) for count in in_use]
-        bench.tell("creating one Service at a time")
+        bench.progress("creating one Service at a time")
         timings: list[list[float]] = [[] for _ in in_use]
         for number in range(bench.rounds(ROUNDS)):
             for client, times in zip(clients, timings, strict=True):
@@ -87,10 +87,10 @@ async def _start_cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Cli
     client = await stack.enter_async_context(Client(from_kubeconfig([server.kubeconfig])))
     await apply(client, MANIFEST)
     await lead(stack, controller.register, client, str(daemon.socket), Log(lambda _: None))
-    bench.tell(f"creating {count:,} Services")
-    await for_each(range(count), lambda number: client.create(SERVICES, _service(f"old-{number}"), SPACE))
+    bench.progress(f"creating {count:,} Services")
+    await for_each(range(count), lambda number: client.create(SERVICES, _service(f"old-{number}"), NAMESPACE))
     served: set[str] = set()
-    async for changes in follow(client, SERVICES, SPACE, labels=LABEL):
+    async for changes in follow(client, SERVICES, NAMESPACE, labels=LABEL):
         served.update(item["metadata"]["name"] for item in changes.items)
         if len(served) == count:
             break
@@ -104,14 +104,14 @@ def _service(name: str) -> Object:
 
 async def _time_new_service(client: Client, name: str) -> float:
     """Creates a Service, and returns the seconds until it has an address. Deletes it afterwards."""
-    changes = follow(client, SERVICES, SPACE, fields=f"metadata.name={name}")
+    changes = follow(client, SERVICES, NAMESPACE, fields=f"metadata.name={name}")
     await anext(changes)  # skip the initial list, whose duration grows with the number of Services
     began = time.perf_counter()
-    await client.create(SERVICES, _service(name), SPACE)
+    await client.create(SERVICES, _service(name), NAMESPACE)
     async for change in changes:
         if any(item["status"]["loadBalancer"].get("ingress") for item in change.items):
             break
     took = time.perf_counter() - began
     await changes.aclose()
-    await client.delete(SERVICES, name, SPACE)
+    await client.delete(SERVICES, name, NAMESPACE)
     return took

@@ -21,7 +21,7 @@ from pathlib import Path
 from ring.address import Family, Range, format_address
 from ring.ring import Peer, Run
 from simulations.bench.bench import Bench
-from simulations.bench.pool_costs import PAUSE_S_MAX, running_cluster, with_many_pools
+from simulations.bench.pool_costs import PAUSE_S_MAX, restart_with_many_pools, running_cluster
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonError, http_request
@@ -36,10 +36,10 @@ BETWEEN_S = 0.01
 """Seconds that each client waits between allocations."""
 AFTER_S = 1.5
 """Seconds for which the clients continue after the operation, because other daemons finish it later."""
-PATIENCE_S = 600.0
+TIMEOUT_S = 600.0
 LOSS_PAUSE_S_MAX = 0.25
 """The longest acceptable stall, in seconds, when a daemon with many names is lost."""
-CALM = 0.1
+IDLE_CPU_MAX = 0.1
 """The CPU usage of all daemons, as a fraction of one core, below which their startup counts as finished."""
 
 
@@ -62,14 +62,14 @@ def with_names(bench: Bench) -> Iterator[Row]:
     removed.
     """
     count = bench.rounds(NAMES)
-    bench.tell(f"{count:,} names")
+    bench.progress(f"{count:,} names")
     with running_cluster(bench.directory / "names", 3) as daemons, _newcomer(daemons[0]) as newcomer:
         first, lost, former = daemons
         _restart_with_allocations([lost, first, former], partial(_named_allocations, max(0, count - 3)))
 
         def replace_elector() -> None:
             first.ask("POST", "/v1/electors/replace", {"names": [former.name]})
-            first.wait(lambda: not _is_elector(first, former), "with other electors", PATIENCE_S)
+            first.wait(lambda: not _is_elector(first, former), "with other electors", TIMEOUT_S)
             _allocate_name(first, "last")
 
         def serve_names() -> None:
@@ -78,7 +78,7 @@ def with_names(bench: Bench) -> Iterator[Row]:
 
         def remove() -> None:
             ask = partial(first.ask, "POST", f"/v1/peers/{lost.name}/remove")
-            first.wait(lambda: bool(ask()["removed"]), f"without {lost.name}", PATIENCE_S)
+            first.wait(lambda: bool(ask()["removed"]), f"without {lost.name}", TIMEOUT_S)
 
         yield _measure_stall(f"a member joins, with {count:,} names", daemons, partial(_join, newcomer))
         yield _measure_stall(
@@ -94,9 +94,9 @@ def with_names(bench: Bench) -> Iterator[Row]:
 
 def with_pools(bench: Bench) -> Iterator[Row]:
     """Yields the rows for a cluster with many pools, in which each daemon owns a part of each pool."""
-    bench.tell("many pools")
+    bench.progress("many pools")
     with running_cluster(bench.directory / "pools", 3) as daemons, _newcomer(daemons[0]) as newcomer:
-        with_many_pools(daemons, min(bench.share, 1))
+        restart_with_many_pools(daemons, min(bench.share, 1))
         get = partial(_get, daemons[0])
         pools = f"{round(len(daemons[0].ask('GET', '/v1/pools')), -2):,} pools"
         _wait_until_calm(daemons)
@@ -112,7 +112,7 @@ def with_pools(bench: Bench) -> Iterator[Row]:
 def with_allocations(bench: Bench) -> Iterator[Row]:
     """Yields the rows for a cluster in which one daemon has many allocations, and for a large new pool."""
     count = bench.rounds(ALLOCATIONS)
-    bench.tell(held := f"{count:,} allocations")
+    bench.progress(held := f"{count:,} allocations")
     with running_cluster(bench.directory / "held", 3) as daemons, _newcomer(daemons[0]) as newcomer:
         first, second, _ = daemons
         _restart_with_allocations(
@@ -126,7 +126,7 @@ def with_allocations(bench: Bench) -> Iterator[Row]:
         starts = (0x2000_0000 + 512 * number for number in range(bench.rounds(RANGES)))
         ranges = [f"{format_address(Family.V4, start)}/24" for start in starts]
         body = {"name": "wide", "ranges": ranges}
-        create = partial(http_request, first.socket, "POST", "/v1/pools?wait=60", body, PATIENCE_S)
+        create = partial(http_request, first.socket, "POST", "/v1/pools?wait=60", body, TIMEOUT_S)
         yield replace(
             _measure_stall(f"a pool of {len(ranges):,} ranges is created", daemons, create), bar=None
         )
@@ -139,7 +139,7 @@ def _get(daemon: Daemon, target: str) -> Callable[[], None]:
     """Returns a function that sends a GET request to the daemon, and fails if any member did not respond."""
 
     def get() -> None:
-        response = http_request(daemon.socket, "GET", target, timeout_s=PATIENCE_S)
+        response = http_request(daemon.socket, "GET", target, timeout_s=TIMEOUT_S)
         if isinstance(response, dict) and response.get("unanswered"):
             raise DaemonError(f"members did not answer {target}: {response['unanswered']}")
 
@@ -156,7 +156,7 @@ def _newcomer(member: Daemon) -> Daemon:
 
 def _join(newcomer: Daemon) -> None:
     newcomer.start()
-    newcomer.wait_ready(PATIENCE_S)
+    newcomer.wait_ready(TIMEOUT_S)
 
 
 def _is_elector(daemon: Daemon, member: Daemon) -> bool:
@@ -165,7 +165,7 @@ def _is_elector(daemon: Daemon, member: Daemon) -> bool:
 
 def _allocate_name(daemon: Daemon, name: str) -> None:
     body = {"key": name, "pool": "pods", "sticky": True}
-    daemon.wait(lambda: bool(daemon.ask("POST", "/v1/allocations", body)), f"serving {name}", PATIENCE_S)
+    daemon.wait(lambda: bool(daemon.ask("POST", "/v1/allocations", body)), f"serving {name}", TIMEOUT_S)
 
 
 # Preparing the daemons' state
@@ -197,7 +197,7 @@ def _restart_with_allocations(
     for daemon in daemons:
         daemon.start()
     for daemon in daemons:
-        daemon.wait_ready(PATIENCE_S)
+        daemon.wait_ready(TIMEOUT_S)
     _wait_until_calm(daemons)
 
 
@@ -230,9 +230,9 @@ def _wait_until_calm(daemons: Sequence[Daemon]) -> None:
     def is_calm() -> bool:
         before_s = sum(daemon.cpu_s for daemon in daemons)
         time.sleep(2)
-        return sum(daemon.cpu_s for daemon in daemons) - before_s < 2 * CALM
+        return sum(daemon.cpu_s for daemon in daemons) - before_s < 2 * IDLE_CPU_MAX
 
-    daemons[0].wait(is_calm, "calm", PATIENCE_S)
+    daemons[0].wait(is_calm, "calm", TIMEOUT_S)
 
 
 # The clients that measure the stalls
@@ -298,6 +298,6 @@ def _allocate_and_release(socket: Path, pid: int) -> list[tuple[float, float]]:
         ("DELETE", "/v1/allocations/steady", None),
     ):
         began, busy_s = time.perf_counter(), time.clock_gettime(clock)
-        http_request(socket, method, target, body, PATIENCE_S)
+        http_request(socket, method, target, body, TIMEOUT_S)
         samples.append((time.perf_counter() - began, time.clock_gettime(clock) - busy_s))
     return samples

@@ -14,7 +14,7 @@ from statistics import median
 
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.network import Quality
 from simulations.simulator.world import Layout, World
 from weaveipam.config.pools import parse_pool
@@ -27,7 +27,7 @@ RATES = (20, 2000)
 ADDS = 2000
 """The number of ADDs. All go to one daemon, which needs transferred addresses for nearly all of them."""
 DAEMONS = 10
-NEEDY = "n4"
+RECEIVER = "n4"
 """The daemon that receives the ADDs. It is the first daemon to join after the seeds."""
 RANGE = "10.0.0.0/20"
 WAITING_MAX = 0.01
@@ -50,7 +50,7 @@ class Clients:
         """Sends one ADD, and records the outcome when its response arrives."""
         began, number = self.world.now, self.world.next_request()
 
-        def on_response(answered: Answered | None) -> None:
+        def on_response(answered: RequestResult | None) -> None:
             if answered is None or not isinstance(answered.response, Allocated):
                 self.refused += 1
             elif answered.immediate:
@@ -66,7 +66,7 @@ class Clients:
         return len(self.waited_s) / max(1, self.at_once + len(self.waited_s))
 
 
-def served(round_trip_s: float, rate: float, count: int, *, ahead: bool = True) -> Clients:
+def simulate(round_trip_s: float, rate: float, count: int, *, ahead: bool = True) -> Clients:
     """
     Simulates `count` ADDs on one daemon, and returns their statistics.
 
@@ -80,7 +80,7 @@ def served(round_trip_s: float, rate: float, count: int, *, ahead: bool = True) 
     for machine in world.found([f"n{number}" for number in range(1, DAEMONS + 1)]):
         machine.start()
     world.timeline.run(SETTLE_S)
-    clients, rng, at = Clients(world, world.machines[NEEDY]), Random("clients"), world.now
+    clients, rng, at = Clients(world, world.machines[RECEIVER]), Random("clients"), world.now
     for _ in range(count):
         at += rng.expovariate(rate)
         world.timeline.at(at, clients.add)
@@ -92,8 +92,8 @@ def measure(bench: Bench) -> list[Table]:
     """Measures each request rate and round-trip time, with and without requesting addresses in advance."""
     count = bench.rounds(ADDS)
     cases = [(trip_s, rate) for rate in RATES for trip_s in ROUND_TRIPS_S]
-    ahead = [served(trip_s, rate, count) for trip_s, rate in cases]
-    on_demand = [served(trip_s, rate, count, ahead=False) for trip_s, rate in cases]
+    ahead = [simulate(trip_s, rate, count) for trip_s, rate in cases]
+    on_demand = [simulate(trip_s, rate, count, ahead=False) for trip_s, rate in cases]
     bar = [WAITING_MAX if rate == RATES[0] else None for _, rate in cases]
     rows = [
         Row(text="refused", unit="", values=[clients.refused for clients in ahead], bar=0),

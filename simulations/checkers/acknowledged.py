@@ -36,13 +36,13 @@ class Held:
 
 
 @dataclass(slots=True, eq=False)
-class Question:
+class TrackedRequest:
     """A client request, together with what is known about its key."""
 
     asked: Asked
     held: Held | None = None
     """The key's guaranteed allocation just before the response or, for a release, before the request."""
-    crossed: bool = False
+    may_be_outdated: bool = False
     """
     Whether the response may be outdated when it arrives.
 
@@ -60,8 +60,8 @@ class Acknowledged:
     """The guaranteed allocations of all keys, derived from requests and responses."""
 
     def __init__(self) -> None:
-        self._open: dict[int, Question] = {}
-        self._pending_by_holder: dict[Holder, list[Question]] = {}
+        self._pending: dict[int, TrackedRequest] = {}
+        self._pending_by_holder: dict[Holder, list[TrackedRequest]] = {}
         """The pending requests of each holder."""
         self._held: dict[Holder, Held] = {}
         self._expiries: list[tuple[float, Holder]] = []
@@ -74,7 +74,7 @@ class Acknowledged:
         held = self._held.get(holder)
         return () if held is None else held.addresses
 
-    def hear(self, fact: Fact) -> Question | None:
+    def on_fact(self, fact: Fact) -> TrackedRequest | None:
         """Processes a fact, and returns the request that it completes or abandons, if any."""
         self._expire(fact.when)
         match fact:
@@ -108,24 +108,24 @@ class Acknowledged:
     def _move(self, before: Holder, after: Holder) -> None:
         """Moves an allocation to another machine. Pending responses for the key may predate the move."""
         for tracked in (*self._pending_by_holder.get(before, ()), *self._pending_by_holder.get(after, ())):
-            tracked.crossed = True
+            tracked.may_be_outdated = True
         held = self._held.pop(before, None)
         if held is not None:
             self._hold(after, held)
 
     def _start_request(self, asked: Asked) -> None:
-        tracked = Question(asked)
+        tracked = TrackedRequest(asked)
         others = self._pending_by_holder.setdefault(tracked.holder, [])
-        tracked.crossed = any(not other.asked.give for other in others)
+        tracked.may_be_outdated = any(not other.asked.give for other in others)
         if not asked.give:
             tracked.held = self._held.pop(tracked.holder, None)
             for other in others:
-                other.crossed = True
+                other.may_be_outdated = True
         others.append(tracked)
-        self._open[asked.request] = tracked
+        self._pending[asked.request] = tracked
 
-    def _finish_request(self, fact: Given | Taken | Refused | Vanished) -> Question | None:
-        tracked = self._open.pop(fact.request, None)
+    def _finish_request(self, fact: Given | Taken | Refused | Vanished) -> TrackedRequest | None:
+        tracked = self._pending.pop(fact.request, None)
         if tracked is None:
             return None
         holder, asked = tracked.holder, tracked.asked
@@ -136,7 +136,7 @@ class Acknowledged:
             tracked.held = self._held.get(holder)
         elif tracked.held is not None and tracked.held.until <= fact.when:
             tracked.held = None
-        if tracked.crossed:
+        if tracked.may_be_outdated:
             return tracked
         if isinstance(fact, Given):
             durable = asked.durable or (tracked.held is not None and tracked.held.durable)
@@ -147,14 +147,14 @@ class Acknowledged:
         return tracked
 
     def _apply_loss(self, fact: Emptied | Forgot) -> None:
-        for tracked in self._open.values():
+        for tracked in self._pending.values():
             if tracked.asked.machine == fact.machine:
-                tracked.crossed = True
+                tracked.may_be_outdated = True
         for holder in list(self.holders(fact.machine)):
             if isinstance(fact, Forgot) or fact.for_good or not self._held[holder].durable:
                 del self._held[holder]
 
-    def everybody(self) -> Iterator[Holder]:
+    def all_holders(self) -> Iterator[Holder]:
         """Returns all holders that have a guaranteed allocation, in the order of their first responses."""
         return iter(tuple(self._held))
 

@@ -81,10 +81,10 @@ class AllCheckers:
         self._checkers = checkers
         self._reported: set[tuple[str, str]] = set()
 
-    def hear(self, fact: Fact) -> None:
+    def on_fact(self, fact: Fact) -> None:
         """Passes a fact to each checker in order, and records the violations that it reveals."""
         for checker in self._checkers:
-            for text in checker.hear(fact):
+            for text in checker.on_fact(fact):
                 self.report(checker.name, fact.when, text)
 
     def report(self, checker: str, when: float, text: str) -> None:

@@ -12,7 +12,7 @@ from weaveipam.core.protocol.values import RingId
 Address = tuple[RingId, Range]
 """A single address or a block, as a ring and a range in that ring."""
 
-CLIENTS_OWN = frozenset({"conflict", "in-use", "invalid", "no-such-pool", "not-found", "not-owner"})
+CLIENT_ERRORS = frozenset({"conflict", "in-use", "invalid", "no-such-pool", "not-found", "not-owner"})
 """The refusal reasons that are caused by the request itself, regardless of the daemon's health."""
 
 
@@ -24,31 +24,31 @@ class Checker(Protocol):
         """The checker's name in reports."""
         ...
 
-    def hear(self, fact: Fact) -> Iterable[str]:
+    def on_fact(self, fact: Fact) -> Iterable[str]:
         """Processes a fact, and yields a message for each violation that it reveals."""
         ...
 
 
-class Questions:
+class PendingRequests:
     """The client requests that are still waiting for a response."""
 
     def __init__(self) -> None:
-        self._open: dict[int, Asked] = {}
+        self._pending: dict[int, Asked] = {}
 
-    def hear(self, fact: Fact) -> Asked | None:
+    def on_fact(self, fact: Fact) -> Asked | None:
         """Processes a fact, and returns the request that it completes or abandons, if any."""
         match fact:
             case Asked():
-                self._open[fact.request] = fact
+                self._pending[fact.request] = fact
             case Given() | Taken() | Refused() | Vanished():
-                return self._open.pop(fact.request, None)
+                return self._pending.pop(fact.request, None)
             case _:
                 pass
         return None
 
     def __iter__(self) -> Iterator[Asked]:
         """Iterates over the pending requests, oldest first."""
-        return iter(self._open.values())
+        return iter(self._pending.values())
 
 
 def meet(some: Iterable[Address], others: Collection[Address]) -> bool:
@@ -60,7 +60,7 @@ def meet(some: Iterable[Address], others: Collection[Address]) -> bool:
     )
 
 
-def shown(address: Address) -> str:
+def show(address: Address) -> str:
     """Formats an address or a block, with its network, for a violation message."""
     ring, span = address
     return f"{format_range(ring.family, span)} of {ring.network}"

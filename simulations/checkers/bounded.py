@@ -17,7 +17,7 @@ from weaveipam.core.state.nesting import nest
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.refill import REFILL_DOUBLINGS_MAX
 
-DRIFTS = 5
+DEFRAGMENT_PASSES = 5
 """
 The number of defragmentation passes after which every island has reached its final owner.
 
@@ -34,7 +34,12 @@ def quiet_s(settings: AllocationSettings) -> float:
     gained.
     """
     refill_s = settings.refill_pause_s * 2.0**REFILL_DOUBLINGS_MAX
-    return settings.cooldown_s + refill_s + 2 * DRIFTS * settings.defragment_pause_s + 2 * settings.coalesce_s
+    return (
+        settings.cooldown_s
+        + refill_s
+        + 2 * DEFRAGMENT_PASSES * settings.defragment_pause_s
+        + 2 * settings.coalesce_s
+    )
 
 
 class Bounded:
@@ -55,7 +60,7 @@ class Bounded:
         self._pools: tuple[Pool, ...] = ()
         """The initial pools."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         match fact:
             case Began():
                 self._pools = fact.pools

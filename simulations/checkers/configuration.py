@@ -26,8 +26,8 @@ class SameConfiguration:
         self._first: dict[int, tuple[str, Configuration]] = {}
         """For each number of decisions, the first machine that reported it, and its configuration."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        self._electorate.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        self._electorate.on_fact(fact)
         self._served_stale = self._served_stale or (isinstance(fact, Forgot) and fact.apart)
         if not isinstance(fact, Observed):
             return

@@ -23,7 +23,7 @@ class Convergence:
         self._removed: set[str] = set()
         """The machines whose daemons were removed. Grants to them are not retransmitted."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Forgot):
             self._has_lost_identity = True
         if isinstance(fact, Removed):

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 from ring.address import subtract
 from simulations.checkers.acknowledged import Holder
-from simulations.checkers.base import Address, Questions, meet, shown
+from simulations.checkers.base import Address, PendingRequests, meet, show
 from simulations.checkers.spans import Spans
 from simulations.simulator.facts import (
     Asked,
@@ -64,7 +64,7 @@ class Cooldown:
 
     def __init__(self, cooldown_s: float) -> None:
         self._cooldown_s = cooldown_s
-        self._pending = Questions()
+        self._pending = PendingRequests()
         self._cooling: Spans[_Release] = Spans()
         self._releases: deque[tuple[Address, _Release]] = deque()
         """All releases in `_cooling`, oldest first."""
@@ -75,8 +75,8 @@ class Cooldown:
         self._definitions: dict[str, list[Pool]] = {}
         """Every definition that each pool may have had, by pool name."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        asked = self._pending.on_fact(fact)
         match fact:
             case Asked(give=True):
                 self._first_request.setdefault((fact.machine, fact.key), fact.request)
@@ -107,7 +107,7 @@ class Cooldown:
         if is_repeat or (given.free_before or 0) <= FREE_ENOUGH:
             return
         for address in given.addresses:
-            for release in self._cooling.meeting(address):
+            for release in self._cooling.overlapping(address):
                 elapsed_s = given.when - release.asked
                 is_same_machine = release.machine == asked.machine
                 if (
@@ -116,7 +116,7 @@ class Cooldown:
                     and elapsed_s < self._shortest_cooldown_s(address)
                 ):
                     yield (
-                        f"{shown(address)} was given to {asked.key} at {asked.machine} "
+                        f"{show(address)} was given to {asked.key} at {asked.machine} "
                         f"{elapsed_s:.3f} s after its release, with {given.free_before} free"
                     )
 
@@ -127,7 +127,9 @@ class Cooldown:
         The addresses have evidently moved, so those cooldowns no longer apply, even if an address later
         returns to its former owner.
         """
-        if any(release.machine != machine for address in given for release in self._cooling.meeting(address)):
+        if any(
+            release.machine != machine for address in given for release in self._cooling.overlapping(address)
+        ):
             self._forget(lambda address, release: release.machine != machine and meet([address], given))
 
     def _shortest_cooldown_s(self, address: Address) -> float:

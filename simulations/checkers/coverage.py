@@ -31,7 +31,7 @@ class Coverage:
         self._has_lost_disk = False
         """Whether a daemon has lost its disk, and with it its unacknowledged grants."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         match fact:
             case Began():
                 self._pools = fact.pools

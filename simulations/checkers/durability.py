@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.acknowledged import Acknowledged, Holder
-from simulations.checkers.base import shown
+from simulations.checkers.base import show
 from simulations.simulator.facts import Departed, Fact, Forgot, Moved, Observed, Taken
 
 
@@ -27,8 +27,8 @@ class Durability:
         self._has_lost_disk = False
         """Whether any daemon has lost its disk."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        tracked = self._acknowledged.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        tracked = self._acknowledged.on_fact(fact)
         match fact:
             case Departed():
                 yield from self._check_departure(fact)
@@ -44,12 +44,12 @@ class Durability:
                         yield f"{machine} has left, and nobody else has what {key} holds"
             case _:
                 pass
-        if not isinstance(fact, Taken) or tracked is None or tracked.crossed or tracked.held is None:
+        if not isinstance(fact, Taken) or tracked is None or tracked.may_be_outdated or tracked.held is None:
             return
         for address in tracked.held.addresses:
             if address not in fact.addresses:
                 yield (
-                    f"{tracked.asked.machine} had given {shown(address)} to {tracked.asked.key}, "
+                    f"{tracked.asked.machine} had given {show(address)} to {tracked.asked.key}, "
                     "and found nothing of it when it was given back"
                 )
 

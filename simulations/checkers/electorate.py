@@ -40,7 +40,7 @@ class Electorate:
         """The number of identities lost since the cluster was last fully replicated; infinite if never."""
         return math.inf if self._lost_at_replication is None else len(self.lost) - self._lost_at_replication
 
-    def hear(self, fact: Fact) -> None:
+    def on_fact(self, fact: Fact) -> None:
         """Updates the electors and the lost identities from a fact."""
         match fact:
             case Elected():

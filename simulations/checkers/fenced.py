@@ -26,7 +26,7 @@ class Fenced:
         self._has_pool_changes = False
         """Whether a pool change was requested. A change withholds addresses while it waits for a daemon."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Forgot):
             self._has_lost_disk = True
             self._restored = self._restored or fact.older

@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.checkers.acknowledged import Acknowledged, Question
-from simulations.checkers.base import CLIENTS_OWN, shown
+from simulations.checkers.acknowledged import Acknowledged, TrackedRequest
+from simulations.checkers.base import CLIENT_ERRORS, show
 from simulations.simulator.facts import Changing, Fact, Given, Refused
 from weaveipam.core.protocol.requests.allocation import Allocate
 
 ALLOWED = frozenset({"not-ready", "overloaded"})
 """The refusal reasons that are acceptable for any request, because the daemon could not process it at all."""
-ELSEWHERE = "not-owner"
+NOT_OWNER = "not-owner"
 """
 The refusal reason for a durable key whose allocation a leaving daemon has transferred to another daemon.
 """
@@ -34,13 +34,13 @@ class Idempotence:
         self._has_pool_changes = False
         """Whether any pool change was requested."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         self._has_pool_changes = self._has_pool_changes or isinstance(fact, Changing)
-        tracked = self._acknowledged.hear(fact)
+        tracked = self._acknowledged.on_fact(fact)
         if tracked is None:
             return
         match fact:
-            case Given() if not tracked.crossed:
+            case Given() if not tracked.may_be_outdated:
                 if tracked.asked.wish is not None:
                     self._last_requests[tracked.asked.key] = tracked.asked.wish
                 yield from _check_same_addresses(tracked, fact)
@@ -52,30 +52,30 @@ class Idempotence:
                 pass
 
 
-def _check_same_addresses(tracked: Question, given: Given) -> Iterator[str]:
+def _check_same_addresses(tracked: TrackedRequest, given: Given) -> Iterator[str]:
     if tracked.held is not None and tracked.held.addresses != given.addresses:
-        second = ", ".join(map(shown, given.addresses))
-        first = ", ".join(map(shown, tracked.held.addresses))
+        second = ", ".join(map(show, given.addresses))
+        first = ", ".join(map(show, tracked.held.addresses))
         asked = tracked.asked
         yield f"{asked.machine} told {asked.key} that it has {first}, and when asked again {second}"
 
 
-def _check_refusal(tracked: Question, refused: Refused, *, same: bool) -> Iterator[str]:
+def _check_refusal(tracked: TrackedRequest, refused: Refused, *, same: bool) -> Iterator[str]:
     """
     Reports a rejected release, or a rejected request for a key that already has an allocation.
 
     `same` means that an identical request has succeeded before, so the client cannot be at fault.
     """
     asked, held = tracked.asked, tracked.held
-    if refused.reason == ELSEWHERE and (asked.durable or not asked.give):
+    if refused.reason == NOT_OWNER and (asked.durable or not asked.give):
         return
     if not asked.give:
         yield f"{asked.machine} refused to take back what {asked.key} holds: {refused.detail}"
     elif (
         held is not None
         and held.since <= asked.when
-        and not tracked.crossed
-        and (same or refused.reason not in CLIENTS_OWN)
+        and not tracked.may_be_outdated
+        and (same or refused.reason not in CLIENT_ERRORS)
     ):
-        has = ", ".join(map(shown, held.addresses))
+        has = ", ".join(map(show, held.addresses))
         yield f"{asked.machine} told {asked.key} that it has {has}, and when asked again: {refused.detail}"

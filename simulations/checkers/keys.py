@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from simulations.checkers.acknowledged import Acknowledged
-from simulations.checkers.base import Address, meet, shown
+from simulations.checkers.base import Address, meet, show
 from simulations.simulator.facts import (
     Condemned,
     Down,
@@ -56,8 +56,8 @@ class Keys:
         A restarted daemon cannot recognize such a message as a duplicate.
         """
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        tracked = self._ordinary.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        tracked = self._ordinary.on_fact(fact)
         match fact:
             case NameAsked():
                 self._start_request(fact)
@@ -68,18 +68,18 @@ class Keys:
                     if meet(held.addresses, self._ordinary.addresses(tracked.holder)):
                         yield f"{_describe(held)}, and {tracked.asked.machine} gave it to {tracked.asked.key}"
             case Forgot() | Condemned() | Removed() | Emptied(for_good=True):
-                self._end(lambda _asked: True)
+                self._invalidate(lambda _asked: True)
             case Emptied():  # containers do not outlive their host
-                self._end(lambda asked: asked.machine == fact.machine and _is_container(asked))
+                self._invalidate(lambda asked: asked.machine == fact.machine and _is_container(asked))
             case Down():
                 self._unsure |= self._released_remotely
-                self._end(lambda asked: asked.key in self._unsure)
+                self._invalidate(lambda asked: asked.key in self._unsure)
             case _:
                 pass
 
     def _start_request(self, asked: NameAsked) -> None:
         if asked.wish is None:
-            self._end(lambda other: other.name == asked.name and asked.key in {None, other.key})
+            self._invalidate(lambda other: other.name == asked.name and asked.key in {None, other.key})
         elif asked.key in self._unsure or any(
             other.wish is None and other.key == asked.key for other in self._pending.values()
         ):
@@ -89,7 +89,7 @@ class Keys:
         if asked.request:
             self._pending[asked.request] = asked
 
-    def _end(self, matches: Callable[[NameAsked], bool]) -> None:
+    def _invalidate(self, matches: Callable[[NameAsked], bool]) -> None:
         """Drops the guarantees of all matching requests, and marks their pending responses as outdated."""
         self._held = {key: held for key, held in self._held.items() if not matches(held.asked)}
         self._outdated.update(number for number, asked in self._pending.items() if matches(asked))
@@ -109,7 +109,7 @@ class Keys:
                 yield f"{_describe(new)}, but {_describe(held)}"
             elif held.asked.name == asked.name and held.addresses != new.addresses and not is_outdated:
                 yield f"{_describe(new)}, but {_describe(held)} before"
-        for machine, key in self._ordinary.everybody():
+        for machine, key in self._ordinary.all_holders():
             other = self._ordinary.held((machine, key))
             if other is not None and other.since <= since and meet(other.addresses, new.addresses):
                 yield f"{_describe(new)}, but {key} at {machine} has it"
@@ -122,4 +122,4 @@ def _is_container(asked: NameAsked) -> bool:
 
 
 def _describe(held: _Held) -> str:
-    return f"{held.asked.machine} told {held.asked.key} that it has {', '.join(map(shown, held.addresses))}"
+    return f"{held.asked.machine} told {held.asked.key} that it has {', '.join(map(show, held.addresses))}"

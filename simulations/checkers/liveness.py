@@ -10,16 +10,16 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 
-from simulations.checkers.base import CLIENTS_OWN, Questions
+from simulations.checkers.base import CLIENT_ERRORS, PendingRequests
 from simulations.simulator.facts import Fact, Forgot, Observed, Refused
 
-ANSWER_S = 30.0
+RESPONSE_S = 30.0
 """
 Seconds within which a daemon that runs without interruption must respond to a request.
 
 This covers the wait that requests specify, and at least as much again for slow disks and slow machines.
 """
-EXCUSES = CLIENTS_OWN | {"exhausted"}
+VALID_REFUSALS = CLIENT_ERRORS | {"exhausted"}
 """The reasons for which a request may still be rejected after the cluster has settled."""
 
 
@@ -29,7 +29,7 @@ class Liveness:
     name = "liveness"
 
     def __init__(self) -> None:
-        self._pending = Questions()
+        self._pending = PendingRequests()
         self._settled_at = math.inf
         self._overdue: set[int] = set()
         """The numbers of the requests that have already been reported as overdue."""
@@ -38,8 +38,8 @@ class Liveness:
         self._has_absent_owners = False
         """Whether an identity is gone. Its sticky names are unavailable until it is removed."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        asked = self._pending.on_fact(fact)
         match fact:
             case Observed():
                 yield from self._check_overdue(fact)
@@ -51,7 +51,7 @@ class Liveness:
             case Refused() if asked is not None and asked.when >= self._settled_at:
                 is_named = asked.wish is not None and asked.wish.sticky
                 owner_may_be_down = self._has_absent_owners and is_named and fact.reason == "not-ready"
-                if fact.reason not in EXCUSES and not owner_may_be_down:
+                if fact.reason not in VALID_REFUSALS and not owner_may_be_down:
                     yield f"all is settled, and {asked.machine} refuses {asked.key}: {fact.detail}"
             case _:
                 pass
@@ -59,9 +59,9 @@ class Liveness:
     def _check_overdue(self, observed: Observed) -> Iterator[str]:
         self._paused_at.update(dict.fromkeys(observed.paused, observed.when))
         for asked in self._pending:
-            if asked.when + ANSWER_S >= observed.when:
+            if asked.when + RESPONSE_S >= observed.when:
                 break  # all later requests are in time as well
-            if self._paused_at.get(asked.machine, -math.inf) + ANSWER_S >= observed.when:
+            if self._paused_at.get(asked.machine, -math.inf) + RESPONSE_S >= observed.when:
                 continue
             view = observed.views.get(asked.machine)
             if asked.request not in self._overdue and view is not None and view.life == asked.life:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ring.ring import Peer
-from simulations.checkers.base import CLIENTS_OWN, Questions
+from simulations.checkers.base import CLIENT_ERRORS, PendingRequests
 from simulations.simulator.facts import Asked, Fact, Given, Owns, Refused
 
 
@@ -20,14 +20,14 @@ class Local:
     name = "local"
 
     def __init__(self) -> None:
-        self._questions = Questions()
+        self._questions = PendingRequests()
         self._first_identities: dict[str, Peer] = {}
         """The first identity that was seen on each machine."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Asked | Owns):
             self._first_identities.setdefault(fact.machine, fact.life)
-        asked = self._questions.hear(fact)
+        asked = self._questions.on_fact(fact)
         if asked is None or (asked.durable and asked.life != self._first_identities[asked.machine]):
             return
         match fact:
@@ -36,7 +36,7 @@ class Local:
                     f"{asked.machine} had {fact.free_before} free addresses, "
                     f"and yet {asked.key} had to wait {fact.when - asked.when:.3f} s for others"
                 )
-            case Refused() if asked.give and fact.free_before and fact.reason not in CLIENTS_OWN:
+            case Refused() if asked.give and fact.free_before and fact.reason not in CLIENT_ERRORS:
                 yield (
                     f"{asked.machine} had {fact.free_before} free addresses, and refused {asked.key}: "
                     f"{fact.reason}, {fact.detail}"

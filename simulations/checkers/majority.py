@@ -40,7 +40,7 @@ class Majority:
         self._pending: dict[int, Asked | Changing] = {}
         """The pending requests that must succeed in time, by request number."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         match fact:
             case Connected():
                 yield from self._check_overdue(fact.when)

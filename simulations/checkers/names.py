@@ -20,7 +20,7 @@ from typing import TypeAlias
 
 from ring.address import Family, meeting
 from ring.ring import Peer
-from simulations.checkers.base import Address, Questions, meet, shown
+from simulations.checkers.base import Address, PendingRequests, meet, show
 from simulations.checkers.electorate import Electorate
 from simulations.simulator.facts import Asked, Fact, Forgot, Given, Observed, Owns, Taken
 from weaveipam.core.protocol.keys import KEPT
@@ -53,7 +53,7 @@ class Names:
     name = "names"
 
     def __init__(self) -> None:
-        self._pending = Questions()
+        self._pending = PendingRequests()
         self._electorate = Electorate()
         self._names: dict[_Key, _Name] = {}
         self._overlapping: set[int] = set()
@@ -61,9 +61,9 @@ class Names:
         self._served_stale = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.hear(fact)
-        self._electorate.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        asked = self._pending.on_fact(fact)
+        self._electorate.on_fact(fact)
         match fact:
             case Asked() if _name_of(fact):
                 self._start_request(fact)
@@ -159,4 +159,4 @@ def _name_of(asked: Asked) -> str:
 
 
 def _format(addresses: tuple[Address, ...]) -> str:
-    return ", ".join(map(shown, addresses))
+    return ", ".join(map(show, addresses))

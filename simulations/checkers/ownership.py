@@ -20,7 +20,7 @@ from typing import NamedTuple
 
 from ring.address import Range, subtract
 from ring.ring import Peer
-from simulations.checkers.base import shown
+from simulations.checkers.base import show
 from simulations.simulator.facts import (
     Began,
     Changing,
@@ -65,7 +65,7 @@ class Ownership:
         self._vacated: dict[int, Mapping[RingId, tuple[Range, ...]]] = {}
         """The addresses that each pool change may have removed, by request number, unless it was rejected."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         match fact:
             case Began():
                 self._pools = {pool.name: [pool] for pool in fact.pools}
@@ -126,7 +126,7 @@ class Ownership:
                     )
                     common = subtract(common, (NAMES, *vacated))
                 for part in common:
-                    text = shown((claim.ring, part))
+                    text = show((claim.ring, part))
                     yield f"both {other.machine} and {claim.machine} show that they own {text}"
             overlapping.append(claim)
 

@@ -16,7 +16,7 @@ from dataclasses import replace
 
 from ring.address import Family, Range, subtract
 from ring.ring import Peer
-from simulations.checkers.base import Address, Questions, shown
+from simulations.checkers.base import Address, PendingRequests, show
 from simulations.simulator.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
@@ -25,7 +25,7 @@ from weaveipam.core.protocol.values import Pool, PoolRange, RingId
 
 Labels = tuple[tuple[str, str], ...]
 
-WRONG = frozenset({"invalid", "no-such-pool"})
+PERMANENT_REFUSALS = frozenset({"invalid", "no-such-pool"})
 """The refusal reasons for a request that the current pools can never serve."""
 NO_ADDRESSES = "(0 of 0 in use)"
 """The text that a refusal contains if all addresses of the requested family are reserved."""
@@ -37,7 +37,7 @@ class Policies:
     name = "policies"
 
     def __init__(self) -> None:
-        self._pending = Questions()
+        self._pending = PendingRequests()
         self._definitions: dict[str, list[Pool]] = {}
         """Every definition that each pool may have had, by pool name."""
         self._changed_networks: set[str] = set()
@@ -51,8 +51,8 @@ class Policies:
         self._used: dict[Peer, dict[str, tuple[Address, ...]]] = {}
         """The guaranteed pod addresses, by the daemon that allocated them and then by key."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        asked = self._pending.on_fact(fact)
         match fact:
             case Began():
                 self._definitions = {pool.name: [pool] for pool in fact.pools if not is_for_names(pool)}
@@ -95,7 +95,7 @@ class Policies:
             yield f"{asked.key} wants {len(wants)} addresses, and was given {len(given.addresses)}"
             return
         for want, address in zip(wants, given.addresses, strict=True):
-            description = f"{asked.machine} gave {shown(address)} to {asked.key}"
+            description = f"{asked.machine} gave {show(address)} to {asked.key}"
             problems = [
                 _violated_policy(pool, pool_range, request, want, address, asked.node_labels)
                 for pool, pool_range in self._pools_at(address)
@@ -108,7 +108,7 @@ class Policies:
                     yield f"{description}, although a pool with routes serves it"
             expected = self._selected_address(request, want, address[0].family, asked.node_labels)
             if expected is not None and address[1] != expected:
-                yield f"{description}, who should have {shown((address[0], expected))}"
+                yield f"{description}, who should have {show((address[0], expected))}"
         yield from self._check_node_limit(asked, request, given)
 
     def _pools_at(self, address: Address) -> Iterator[tuple[Pool, PoolRange]]:
@@ -195,7 +195,7 @@ class Policies:
     # Refusals
 
     def _check_refusal(self, asked: Asked, request: Allocate, refused: Refused) -> Iterator[str]:
-        if refused.reason in WRONG and self._is_possible(request, asked.node_labels):
+        if refused.reason in PERMANENT_REFUSALS and self._is_possible(request, asked.node_labels):
             yield f"{asked.machine} refused {asked.key} what pools allow: {refused.detail}"
         if NO_ADDRESSES in refused.detail and self._has_open_family(request, asked.node_labels):
             yield f"{asked.machine} refused {asked.key} for a reserved family: {refused.detail}"

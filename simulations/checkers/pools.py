@@ -20,7 +20,7 @@ from dataclasses import dataclass, field
 
 from ring.address import Range, subtract
 from simulations.checkers.acknowledged import Acknowledged, Holder
-from simulations.checkers.base import shown
+from simulations.checkers.base import show
 from simulations.checkers.electorate import Electorate
 from simulations.simulator.facts import (
     Began,
@@ -44,7 +44,7 @@ REFUSALS = frozenset({"conflict", "in-use", "not-found", "not-ready"})
 @dataclass(eq=False, slots=True)
 class _Change:
     asked: Changing
-    beside: list[_Change] = field(default_factory=list)
+    concurrent_changes: list[_Change] = field(default_factory=list)
     """The other changes of the same pool that could still take effect while this change was pending."""
     refused: bool = False
 
@@ -71,10 +71,10 @@ class Pools:
         self._domains: dict[RingId, tuple[Range, ...]] = {}
         """The addresses of all pools that may exist, by ring."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        tracked = self._acknowledged.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        tracked = self._acknowledged.on_fact(fact)
         was_broken = self._electorate.was_broken
-        self._electorate.hear(fact)
+        self._electorate.on_fact(fact)
         if self._electorate.was_broken != was_broken:
             self._update_domains()
         match fact:
@@ -96,7 +96,7 @@ class Pools:
             case Given() if tracked is not None and self._began:
                 yield from self._check_inside_pools(tracked.holder)
             case Observed(settled=True):
-                yield from self._compare(fact)
+                yield from self._check_views(fact)
             case _:
                 pass
 
@@ -110,8 +110,8 @@ class Pools:
         change = _Change(asked)
         others = self._unconfirmed.setdefault(asked.name, [])
         for other in others:
-            other.beside.append(change)
-        change.beside.extend(others)
+            other.concurrent_changes.append(change)
+        change.concurrent_changes.extend(others)
         others.append(change)
         self._pending[asked.request] = change
         self._requested.setdefault(asked.name, []).append(asked.wanted)
@@ -130,7 +130,7 @@ class Pools:
         name, wanted = change.asked.name, change.asked.wanted
         if response.pool != wanted:
             yield f"pool {name} was to be {wanted}, and the operator was told that it is {response.pool}"
-        concurrent = [other for other in change.beside if not other.refused]
+        concurrent = [other for other in change.concurrent_changes if not other.refused]
         self._confirmed[name] = (wanted, *(other.asked.wanted for other in concurrent))
         # A change that is still pending may take effect later. All others have failed or took effect earlier.
         self._unconfirmed[name] = [
@@ -166,15 +166,15 @@ class Pools:
         before = self._domains
         self._update_domains()
         if any(subtract(ranges, self._domains.get(ring, ())) for ring, ranges in before.items()):
-            for holder in self._acknowledged.everybody():
+            for holder in self._acknowledged.all_holders():
                 yield from self._check_inside_pools(holder)
 
     def _check_inside_pools(self, holder: Holder) -> Iterator[str]:
         for ring, addresses in self._acknowledged.addresses(holder):
             if subtract((addresses,), self._domains.get(ring, ())):
-                yield f"{holder[1]} at {holder[0]} has {shown((ring, addresses))}, which belongs to no pool"
+                yield f"{holder[1]} at {holder[0]} has {show((ring, addresses))}, which belongs to no pool"
 
-    def _compare(self, observed: Observed) -> Iterator[str]:
+    def _check_views(self, observed: Observed) -> Iterator[str]:
         for machine, view in observed.views.items():
             if view.serving and view.pools is not None:
                 yield from (f"{machine} has pools that cannot be: {clash}" for clash in clashes(view.pools))

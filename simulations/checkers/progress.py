@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.checkers.base import Questions
+from simulations.checkers.base import PendingRequests
 from simulations.simulator.facts import Asked, Changed, Changing, Fact, Observed, Reachable, Refused, Vanished
 
 DECISION_S = 5.0
@@ -29,7 +29,7 @@ class Progress:
     name = "progress"
 
     def __init__(self) -> None:
-        self._pending = Questions()
+        self._pending = PendingRequests()
         self._reachable: Reachable | None = None
         self._open: dict[int, Changing] = {}
         self._last_progress_at = 0.0
@@ -37,8 +37,8 @@ class Progress:
         self._created: dict[str, float] = {}
         """When the operator received the confirmation for each pool, by pool name."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        asked = self._pending.on_fact(fact)
         if self._reachable is not None:
             yield from self._check(fact, asked, decision_s(self._reachable.round_trip_s))
         if isinstance(fact, Reachable):

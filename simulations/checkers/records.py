@@ -39,7 +39,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from ring.ring import Peer
-from simulations.checkers.base import Address, Questions, meet, shown
+from simulations.checkers.base import Address, PendingRequests, meet, show
 from simulations.simulator.facts import (
     Asked,
     Condemned,
@@ -91,7 +91,7 @@ class Records:
 
     def __init__(self) -> None:
         self._keys: dict[str, _Key] = {}
-        self._pending = Questions()
+        self._pending = PendingRequests()
         self._other_durable: set[str] = set()
         """
         The durable keys of the regular clients, which send `Asked` instead of `RecordAsked`.
@@ -107,8 +107,8 @@ class Records:
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
         self._cause = "none"
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        asked = self._pending.on_fact(fact)
         match fact:
             case RecordAsked():
                 self._start_request(fact)
@@ -255,4 +255,4 @@ class Records:
 
 
 def _format(addresses: Sequence[Address]) -> str:
-    return ", ".join(map(shown, addresses))
+    return ", ".join(map(show, addresses))

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.checkers.base import Address, shown
+from simulations.checkers.base import Address, show
 from simulations.checkers.electorate import Electorate
 from simulations.simulator.facts import Asked, Fact, NameAnswered, NameAsked, Observed
 from weaveipam.core.protocol.keys import CLUSTER
@@ -31,9 +31,9 @@ class Replicas:
         self._pending: dict[int, str] = {}
         """The key of each pending request for a cluster-wide key, by request number."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         losses = self._electorate.losses_since_replication
-        self._electorate.hear(fact)
+        self._electorate.on_fact(fact)
         match fact:
             case Asked(give=False):
                 self._release(fact.key)
@@ -50,7 +50,7 @@ class Replicas:
                 must_survive = self._replicated if losses <= 1 else {}
                 for held, key in must_survive.items():
                     if held not in present:
-                        yield f"the durable allocation of {key} is lost. It had {', '.join(map(shown, held))}"
+                        yield f"the durable allocation of {key} is lost. It had {', '.join(map(show, held))}"
                 self._replicated = present
             case _:
                 pass

@@ -18,7 +18,7 @@ class Resilience:
 
     name = "resilience"
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Quiet):
             yield from weaknesses(fact)
 

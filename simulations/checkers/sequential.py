@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.checkers.base import Address, Questions, shown
+from simulations.checkers.base import Address, PendingRequests, show
 from simulations.simulator.facts import Asked, Changing, Fact, Given, Observed, Taken
 from weaveipam.core.protocol.values import Order, RingId
 
@@ -24,7 +24,7 @@ class Sequential:
     name = "sequential"
 
     def __init__(self) -> None:
-        self._pending = Questions()
+        self._pending = PendingRequests()
         self._pools: frozenset[str] = frozenset()
         """The sequential pools to check. Empty before the cluster settles, and after a release or change."""
         self._first_request: dict[str, int] = {}
@@ -36,8 +36,8 @@ class Sequential:
         self._last_allocated: dict[tuple[str, RingId], tuple[Address, Asked]] = {}
         """The last address allocated without concurrent requests, and its request, by pool and ring."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        asked = self._pending.on_fact(fact)
         match fact:
             case Observed(settled=True):
                 pools = next((view.pools for view in fact.views.values() if view.pools is not None), ())
@@ -64,7 +64,7 @@ class Sequential:
         previous, earlier = self._last_allocated.get((pool, ring), (None, asked))
         if previous is not None and span.start < previous[1].start:
             yield (
-                f"{earlier.machine} gave {shown(previous)} to {earlier.key}, and not {shown(address)}, "
+                f"{earlier.machine} gave {show(previous)} to {earlier.key}, and not {show(address)}, "
                 f"which was free in pool {pool}"
             )
         elif asked.request == self._sole_request:

@@ -25,8 +25,8 @@ class Terms:
         self._has_ttls = False
         """Whether any allocation with a TTL has been seen."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        self._acknowledged.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        self._acknowledged.on_fact(fact)
         match fact:
             case Given():
                 self._has_ttls = self._has_ttls or fact.held_s is not None
@@ -36,7 +36,7 @@ class Terms:
                 pass
 
     def _check_views(self, observed: Observed) -> Iterator[str]:
-        for machine, key in self._acknowledged.everybody():
+        for machine, key in self._acknowledged.all_holders():
             held, view = self._acknowledged.held((machine, key)), observed.views.get(machine)
             if held is None or held.durable or held.until == math.inf or view is None or not view.serving:
                 continue

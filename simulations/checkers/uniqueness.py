@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.acknowledged import Acknowledged, Holder
-from simulations.checkers.base import Address, shown
+from simulations.checkers.base import Address, show
 from simulations.checkers.spans import Spans
 from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Moved
 
@@ -25,10 +25,10 @@ class Uniqueness:
         """The addresses under which each key is currently entered in `_holders`."""
         self._holders: Spans[Holder] = Spans()
 
-    def hear(self, fact: Fact) -> Iterator[str]:
+    def on_fact(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Forgot):
             return
-        tracked = self._acknowledged.hear(fact)
+        tracked = self._acknowledged.on_fact(fact)
         for holder in self._acknowledged.ended:
             yield from self._update(holder)
         if isinstance(fact, Asked):
@@ -50,8 +50,8 @@ class Uniqueness:
         for address in before:
             self._holders.remove(address, holder)
         for address in now:
-            for other in self._holders.meeting(address):
-                yield f"{shown(address)} was given to {_describe(holder)}, but {_describe(other)} has it"
+            for other in self._holders.overlapping(address):
+                yield f"{show(address)} was given to {_describe(holder)}, but {_describe(other)} has it"
             self._holders.put(address, holder)
         if now:
             self._indexed[holder] = now

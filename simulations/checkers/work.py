@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from simulations.checkers.base import Questions
+from simulations.checkers.base import PendingRequests
 from simulations.simulator.facts import (
     Asked,
     Began,
@@ -38,7 +38,7 @@ class Work:
     name = "work"
 
     def __init__(self) -> None:
-        self._pending = Questions()
+        self._pending = PendingRequests()
         self._refused: list[tuple[Asked, Refused]] = []
         """The `exhausted` refusals since the previous observation, with their requests."""
         self._wanted = 0
@@ -57,8 +57,8 @@ class Work:
         self._possible_donors: dict[int, frozenset[str]] = {}
         """For each pending request, the machines that have been possible donors throughout."""
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        asked = self._pending.hear(fact)
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        asked = self._pending.on_fact(fact)
         if isinstance(fact, Changing):
             self._changes.add(fact.request)
             self._changed = True

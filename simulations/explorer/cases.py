@@ -14,7 +14,7 @@ from types import MappingProxyType
 from simulations.explorer import parked, weakened_rules
 from simulations.explorer.catalog import WORLDS
 from simulations.explorer.invariants import Invariant
-from simulations.explorer.worlds import Claim, World, promised
+from simulations.explorer.worlds import OperatorClaim, World, promised
 from weaveipam.core.rules import Rules
 
 
@@ -63,55 +63,61 @@ _OWNER_UNASKED = replace(
 
 CASES: Mapping[str, Case] = MappingProxyType(
     {
-        "R1": Case(weakened_rules.AnythingNew(), WORLDS["again"]),
+        "R1": Case(weakened_rules.IgnoresEarlierVotes(), WORLDS["again"]),
         "R2": Case(weakened_rules.TrustsFenced(), _SMALL),
-        "R2-serves": Case(weakened_rules.ServesFenced(), _SMALL, (Invariant.NOTHING_LOST,)),
-        "R3": Case(weakened_rules.GrowsInBallot(), WORLDS["chain"]),
-        "R4": Case(weakened_rules.Majority(), _UNSEEN_GRANT),
-        "R4-alone": Case(weakened_rules.Alone(), World(seeds="abx", owners="ax")),
-        "R4-affirmed": Case(weakened_rules.Unaffirmed(), WORLDS["electors"]),
+        "R2-serves": Case(weakened_rules.TransfersToFenced(), _SMALL, (Invariant.NOTHING_LOST,)),
+        "R3": Case(weakened_rules.WidensRemovalWithinBallot(), WORLDS["chain"]),
+        "R4": Case(weakened_rules.RemovesByMajority(), _UNSEEN_GRANT),
+        "R4-alone": Case(weakened_rules.RemovesOnOneResponse(), World(seeds="abx", owners="ax")),
+        "R4-affirmed": Case(weakened_rules.NeedsNoSurvivorList(), WORLDS["electors"]),
         "R4-half": Case(
-            weakened_rules.EitherHalf(), replace(WORLDS["apart"], seeds="ad"), (Invariant.AGREEMENT,)
+            weakened_rules.LetsEitherHalfDecide(),
+            replace(WORLDS["apart"], seeds="ad"),
+            (Invariant.AGREEMENT,),
         ),
-        "R5": Case(weakened_rules.AtOnce(), _MINORITY_PROPOSAL),
+        "R5": Case(weakened_rules.AppliesBeforeDecided(), _MINORITY_PROPOSAL),
         "R6": Case(
             weakened_rules.IgnoresOwnRemoval(),
-            World(seeds="ax", owners="ax", proposers="a", claim=Claim.FORCED),
+            World(seeds="ax", owners="ax", proposers="a", claim=OperatorClaim.FORCED),
         ),
-        "R7": Case(weakened_rules.HeardOrNot(), replace(WORLDS["mistaken"], seeds="ax")),
-        "admitted": Case(weakened_rules.OneElector(), WORLDS["electors"]),
-        "enrols": Case(weakened_rules.AdmitsAnyway(), WORLDS["growing"]),
+        "R7": Case(weakened_rules.RemovesRunningMembers(), replace(WORLDS["mistaken"], seeds="ax")),
+        "admitted": Case(weakened_rules.AdmitsWithOneElector(), WORLDS["electors"]),
+        "enrols": Case(weakened_rules.AdmitsDuringDecision(), WORLDS["growing"]),
         "uses": Case(
-            weakened_rules.GivesUpUsed(),
+            weakened_rules.VacatesUsedAddresses(),
             World(seeds="ab", owners="b", users="b", extents=(None,)),
             _INSIDE_POOL,
         ),
-        "votes": Case(weakened_rules.DropsVotes(), WORLDS["both-grow"]),
-        "taken-up": Case(weakened_rules.AsksOnce(), WORLDS["taken-up"], _INSIDE_POOL),
-        "late-call": Case(weakened_rules.FollowsLastCall(), WORLDS["given-up"], _INSIDE_POOL),
-        "answer-stands": Case(weakened_rules.AnswerStands(), WORLDS["growing"]),
-        "passed-over": Case(weakened_rules.TakesItForMade(), WORLDS["passed-over"], (Invariant.AGREEMENT,)),
-        "admits": Case(weakened_rules.AdmitsAll(), WORLDS["unenrolled"], (Invariant.ADMITTED,)),
-        "majority": Case(weakened_rules.AnyElector(), WORLDS["two-pools"]),
-        "new-electors": Case(weakened_rules.ElectsSilently(), WORLDS["new-electors"], (Invariant.ADMITTED,)),
-        "closed": Case(weakened_rules.FreesAtOnce(), replace(_UNSEEN_GRANT, by_majority=True)),
-        "absent": Case(weakened_rules.ServesAbsent(), parked.MARK_KNOWN),
-        "renewed": Case(weakened_rules.FreesOldTokens(), parked.MARK_UNKNOWN),
-        "late-grant": Case(weakened_rules.TakesLateGrants(), WORLDS["late-grant"]),
-        "owners": Case(weakened_rules.AsksNoOwner(), _OWNER_UNASKED, _INSIDE_POOL),
-        "withheld": Case(weakened_rules.FollowsLastBallot(), WORLDS["owner-left-out"], _INSIDE_POOL),
-        "restated": Case(weakened_rules.KeepsTokens(), WORLDS["excluded"], _INSIDE_POOL),
-        "caught-up": Case(weakened_rules.LearnsOwnersLater(), WORLDS["missed"]),
-        "own-ballot": Case(weakened_rules.AnyBallot(), WORLDS["outvoted"]),
-        "lost-majority": Case(weakened_rules.HearsFenced(), WORLDS["lost-majority"], _INSIDE_POOL),
-        "skips": Case(weakened_rules.CountsOn(), WORLDS["unheard-of"], (Invariant.LATEST,)),
-        "name-stored": Case(weakened_rules.NamesAlone(), WORLDS["name-taken"]),
-        "names-frozen": Case(weakened_rules.StoresMeanwhile(), WORLDS["name-taken"]),
-        "names-passed": Case(weakened_rules.KeepsNames(), WORLDS["name-of-old-elector"]),
-        "name-ended": Case(weakened_rules.EndsAnyUse(), WORLDS["name-used-again"]),
-        "end-stored": Case(weakened_rules.ForgetsEnds(), WORLDS["name-ended"], (Invariant.RELEASED,)),
+        "votes": Case(weakened_rules.DiscardsAcceptedProposals(), WORLDS["both-grow"]),
+        "taken-up": Case(weakened_rules.RepeatsWithoutWithholding(), WORLDS["taken-up"], _INSIDE_POOL),
+        "late-call": Case(weakened_rules.FollowsLastPrepare(), WORLDS["given-up"], _INSIDE_POOL),
+        "answer-stands": Case(weakened_rules.AcceptsAfterAdmitting(), WORLDS["growing"]),
+        "passed-over": Case(
+            weakened_rules.NewcomerAssumesOwnVoteWon(), WORLDS["passed-over"], (Invariant.AGREEMENT,)
+        ),
+        "admits": Case(weakened_rules.AdmitsEveryAcceptor(), WORLDS["unenrolled"], (Invariant.ADMITTED,)),
+        "majority": Case(weakened_rules.DecidesWithOneElector(), WORLDS["two-pools"]),
+        "new-electors": Case(
+            weakened_rules.ElectsWithoutRoster(), WORLDS["new-electors"], (Invariant.ADMITTED,)
+        ),
+        "closed": Case(weakened_rules.ReclaimsWithoutAllPromises(), replace(_UNSEEN_GRANT, by_majority=True)),
+        "absent": Case(weakened_rules.TransfersToAbsent(), parked.MARK_KNOWN),
+        "renewed": Case(weakened_rules.ReclaimsUnrenewedTokens(), parked.MARK_UNKNOWN),
+        "late-grant": Case(weakened_rules.AcceptsLateGrants(), WORLDS["late-grant"]),
+        "owners": Case(weakened_rules.ShrinksPoolWithoutOwners(), _OWNER_UNASKED, _INSIDE_POOL),
+        "withheld": Case(weakened_rules.StopsWithholdingEarly(), WORLDS["owner-left-out"], _INSIDE_POOL),
+        "restated": Case(weakened_rules.KeepsExcludedTokens(), WORLDS["excluded"], _INSIDE_POOL),
+        "caught-up": Case(weakened_rules.CatchesUpWithoutOwners(), WORLDS["missed"]),
+        "own-ballot": Case(weakened_rules.AssumesOwnVoteWon(), WORLDS["outvoted"]),
+        "lost-majority": Case(weakened_rules.LearnsFromFenced(), WORLDS["lost-majority"], _INSIDE_POOL),
+        "skips": Case(weakened_rules.SkipsNoDecisionNumbers(), WORLDS["unheard-of"], (Invariant.LATEST,)),
+        "name-stored": Case(weakened_rules.UsesNameWithoutQuorum(), WORLDS["name-taken"]),
+        "names-frozen": Case(weakened_rules.StoresNamesDuringBallot(), WORLDS["name-taken"]),
+        "names-passed": Case(weakened_rules.ElectsWithoutNames(), WORLDS["name-of-old-elector"]),
+        "name-ended": Case(weakened_rules.TombstoneDeletesNewerRecord(), WORLDS["name-used-again"]),
+        "end-stored": Case(weakened_rules.StoresNoTombstones(), WORLDS["name-ended"], (Invariant.RELEASED,)),
         "names-listed": Case(
-            weakened_rules.KeepsOldRecords(), WORLDS["end-forgotten"], (Invariant.RELEASED,)
+            weakened_rules.KeepsOutdatedRecords(), WORLDS["end-forgotten"], (Invariant.RELEASED,)
         ),
     }
 )

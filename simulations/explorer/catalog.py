@@ -17,7 +17,7 @@ from types import MappingProxyType
 from ring.address import Range
 from simulations.explorer import parked
 from simulations.explorer.old_release import OldProposal
-from simulations.explorer.worlds import SETTLE, Claim, World, promised
+from simulations.explorer.worlds import SETTLE, OperatorClaim, World, promised
 from weaveipam.core.decisions.unanimous import UnanimousProposal
 
 _SECOND_PROPOSER = World(
@@ -210,11 +210,11 @@ _BOTH_GROW = World(
 Both members have accepted that a gets the pool's new address, but b may still propose to get it instead.
 """
 
-_MISTAKEN = World(seeds="abx", owners="ax", crashes_max=0, decisions_max=1, claim=Claim.WRONG)
+_MISTAKEN = World(seeds="abx", owners="ax", crashes_max=0, decisions_max=1, claim=OperatorClaim.WRONG)
 _PARTITIONED = World(
-    seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=Claim.APART
+    seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=OperatorClaim.APART
 )
-_FORCED = World(seeds="abx", owners="ax", crashes_max=1, claim=Claim.FORCED)
+_FORCED = World(seeds="abx", owners="ax", crashes_max=1, claim=OperatorClaim.FORCED)
 
 
 def _by_majority(world: World) -> World:
@@ -471,7 +471,9 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
         "mistaken": _MISTAKEN,
         "apart": _PARTITIONED,
         "forced": _FORCED,
-        "forced-join": World(seeds="abx", newcomers="n", owners="ax", crashes_max=1, claim=Claim.FORCED),
+        "forced-join": World(
+            seeds="abx", newcomers="n", owners="ax", crashes_max=1, claim=OperatorClaim.FORCED
+        ),
         "grow-or-delete": World(
             seeds="abc",
             owners="ab",

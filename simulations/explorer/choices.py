@@ -19,7 +19,7 @@ from simulations.explorer.member import POOL, Member, Step
 from simulations.explorer.old_release import OldProposal
 from simulations.explorer.shell import Shell
 from simulations.explorer.step_labels import names, pools
-from simulations.explorer.worlds import Claim, World, pool
+from simulations.explorer.worlds import OperatorClaim, World, pool
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.decisions.pool_change import request_for
@@ -38,7 +38,7 @@ class Scene(NamedTuple):
     running: frozenset[Peer]
     admitted: frozenset[Peer]
     """The members that were ever admitted. Crashed members count, because their requests may still arrive."""
-    there: frozenset[Peer]
+    known_to_operators: frozenset[Peer]
     """The running members that operators know of, because they are admitted or have requested admission."""
 
 
@@ -89,7 +89,7 @@ def _ballot_steps(world: World, shell: Shell, member: Member, scene: Scene) -> I
     """Yields the steps in which the member continues its current ballot or starts a new one."""
     me, acceptor = member.me.name, member.acceptor
     protected = acceptor.config.former_peers | {member.me}
-    if world.claim is Claim.TRUE:
+    if world.claim is OperatorClaim.TRUE:
         protected |= scene.running
     removable = [peer for peer in world.peers if peer not in protected]
     if member.proposal is not None:
@@ -97,8 +97,8 @@ def _ballot_steps(world: World, shell: Shell, member: Member, scene: Scene) -> I
             if not member.proposal.fenced.issuperset(more):
                 yield f"{me} is told that {names(more)} is gone too", partial(shell.widen, member, more)
         if member.proposal.asked < world.calls_max:
-            yield f"{me} asks again", partial(shell.call_again, member)
-        yield f"{me} waits no longer", partial(shell.go_on, member)
+            yield f"{me} asks again", partial(shell.repeat_prepare, member)
+        yield f"{me} waits no longer", partial(shell.stop_waiting, member)
     if acceptor.promised is not None and acceptor.promised.round >= world.rounds_max:
         return
     crashed = acceptor.electors - scene.running if acceptor.config.by_majority else frozenset()
@@ -125,8 +125,10 @@ def _proposals(
     for victims in _subsets(removable, at_least=int(not is_idle)):
         wanted = DecisionRequest(
             removes=frozenset(victims),
-            forced=frozenset(victims) if world.claim is Claim.FORCED else frozenset(),
-            survivors=None if world.claim is Claim.APART else _names(scene.there.difference(victims)),
+            forced=frozenset(victims) if world.claim is OperatorClaim.FORCED else frozenset(),
+            survivors=None
+            if world.claim is OperatorClaim.APART
+            else _names(scene.known_to_operators.difference(victims)),
         )
         yield f"the removal of {names(victims)}" if victims else "a decision", wanted
     if world.names:
@@ -136,7 +138,7 @@ def _proposals(
     for after in (*(None if extent is None else pool(extent) for extent in world.extents), *excluding):
         change = request_for(ChangePool(POOL, next(iter(acceptor.pools), None), after), acceptor.config)
         if isinstance(change, DecisionRequest):
-            yield pools(change.put), replace(change, survivors=_names(scene.there))
+            yield pools(change.put), replace(change, survivors=_names(scene.known_to_operators))
 
 
 def _names(peers: Collection[Peer]) -> frozenset[str]:

@@ -16,7 +16,7 @@ from simulations.explorer.cases import CASES, Case
 from simulations.explorer.catalog import WORLDS
 from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker, Invariant
-from simulations.explorer.search import Found, Searched, breadth_first, walk
+from simulations.explorer.search import Counterexample, SearchResult, breadth_first, walk
 from simulations.options import examples
 from simulations.simulator.session import EXIT_HELD, EXIT_INTERRUPTED, EXIT_VIOLATED
 from weaveipam.core.rules import RULES
@@ -107,7 +107,7 @@ def _explore_world(name: str, case: Case, depth: int, states: int, walks: int, s
     started_at = time.monotonic()
     searched = breadth_first(*make(), depth, states, watch)
     print(f"{name}: {_format_coverage(searched)}, {time.monotonic() - started_at:.1f} s", flush=True)
-    if searched.found is None and walks and not searched.whole:
+    if searched.found is None and walks and not searched.is_exhaustive:
         started_at = time.monotonic()
         searched = walk(make, Random(seed), walks, _STEPS_MAX, watch)
         walked = f"{searched.walks:,} walks of {searched.steps:,} steps in all"
@@ -117,13 +117,13 @@ def _explore_world(name: str, case: Case, depth: int, states: int, walks: int, s
     return searched.found is not None
 
 
-def _format_coverage(searched: Searched) -> str:
-    extent = "all there are" if searched.whole else f"including all within {searched.depth} steps"
+def _format_coverage(searched: SearchResult) -> str:
+    extent = "all there are" if searched.is_exhaustive else f"including all within {searched.depth} steps"
     return f"{searched.states:,} states, {extent}"
 
 
-def _print_counterexample(case: Case, found: Found) -> None:
-    print(f"  {found.wrong}:")
+def _print_counterexample(case: Case, found: Counterexample) -> None:
+    print(f"  {found.violation}:")
     for label in case.world.beginning:
         print(f"     - {label}")
     for number, label in enumerate(found.steps, start=1):

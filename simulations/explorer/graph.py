@@ -21,8 +21,8 @@ from ring.ring import Peer
 from simulations.explorer.choices import Scene, choices
 from simulations.explorer.member import Member, SentMessage, Step
 from simulations.explorer.shell import Shell
-from simulations.explorer.step_labels import heard
-from simulations.explorer.worlds import SETTLE, Claim, World
+from simulations.explorer.step_labels import arrival_label
+from simulations.explorer.worlds import SETTLE, OperatorClaim, World
 from weaveipam.core.protocol.messages.voting import AdmissionRequest
 from weaveipam.core.rules import Rules
 
@@ -33,7 +33,7 @@ State: TypeAlias = tuple[tuple[int, ...], int]
 class Move(NamedTuple):
     """An edge of the graph: the label of one member's step, and the global state after it."""
 
-    words: str
+    label: str
     after: State
     arrival: bool
     """Whether the step is the arrival of a message."""
@@ -42,7 +42,7 @@ class Move(NamedTuple):
 class _Turn(NamedTuple):
     """A step as its member sees it: the number of its next state, and a bit mask of the messages sent."""
 
-    words: str
+    label: str
     after: int
     messages: int
     arrival: bool
@@ -74,14 +74,16 @@ class Graph:
         self._arrival_cache: dict[tuple[int, int, Shell], _Turn] = {}
         self.first: State = (tuple(map(self._numbered, world.members())), 0)
         for label in world.beginning:
-            self.first = self.settled(self.first) if label == SETTLE else self.taken(self.first, label)
+            self.first = (
+                self.deliver_all(self.first) if label == SETTLE else self.after_step(self.first, label)
+            )
 
     def moves(self, state: State) -> Iterator[Move]:
         """Yields all steps that change a state, in a fixed order."""
         members, sent = state
         scene = self._scene(state)
         for index, number in enumerate(members):
-            if not self.members[number].acts:
+            if not self.members[number].is_running:
                 continue
             pending = sent & (self._inboxes[self._peers[index]] | self._broadcast)
             for label, after, messages, arrival in self._member_turns(number, pending, scene):
@@ -90,7 +92,7 @@ class Graph:
                         label, ((*members[:index], after, *members[index + 1 :]), sent | messages), arrival
                     )
 
-    def drawn(self, state: State, rng: Random, arrivals_share: float) -> Move | None:
+    def random_move(self, state: State, rng: Random, arrivals_share: float) -> Move | None:
         """
         Returns a random step that changes the state, or None if there is none.
 
@@ -100,7 +102,7 @@ class Graph:
         members, sent = state
         scene = self._scene(state)
         shell = self._shell(scene)
-        acting = [(index, number) for index, number in enumerate(members) if self.members[number].acts]
+        acting = [(index, number) for index, number in enumerate(members) if self.members[number].is_running]
         arrivals: list[tuple[int, Callable[[], _Turn]]] = []
         spontaneous: list[tuple[int, Callable[[], _Turn]]] = []
         for index, number in acting:
@@ -119,7 +121,7 @@ class Graph:
                 )
         return None
 
-    def taken(self, state: State, label: str) -> State:
+    def after_step(self, state: State, label: str) -> State:
         """
         Returns the state after the first step whose label starts with `label`.
 
@@ -127,12 +129,12 @@ class Graph:
             LookupError: there is no such step.
         """
         for move in self.moves(state):
-            if move.words.startswith(label):
+            if move.label.startswith(label):
                 return move.after
-        labels = "; ".join(move.words for move in self.moves(state))
+        labels = "; ".join(move.label for move in self.moves(state))
         raise LookupError(f"no step begins with {label!r}; there are: {labels}")
 
-    def settled(self, state: State) -> State:
+    def deliver_all(self, state: State) -> State:
         """Delivers messages until none has any further effect, and returns the resulting state."""
         while True:
             move = next((move for move in self.moves(state) if move.arrival), None)
@@ -140,7 +142,7 @@ class Graph:
                 return state
             state = move.after
 
-    def those(self, state: State) -> list[Member]:
+    def members_in(self, state: State) -> list[Member]:
         """Returns the state of each member in a global state."""
         return [self.members[number] for number in state[0]]
 
@@ -175,7 +177,7 @@ class Graph:
         found = self._arrival_cache.get(key)
         if found is None:
             member, message = self.members[number], self.messages[message_number]
-            label = heard(member.me, message)
+            label = arrival_label(member.me, message)
             found = self._turn(number, label, partial(shell.receive, member, message), arrival=True)
             self._arrival_cache[key] = found
         return found
@@ -216,7 +218,7 @@ class Graph:
         Reachability matters only in worlds where operators may remove a running member by mistake, so all
         other worlds share one shell.
         """
-        reachable = scene.running if self.world.claim is Claim.WRONG else frozenset[Peer]()
+        reachable = scene.running if self.world.claim is OperatorClaim.WRONG else frozenset[Peer]()
         found = self._shells.get(reachable)
         if found is None:
             world = self.world

@@ -15,8 +15,8 @@ from ring.merge import merge
 from ring.ring import EMPTY, Token
 from simulations.explorer.graph import Graph, State
 from simulations.explorer.member import RING, Member, indexed
-from simulations.explorer.names import comes_back
-from simulations.explorer.worlds import Claim
+from simulations.explorer.names import revived_record
+from simulations.explorer.worlds import OperatorClaim
 from weaveipam.core.protocol.decisions import SURVIVORS_SKIP
 from weaveipam.core.rules import RULES
 
@@ -55,7 +55,7 @@ class Checker:
 
     def __init__(self, graph: Graph, invariants: Collection[Invariant] = tuple(Invariant)) -> None:
         self._graph = graph
-        self._forced = graph.world.claim is Claim.FORCED
+        self._forced = graph.world.claim is OperatorClaim.FORCED
         checks = {
             Invariant.ONE_OWNER: self._check_one_owner,
             Invariant.NOTHING_LOST: self._check_nothing_lost,
@@ -67,7 +67,7 @@ class Checker:
             Invariant.RELEASED: self._check_released,
             Invariant.CALLED_GONE: self._check_stopped,
         }
-        applicable = {Claim.FORCED: {Invariant.ONE_OWNER}, Claim.APART: {Invariant.AGREEMENT}}
+        applicable = {OperatorClaim.FORCED: {Invariant.ONE_OWNER}, OperatorClaim.APART: {Invariant.AGREEMENT}}
         wanted = applicable.get(graph.world.claim, set(Invariant)).intersection(invariants)
         self._checks = [
             self._check_assertions,
@@ -76,12 +76,12 @@ class Checker:
         self._passed: set[tuple[int, ...]] = set()
         """The combinations of member states that have already passed all checks."""
 
-    def wrong(self, state: State) -> str:
+    def violation(self, state: State) -> str:
         """Returns a description of a state's first violation, or an empty string if it has none."""
         if state[0] in self._passed:
             return ""
-        members = self._graph.those(state)
-        found = next((wrong for check in self._checks if (wrong := check(members))), "")
+        members = self._graph.members_in(state)
+        found = next((violation for check in self._checks if (violation := check(members))), "")
         if not found:
             self._passed.add(state[0])
         return found
@@ -107,7 +107,7 @@ class Checker:
 
     def _check_names_in_use(self, members: Sequence[Member]) -> str:
         """Checks that no name is in use at one member while a member that knows later decisions owns it."""
-        for user in (member for member in members if member.acts):
+        for user in (member for member in members if member.is_running):
             later = (other for other in members if other.acceptor.config.number > user.acceptor.config.number)
             for other in later:
                 if taken := user.used.intersection(other.owned()):
@@ -123,14 +123,14 @@ class Checker:
             if proposal is None or not proposal.names:
                 continue
             for owner in members:
-                if record := comes_back(owner, proposal.names, proposal.number):
+                if record := revived_record(owner, proposal.names, proposal.number):
                     return f"{record.address.start} has ended, and {proposer.me.name} lists it as in use"
         return ""
 
     def _check_nothing_lost(self, members: Sequence[Member]) -> str:
         """Checks that running members own the whole pool once all other members are removed."""
-        gone = {member.me for member in members if not member.acts}
-        acting = [member for member in members if member.acts]
+        gone = {member.me for member in members if not member.is_running}
+        acting = [member for member in members if member.is_running]
         removed = {past.peer for member in acting for past in member.acceptor.config.removed}
         if not acting or not gone <= removed:
             return ""
@@ -151,7 +151,7 @@ class Checker:
         return f"{unowned[0].start} is lost: it has no owner" if unowned else ""
 
     def _check_inside(self, members: Sequence[Member]) -> str:
-        acting = [member for member in members if member.acts]
+        acting = [member for member in members if member.is_running]
         latest = _domain(_latest(acting)) if acting else ()
         for member in acting:
             for used in sorted(member.in_use):
@@ -191,7 +191,11 @@ class Checker:
         configs = {member.me: member.acceptor.config for member in members}
         for member in members:
             for number, peer in member.acceptor.config.removed:
-                if member.acts and configs[peer].number >= number and peer not in configs[peer].former_peers:
+                if (
+                    member.is_running
+                    and configs[peer].number >= number
+                    and peer not in configs[peer].former_peers
+                ):
                     return (
                         f"{member.me.name} and the removed {peer.name} disagree about what was decided last"
                     )
@@ -199,7 +203,7 @@ class Checker:
 
     def _check_admitted(self, members: Sequence[Member]) -> str:
         """Checks that the remaining electors know all admitted members whenever they form a quorum."""
-        acting = [member for member in members if member.acts]
+        acting = [member for member in members if member.is_running]
         if not acting:
             return ""
         electors = _latest(acting).acceptor.electors
@@ -233,7 +237,7 @@ def _in_one_history(members: Sequence[Member]) -> Sequence[Member]:
     running members.
     """
     has_skipped = any(member.acceptor.config.number > SURVIVORS_SKIP for member in members)
-    return [member for member in members if member.acts] if has_skipped else members
+    return [member for member in members if member.is_running] if has_skipped else members
 
 
 def _latest(members: Sequence[Member]) -> Member:

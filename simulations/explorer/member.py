@@ -100,13 +100,13 @@ class Member:
         return self.acceptor.me
 
     @property
-    def acts(self) -> bool:
+    def is_running(self) -> bool:
         """Whether the member is running, and so can take steps."""
         return self.alive and not self.stopped and not self.broken
 
     def owned(self) -> Iterator[int]:
         """Yields the addresses that the member owns according to its own ring, unless it is not running."""
-        if self.acts:
+        if self.is_running:
             for run in self.ring.owned_by(self.me):
                 yield from range(run.start, run.stop)
 

@@ -68,7 +68,7 @@ def after_decision(member: Member) -> Member:
     return member if member.acceptor.stores_names() else replace(member, names=NameList())
 
 
-def comes_back(owner: Member, listed: Iterable[NameRecord], number: int) -> NameRecord | None:
+def revived_record(owner: Member, listed: Iterable[NameRecord], number: int) -> NameRecord | None:
     """
     Returns a record in `listed` that would revive a released name, or None if there is none.
 

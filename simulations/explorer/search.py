@@ -29,27 +29,27 @@ _WALKS_PER_GRAPH = 250
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class Counterexample:
     """A counterexample: the description of a violation, and the labels of the steps that lead to it."""
 
-    wrong: str
+    violation: str
     steps: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class Searched:
+class SearchResult:
     """The result of a search, and how much of the graph it covered."""
 
     states: int = 0
     """The number of distinct states visited."""
     depth: int = 0
     """The depth up to which all states were checked, in steps."""
-    whole: bool = False
+    is_exhaustive: bool = False
     """Whether the search visited every reachable state."""
     walks: int = 0
     steps: int = 0
     """The total number of steps in all walks."""
-    found: Found | None = None
+    found: Counterexample | None = None
 
 
 def _ignore_progress(_progress: str) -> None:
@@ -58,28 +58,30 @@ def _ignore_progress(_progress: str) -> None:
 
 def breadth_first(
     graph: Graph, checker: Checker, depth: int, states_max: int, watch: Watch = _ignore_progress
-) -> Searched:
+) -> SearchResult:
     """Searches for the shortest counterexample, up to `depth` steps and about `states_max` states."""
     parents: dict[State, State | None] = {graph.first: None}
     level, reached = [graph.first], 0
-    violation = checker.wrong(graph.first)
+    violation = checker.violation(graph.first)
     while level and reached < depth and len(parents) <= states_max and not violation:
         next_level: list[State] = []
         for move, before in ((move, state) for state in level for move in graph.moves(state)):
             if move.after in parents:
                 continue
             parents[move.after] = before
-            violation = checker.wrong(move.after)
+            violation = checker.violation(move.after)
             if violation:
-                return Searched(
-                    len(parents), reached, found=Found(violation, _path_to(graph, parents, move.after))
+                return SearchResult(
+                    len(parents),
+                    reached,
+                    found=Counterexample(violation, _path_to(graph, parents, move.after)),
                 )
             next_level.append(move.after)
             if len(parents) > states_max:
-                return Searched(len(parents), reached)
+                return SearchResult(len(parents), reached)
         level, reached = next_level, reached + 1
         watch(f"{len(parents):,} states within {reached} steps")
-    return Searched(len(parents), reached, whole=not level)
+    return SearchResult(len(parents), reached, is_exhaustive=not level)
 
 
 def _path_to(graph: Graph, parents: dict[State, State | None], last: State) -> tuple[str, ...]:
@@ -87,7 +89,7 @@ def _path_to(graph: Graph, parents: dict[State, State | None], last: State) -> t
     labels: list[str] = []
     state = last
     while (before := parents[state]) is not None:
-        labels.append(next(move.words for move in graph.moves(before) if move.after == state))
+        labels.append(next(move.label for move in graph.moves(before) if move.after == state))
         state = before
     return tuple(reversed(labels))
 
@@ -98,7 +100,7 @@ def walk(
     walks: int,
     steps_max: int,
     watch: Watch = _ignore_progress,
-) -> Searched:
+) -> SearchResult:
     """
     Searches for a counterexample with random walks, and shortens the first one that it finds.
 
@@ -114,18 +116,20 @@ def walk(
         if number % _WALKS_PER_GRAPH == 0:
             graph, checker = make()
         state, labels = graph.first, list[str]()
-        while len(labels) < steps_max and (move := graph.drawn(state, rng, _ARRIVALS_SHARE)) is not None:
+        while (
+            len(labels) < steps_max and (move := graph.random_move(state, rng, _ARRIVALS_SHARE)) is not None
+        ):
             state = move.after
-            labels.append(move.words)
+            labels.append(move.label)
             steps += 1
-            if checker.wrong(state):
-                return Searched(walks=number + 1, steps=steps, found=shortened(graph, checker, labels))
+            if checker.violation(state):
+                return SearchResult(walks=number + 1, steps=steps, found=shorten(graph, checker, labels))
         if number % _WALKS_PER_GRAPH == _WALKS_PER_GRAPH - 1:
             watch(f"{number + 1:,} walks of {steps:,} steps")
-    return Searched(walks=walks, steps=steps)
+    return SearchResult(walks=walks, steps=steps)
 
 
-def shortened(graph: Graph, checker: Checker, labels: Sequence[str]) -> Found:
+def shorten(graph: Graph, checker: Checker, labels: Sequence[str]) -> Counterexample:
     """Returns a counterexample from which no single step can be dropped, given a longer one's labels."""
     best = list(labels)
     index = len(best)
@@ -136,8 +140,8 @@ def shortened(graph: Graph, checker: Checker, labels: Sequence[str]) -> Found:
             best, index = fewer, len(fewer)
     state = graph.first
     for step in best:
-        state = graph.taken(state, step)
-    return Found(checker.wrong(state), tuple(best))
+        state = graph.after_step(state, step)
+    return Counterexample(checker.violation(state), tuple(best))
 
 
 def _replay(graph: Graph, checker: Checker, labels: Sequence[str]) -> list[str] | None:
@@ -148,11 +152,11 @@ def _replay(graph: Graph, checker: Checker, labels: Sequence[str]) -> list[str] 
     """
     state, executed = graph.first, list[str]()
     for label in labels:
-        move = next((move for move in graph.moves(state) if move.words == label), None)
+        move = next((move for move in graph.moves(state) if move.label == label), None)
         if move is None:
             continue
         state = move.after
         executed.append(label)
-        if checker.wrong(state):
+        if checker.violation(state):
             return executed
     return None

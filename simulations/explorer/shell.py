@@ -105,7 +105,7 @@ class Shell:
 
     def _may_use(self, member: Member, address: int) -> bool:
         """Returns whether a member may use an address: it is admitted, has it, and is not withholding it."""
-        may_own = member.acts and member.acceptor.admitted
+        may_own = member.is_running and member.acceptor.admitted
         return may_own and self._has_received(member, address) and not member.withholds(address)
 
     def _has_received(self, member: Member, address: int) -> bool:
@@ -117,7 +117,7 @@ class Shell:
 
     def release(self, member: Member, address: int) -> Step | None:
         """Releases an address. For a name, it also raises the token and sends the electors a tombstone."""
-        if not member.acts:
+        if not member.is_running:
             return None
         member = replace(member, used=member.used - {address})
         if not self.has_names or not self._may_use(member, address):
@@ -131,7 +131,7 @@ class Shell:
     def coalesce(self, member: Member) -> Step | None:
         """Merges the member's adjacent runs, if it has any."""
         delta = coalesce(member.ring, member.me, Range(0, RING.family.size))
-        return self._publish(member, delta) if member.acts and delta else None
+        return self._publish(member, delta) if member.is_running and delta else None
 
     def renew(self, member: Member) -> Step | None:
         """Renews the tokens of the member's addresses that are older than the latest mark of absence."""
@@ -144,7 +144,7 @@ class Shell:
 
     def request_admission(self, member: Member) -> Step | None:
         """Asks the electors to admit the member."""
-        if not member.acts or member.acceptor.admitted:
+        if not member.is_running or member.acceptor.admitted:
             return None
         config = member.acceptor.config
         return member, tuple(
@@ -155,7 +155,7 @@ class Shell:
         self, member: Member, wanted: DecisionRequest, kind: type[Proposal], more: Collection[Peer] = ()
     ) -> Step | None:
         """Starts a ballot whose round is higher than any round that the member knows."""
-        if not member.acts or not member.acceptor.admitted:
+        if not member.is_running or not member.acceptor.admitted:
             return None
         promised = member.acceptor.promised
         ballot_round = 1 if promised is None else promised.round + 1
@@ -175,7 +175,7 @@ class Shell:
     def widen(self, member: Member, more: Collection[Peer]) -> Step | None:
         """Adds members to the removal in progress, in a new ballot if the rules require one."""
         proposal = member.proposal
-        if not member.acts or proposal is None:
+        if not member.is_running or proposal is None:
             return None
         fenced = proposal.fenced.union(more)
         wanted = replace(proposal.request, removes=proposal.request.removes.union(more))
@@ -184,18 +184,18 @@ class Shell:
         wider = replace(proposal, fenced=fenced, quorum=proposal.quorum - fenced, request=wanted)
         return None if wider == proposal else self._continue(member, wider)
 
-    def call_again(self, member: Member) -> Step | None:
+    def repeat_prepare(self, member: Member) -> Step | None:
         """Repeats the `Prepare` of a blocked ballot, because the addresses may no longer be in use."""
         proposal = member.proposal
-        if not member.acts or proposal is None or not proposal.is_promised(self.rules):
+        if not member.is_running or proposal is None or not proposal.is_promised(self.rules):
             return None
         waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
         return self._send_prepare(member, proposal.again()) if waits else None
 
-    def go_on(self, member: Member) -> Step | None:
+    def stop_waiting(self, member: Member) -> Step | None:
         """Stops waiting for the promises of all members, and continues if enough have promised."""
         proposal = member.proposal
-        if not member.acts or proposal is None or not proposal.is_promised(self.rules):
+        if not member.is_running or proposal is None or not proposal.is_promised(self.rules):
             return None
         return self._continue(member, proposal, is_patient=False)
 
@@ -410,12 +410,12 @@ class Shell:
         if proposal.number != member.acceptor.config.number + 1 or proposal.is_overtaken(member.acceptor):
             return replace(member, proposal=None), ()  # another member has completed it or taken it over
         if proposal.is_promised(self.rules) and (not is_patient or proposal.all_promised(self.rules)):
-            more = proposal.with_next_question(self.rules)
+            more = proposal.with_next_round(self.rules)
             if more is not None:
                 return self._send_prepare(member, more)
             waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
             if not proposal.survivors_problem(self.rules) and not waits:
-                if (more := proposal.with_names_question(self.rules)) is not None:
+                if (more := proposal.with_names_round(self.rules)) is not None:
                     return self._send_prepare(member, more)
                 return self._propose(member, proposal.with_command({RING: member.ring}, self.rules))
         if proposal.is_decided(self.rules):

@@ -31,7 +31,7 @@ from weaveipam.core.protocol.messages.voting import (
 from weaveipam.core.protocol.values import Pool
 
 
-def heard(receiver: Peer, message: SentMessage) -> str:
+def arrival_label(receiver: Peer, message: SentMessage) -> str:
     """
     Returns the label for the arrival of a message.
 
@@ -46,9 +46,9 @@ def names(peers: Iterable[Peer]) -> str:
     return " and ".join(sorted(peer.name for peer in peers)) or "nobody"
 
 
-def pools(there: Iterable[Pool]) -> str:
+def pools(definitions: Iterable[Pool]) -> str:
     """Formats the address ranges of pools, or returns `no pool` if there are none."""
-    parts = (part for pool in there for part in pool.ranges)
+    parts = (part for pool in definitions for part in pool.ranges)
     extents = [" without ".join(map(_range, (part.range, *part.excluded))) for part in parts]
     return f"a pool of {' and '.join(extents)}" if extents else "no pool"
 

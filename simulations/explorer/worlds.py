@@ -21,7 +21,7 @@ from weaveipam.core.protocol.decisions import first_config
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange
 
 
-class Claim(Enum):
+class OperatorClaim(Enum):
     """How reliable operators are when they declare that members are gone."""
 
     TRUE = "true"
@@ -46,7 +46,7 @@ class World:
     """The members that may join later."""
     owners: str
     """The initial owner of each address. For example, "bx" assigns address 0 to b and address 1 to x."""
-    claim: Claim = Claim.TRUE
+    claim: OperatorClaim = OperatorClaim.TRUE
     crashes_max: int = 2
     grants_max: int = 2
     """The maximum epoch of an address, which limits how often it is transferred."""

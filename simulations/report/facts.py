@@ -70,7 +70,7 @@ def origin(outcome: Outcome) -> Markup:
     return el("p", many(el("span", f"{name} ", el("code", text)) for name, text in items), class_="origin")
 
 
-def violated(violations: Sequence[Violation]) -> Markup | None:
+def violations_table(violations: Sequence[Violation]) -> Markup | None:
     """Returns a table of the violations in the order of their detection, or None if there are none."""
     if not violations:
         return None

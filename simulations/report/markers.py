@@ -19,7 +19,7 @@ PLACES = 400
 """The number of slots across the chart's width. Icons of the same kind, lane and slot are merged."""
 SIGN_PX = 12
 """The distance in pixels between icons of different kinds in the same slot."""
-TOLD_MAX = 6
+TOOLTIP_MARKS_MAX = 6
 """The most marks that the tooltip of one icon lists."""
 LISTED_MAX = 600
 """The most marks that the table lists."""
@@ -84,9 +84,9 @@ def draw_signs(marks: Sequence[Mark], heights: Mapping[str, float], scene: Scene
 
 
 def _tooltip(marks: Sequence[Mark]) -> str:
-    lines = [f"{moment(mark.at)} {mark.kind}: {mark.text}" for mark in marks[:TOLD_MAX]]
-    if len(marks) > TOLD_MAX:
-        lines.append(f"and {count(len(marks) - TOLD_MAX)} more")
+    lines = [f"{moment(mark.at)} {mark.kind}: {mark.text}" for mark in marks[:TOOLTIP_MARKS_MAX]]
+    if len(marks) > TOOLTIP_MARKS_MAX:
+        lines.append(f"and {count(len(marks) - TOOLTIP_MARKS_MAX)} more")
     return "\n".join(lines)
 
 

@@ -28,12 +28,12 @@ from simulations.report.readings import (
     Readings,
     Spread,
     at,
-    course,
+    describe_series,
+    downsample,
     of_running,
     peaks,
-    picked,
     rates,
-    sending,
+    send_rates,
 )
 from simulations.report.scene import Scene
 from simulations.simulator.outcome import Chart
@@ -73,7 +73,7 @@ class Measures:
         self._chart = chart
         self._scene = scene
         self._palette = palette
-        self._samples = picked(chart, POINTS_MAX)
+        self._samples = downsample(chart, POINTS_MAX)
         self.readings = Readings()
         """The values of the charts that have been drawn so far."""
         self.readings.clock("full", self._samples)
@@ -90,7 +90,7 @@ class Measures:
                 plot="space",
                 title="Space in the cluster",
                 unit="addresses",
-                text=f"{course('Used', used)} {course('Free', free)}",
+                text=f"{describe_series('Used', used)} {describe_series('Free', free)}",
                 lines=[Line("used", used), Line("free", free)],
                 height_px=HEIGHT_PX,
                 values=value_marks(scale),
@@ -105,7 +105,7 @@ class Measures:
         """Draws a small chart of each machine's used and free addresses, or one summary for many machines."""
         if len(self._chart.machines) > SMALL_MACHINES_MAX:
             return self._draw_free_summary()
-        samples = picked(self._chart, SMALL_POINTS_MAX)
+        samples = downsample(self._chart, SMALL_POINTS_MAX)
         self.readings.clock("small", samples)
         top = max(
             (sum(pair) for sample in samples for pair in zip(sample.used, sample.free, strict=False)),
@@ -131,7 +131,7 @@ class Measures:
         area = Area(
             ident=f"{self._scene.ident}-{plot}",
             title=f"Space of {name} over time",
-            text=f"{course('Used', used.values)} {course('Free', free.values)}",
+            text=f"{describe_series('Used', used.values)} {describe_series('Free', free.values)}",
             height_px=SMALL_PX,
             ticks=(),
             stretched=many(
@@ -154,7 +154,7 @@ class Measures:
                 plot="free",
                 title="Free space by machine",
                 unit="addresses, of machines that run",
-                text=course("Median of free addresses", spread.middle),
+                text=describe_series("Median of free addresses", spread.middle),
             )
         )
 
@@ -228,7 +228,7 @@ class Measures:
                 plot="runs",
                 title="Runs of the largest ring",
                 unit="",
-                text=course("Runs", values),
+                text=describe_series("Runs", values),
                 lines=[Line("runs", values)],
                 height_px=LOW_PX,
                 values=_integer_marks(scale),
@@ -238,7 +238,7 @@ class Measures:
 
     def traffic(self) -> Markup:
         """Draws the minimum, median and maximum bytes per second that the running nodes send."""
-        spread = sending(self._chart, self._samples)
+        spread = send_rates(self._chart, self._samples)
         return self._render(
             self._spread_sketch(
                 spread,

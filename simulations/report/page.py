@@ -104,7 +104,7 @@ def _section(outcome: Outcome, ident: str, charts: Markup | None, *, alone: bool
         facts.command(outcome.replay),
         facts.tiles(outcome),
         facts.origin(outcome),
-        facts.violated(outcome.violations),
+        facts.violations_table(outcome.violations),
         facts.tail(outcome.tail),
         facts.lists(outcome),
         charts

@@ -70,7 +70,7 @@ class Readings:
         return {"clocks": self.clocks, "plots": self.plots}
 
 
-def picked(chart: Chart, most: int) -> list[Sample]:
+def downsample(chart: Chart, most: int) -> list[Sample]:
     """Returns at most `most` of the run's samples, evenly spaced in time."""
     return [chart.samples[index] for index in thinned([sample.at for sample in chart.samples], most - 1)]
 
@@ -106,7 +106,7 @@ def rates(totals: Sequence[float], samples: Sequence[Sample]) -> list[float]:
     return [*grown, *(grown[-1:] or [0.0])][: len(totals)]
 
 
-def sending(chart: Chart, samples: Sequence[Sample]) -> Spread:
+def send_rates(chart: Chart, samples: Sequence[Sample]) -> Spread:
     """
     Returns the minimum, median and maximum bytes per second that nodes sent between consecutive samples.
 
@@ -136,7 +136,7 @@ def at(values: Sequence[int], place: int) -> int:
     return values[place] if place < len(values) else 0
 
 
-def course(label: str, values: Sequence[float]) -> str:
+def describe_series(label: str, values: Sequence[float]) -> str:
     """Returns a sentence that gives the first value, the last value and the range of a series."""
     if not values:
         return f"No {label}."

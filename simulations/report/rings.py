@@ -30,7 +30,7 @@ COLUMNS_MIN = 60
 HEIGHT_PX = 256
 RINGS_TALL_MAX = 4
 """The most rings that are drawn at full height. With more rings, each chart is half as high."""
-NOBODY = -1
+NO_OWNER = -1
 IPV4 = 4
 GUTTER_LETTERS = 14
 """The most characters of an address label in the left margin."""
@@ -104,7 +104,7 @@ def _close_rectangle(
     found: dict[int, list[Rectangle]], run: tuple[int, int, int], left: int, right: int
 ) -> None:
     owner, top, bottom = run
-    if owner != NOBODY:
+    if owner != NO_OWNER:
         found.setdefault(owner, []).append(Rectangle(left, top, right, bottom))
 
 
@@ -232,7 +232,8 @@ def _describe(chart: Chart, ring: str) -> str:
     last = next((sample.bands[ring] for sample in reversed(chart.samples) if ring in sample.bands), ())
     owners = sorted(set(last), key=lambda owner: (-last.count(owner), owner))
     shares = (
-        f"{'nobody' if owner == NOBODY else chart.owners[owner]} {100 * last.count(owner) / len(last):.0f} %"
+        f"{'nobody' if owner == NO_OWNER else chart.owners[owner]} "
+        f"{100 * last.count(owner) / len(last):.0f} %"
         for owner in owners
     )
     moves = sum(

@@ -31,7 +31,7 @@ class Scene:
     """The prefix of every element ID of this run, which is unique within the page."""
     axis: TimeAxis
     marks: tuple[Mark, ...]
-    """The run's events, in which `ended` has given every network fault an end time."""
+    """The run's events, in which `with_end_times` has given every network fault an end time."""
     cuts: tuple[tuple[float, float], ...]
     """The periods with a network partition in seconds, sorted and without overlaps."""
     violations: tuple[tuple[float, tuple[int, ...]], ...]
@@ -46,7 +46,7 @@ class Scene:
             moments += [sample.at for sample in chart.samples[-1:]]
             moments += [mark.at for mark in chart.marks]
         axis = TimeAxis(max(moments) if max(moments) > 0 else 1.0)
-        marks = ended(chart.marks if chart else (), axis.end)
+        marks = with_end_times(chart.marks if chart else (), axis.end)
         return cls(ident, axis, marks, _partition_periods(marks), _group_violations(outcome, axis))
 
     def context(self, height_px: int, *, shaded: bool = True) -> Context:
@@ -65,7 +65,7 @@ class Scene:
         return Context(stretched, lines)
 
 
-def ended(marks: Sequence[Mark], end: float) -> tuple[Mark, ...]:
+def with_end_times(marks: Sequence[Mark], end: float) -> tuple[Mark, ...]:
     """
     Returns the marks with an end time for every network fault, which is at most the time of the next repair.
 

@@ -54,7 +54,7 @@ def split(fleet: Fleet, rng: Random, seconds: float) -> Readings:
 
 
 def _publish_change(fleet: Fleet, host: Host) -> None:
-    fleet.state(host)
+    fleet.publish_change(host)
 
 
 def newcomer(fleet: Fleet, _rng: Random) -> Readings:

@@ -51,7 +51,7 @@ class Wave:
         """The seconds from publication until each node had the statement, in ascending order."""
         for host in fleet.hosts.values():
             host.on_owned = self._on_owned
-        self._statement = fleet.state(author)
+        self._statement = fleet.publish_change(author)
 
     def _on_owned(self, host: Host, owned: Owned) -> None:
         if (owned.run.start, owned.run.token.epoch) == self._statement and host.name not in self._reached:
@@ -106,7 +106,7 @@ def missed(fleet: Fleet, rng: Random) -> Readings:
     author, skipped = rng.sample(hosts, 2)
     for host in hosts:
         assert isinstance(host.gossip, SelectiveGossip)
-        host.gossip.push_past(skipped.settings.endpoint)
+        host.gossip.skip_member(skipped.settings.endpoint)
     fleet.run(rng.random())
     counter = _ByteCounter(fleet, skipped)
     fleet.run(BASELINE_S)

@@ -22,7 +22,7 @@ from simulations.scale.traffic import CountingNetwork
 from simulations.simulator.disk import Disk, Opened, commit_s
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
-from simulations.simulator.settled_cluster import ACQUAINTANCES, Settled
+from simulations.simulator.settled_cluster import ACQUAINTANCES, SteadyState
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
 from weaveipam.config.pools import parse_pools
@@ -107,11 +107,11 @@ class _ThinDisk(Disk):
     def begin(self, persists: Sequence[Persist]) -> float:
         """Starts a commit, and returns the seconds that it will take."""
         durability = max((persist.durability for persist in persists), default=Durability.PROCESS)
-        self._begun = ((), durability)
+        self._in_progress = ((), durability)
         return commit_s(durability, self._rng, self.slowness)
 
     def finish(self) -> None:
-        self._begun = None
+        self._in_progress = None
 
 
 class Host(Machine):
@@ -132,7 +132,7 @@ class Host(Machine):
         else:
             super().deliver(packet, source)
 
-    def know(self, policy: Policy, roster: Sequence[Rumour]) -> None:
+    def configure(self, policy: Policy, roster: Sequence[Rumour]) -> None:
         """Sets the gossip policy and the initially known members for future starts of this host's node."""
 
         def make_gossip(  # takes the same arguments as `Gossip`
@@ -155,7 +155,7 @@ class Host(Machine):
         if self.running:
             super().deliver(packet, source)
 
-    def _wrote(self, persists: Sequence[Persist]) -> None:
+    def _after_write(self, persists: Sequence[Persist]) -> None:
         for persist in persists:
             for record in persist.put:
                 if type(record) is Owned:
@@ -213,16 +213,16 @@ class Fleet:
     def _start_settled(self) -> None:
         """Starts all hosts from prepared disks, and lets the cluster settle."""
         members = [(identity, self._endpoint(number)) for number, identity in enumerate(self._identities)]
-        settled = Settled(self._genesis, members, (Owned(self.ring, run) for run in self._runs()))
+        settled = SteadyState(self._genesis, members, (Owned(self.ring, run) for run in self._runs()))
         rng = Random(f"{self._seed}/fleet")
         for identity, endpoint in members:
             host = self._host(identity.name, endpoint, ())
             own = settled.own(identity)
             disk = _ThinDisk(Random(rng.random()), settled.common, (*own, *settled.known))
             host.disk = disk
-            host.know(self._policy, settled.rumours)
+            host.configure(self._policy, settled.rumours)
             host.start()
-            host.know(self._policy, ())
+            host.configure(self._policy, ())
             disk.own = (*own, *rng.sample(settled.known, min(ACQUAINTANCES, len(members))))
         self.run(SETTLE_S)
 
@@ -300,7 +300,7 @@ class Fleet:
         header = Header(codec.cluster_id(self._genesis), peer, endpoint, codec.WIRE_VERSION)
         return self._seal.seal(codec.encode_content(header, messages), stream=False)
 
-    def state(self, host: Host) -> tuple[int, int]:
+    def publish_change(self, host: Host) -> tuple[int, int]:
         """
         Makes a node spread a new ownership change. Returns the first address and the epoch of the run.
 
@@ -323,7 +323,7 @@ class Fleet:
         number = len(self.hosts)
         join = tuple(host.settings.endpoint for host in [*self.hosts.values()][:3])
         host = self._host(f"node-{number:04}", self._endpoint(number), join)
-        host.know(self._policy, ())
+        host.configure(self._policy, ())
         return host
 
 

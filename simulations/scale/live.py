@@ -28,7 +28,7 @@ HERE = Endpoint("127.2.0.1", PORT)
 """The real daemon's endpoint."""
 TICK_S = 0.005
 """Wall-clock seconds between two advances of virtual time."""
-CALM_S = 20.0
+SETTLE_S = 20.0
 """Seconds to wait after the daemon is ready, so that its initial messages are not measured."""
 BURST_S = 5.0
 """The duration in seconds of the burst that measures the cost of an additional datagram."""
@@ -98,20 +98,20 @@ class _Bridge:
 
 
 def daemon(
-    fleet: Fleet, _rng: Random, seconds: float, *, calm_s: float = CALM_S, burst_s: float = BURST_S
+    fleet: Fleet, _rng: Random, seconds: float, *, settle_s: float = SETTLE_S, burst_s: float = BURST_S
 ) -> Readings:
     """Measures the CPU and memory usage of an idle daemon, and the CPU cost of an additional datagram."""
-    return asyncio.run(_daemon(fleet, seconds, calm_s, burst_s))
+    return asyncio.run(_daemon(fleet, seconds, settle_s, burst_s))
 
 
-async def _daemon(fleet: Fleet, seconds: float, calm_s: float, burst_s: float) -> Readings:
+async def _daemon(fleet: Fleet, seconds: float, settle_s: float, burst_s: float) -> Readings:
     bridge = _Bridge(fleet)
     with _raised_file_limit(fleet), tempfile.TemporaryDirectory(prefix="scale-") as directory:
         async with bridge.opened():
             with Daemon(_plan(fleet, Path(directory))) as process:
                 process.start()
                 await asyncio.to_thread(process.wait_ready)
-                await asyncio.sleep(calm_s)
+                await asyncio.sleep(settle_s)
                 began_s, bridge.lag_s = process.cpu_s, 0.0
                 await asyncio.sleep(seconds)
                 idle_s, lag_s = process.cpu_s - began_s, bridge.lag_s

@@ -28,7 +28,7 @@ from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.node.anti_entropy import AntiEntropy
 from weaveipam.core.node.node import Node
 from weaveipam.core.protocol.effects import SendMessage
-from weaveipam.core.protocol.messages import Header, Message
+from weaveipam.core.protocol.messages import Message
 from weaveipam.core.protocol.messages.anti_entropy import Ownership, Sync
 from weaveipam.core.protocol.values import Endpoint
 
@@ -185,7 +185,7 @@ class MemberlistGossip(Gossip):
                 effects.append(Reconcile(chosen.peer, chosen.endpoint))
         return effects
 
-    def _compare(self, header: Header, fingerprint: int, digest: Digest, now: float) -> list[Effect]:  # noqa: ARG002  # overrides `Gossip`
+    def _compare_fingerprints(self, *_arguments: object) -> list[Effect]:
         """Ignores fingerprints, because only the periodic exchanges reconcile state."""
         return []
 

@@ -41,7 +41,7 @@ class _DeathTracker:
         """For each member's name, the names of the nodes that currently consider it dead."""
         self.dead: set[str] = set()
         """The members that any node has ever declared dead."""
-        self.told = 0
+        self.declared_count = 0
         """The number of times that any node has declared a member dead."""
         for host in fleet.hosts.values():
             host.on_report = self._on_report
@@ -52,7 +52,7 @@ class _DeathTracker:
         name = str(dict(report.fields)["peer"]).partition("#")[0]
         believers = self.believers.setdefault(name, set())
         if report.event == "member-dead":
-            self.told += 1
+            self.declared_count += 1
             self.dead.add(name)
             believers.add(host.name)
         else:
@@ -104,7 +104,7 @@ def crash(fleet: Fleet, rng: Random) -> Readings:
     first_s = fleet.now - began
     known = fleet.run_until(lambda: len(deaths.of(host.name)) == others, DEATH_WITHIN_S)
     known_s = fleet.now - began
-    false_deaths = deaths.told - len(deaths.of(host.name))
+    false_deaths = deaths.declared_count - len(deaths.of(host.name))
     host.start()
     began = fleet.now
     has_returned = fleet.run_until(
@@ -147,7 +147,7 @@ def _false_deaths(fleet: Fleet, deaths: _DeathTracker, seconds: float) -> Readin
     return {
         "seconds": seconds,
         "false_deaths": float(len(deaths.dead)),
-        "believed": float(deaths.told),
+        "believed": float(deaths.declared_count),
         "suspicions_per_node": suspicions / len(fleet.hosts),
         "sent_bytes_per_s": sent.all_bytes / seconds / len(fleet.hosts),
     }

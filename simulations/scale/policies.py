@@ -18,11 +18,11 @@ from weaveipam.core.protocol.values import Endpoint
 class _SelectivePush(Push):
     """A `Push` that never sends ownership changes to one particular member."""
 
-    past: Endpoint | None = None
+    skipped: Endpoint | None = None
 
     def burst(self, members: Sequence[Member], now: float) -> list[SendMessage]:
         """Returns the next burst like `Push`, but omits the skipped member."""
-        return super().burst([member for member in members if member.endpoint != self.past], now)
+        return super().burst([member for member in members if member.endpoint != self.skipped], now)
 
     def offered(self) -> list[tuple[Ownership, int]]:
         """Returns nothing, because a piggybacked change could reach the skipped member."""
@@ -38,10 +38,10 @@ class SelectiveGossip(Gossip):
 
     _PUSH = _SelectivePush
 
-    def push_past(self, endpoint: Endpoint) -> None:
+    def skip_member(self, endpoint: Endpoint) -> None:
         """Stops pushing ownership changes to the member at this endpoint."""
         assert isinstance(self._push, _SelectivePush)
-        self._push.past = endpoint
+        self._push.skipped = endpoint
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
 from simulations.scale.members import DEATH_WITHIN_S, MASS
 from simulations.scale.traffic import Traffic
-from simulations.simulator.machine import Answered
+from simulations.simulator.machine import RequestResult
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, RemovePeers
 
 REMOVED_WITHIN_S = 900.0
@@ -36,7 +36,7 @@ class _Command:
         self._request_count += 1
         self._host.ask(self._request_count, self._request, self._on_response)
 
-    def _on_response(self, answered: Answered | None) -> None:
+    def _on_response(self, answered: RequestResult | None) -> None:
         assert answered is not None
         view = answered.response
         assert isinstance(view, DecisionProgress), view

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from simulations.simulator.expected_addresses import serve
-from simulations.simulator.stage import UNOPENED, Stage
+from simulations.simulator.stage import UNDECRYPTABLE_EVENTS, Stage
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, Key
 
 NODES = 6
@@ -27,6 +27,6 @@ def play(stage: Stage) -> None:
             stage.set_keys([name], *keys)
             stage.run(step_s / len(names) / 2)
         stage.run(step_s / 2)
-        stage.claim("no packet is refused", stage.reported(UNOPENED) == 0)
+        stage.claim("no packet is refused", stage.reported(UNDECRYPTABLE_EVENTS) == 0)
     stage.run(step_s)
     stage.claim("all serve, sealed", serve(stage, names))

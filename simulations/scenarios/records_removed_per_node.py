@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from simulations.simulator.clients import Habits
+from simulations.simulator.clients import ClientBehaviour
 
 if TYPE_CHECKING:
     from simulations.simulator.simulated_stage import SimulatedStage
@@ -23,7 +23,7 @@ def play(stage: SimulatedStage) -> None:
     stage.fault_state.wait_for_members()
     records.allocate("repeated", "ordinary", host)
     records.allocate("released", "ordinary", host)
-    stage.clients.load(Habits(adds_per_s=1.0, hold_s=3.0))
+    stage.clients.load(ClientBehaviour(adds_per_s=1.0, hold_s=3.0))
     records.recover()
     records.lose_host(host)
     records.remove_host(host)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from simulations.simulator.expected_addresses import serve
-from simulations.simulator.stage import UNOPENED, Stage
+from simulations.simulator.stage import UNDECRYPTABLE_EVENTS, Stage
 from weaveipam.core.protocol.keyring import Key, KeyRing
 
 NODES = 6
@@ -30,6 +30,6 @@ def play(stage: Stage) -> None:
         stage.stop(names[-1])
         stage.start(names[-1])
         stage.run(step_s / 4)
-        stage.claim("no packet is refused", stage.reported(UNOPENED) == 0)
+        stage.claim("no packet is refused", stage.reported(UNDECRYPTABLE_EVENTS) == 0)
     stage.run(step_s)
     stage.claim("all serve under the new key", serve(stage, names))

@@ -16,7 +16,7 @@ from simulations.simulator.views import progress_of
 from simulations.simulator.world import World
 from weaveipam.core.protocol.records import ConfigRecord, Voted
 
-LEFT_MIN = 2
+SURVIVORS_MIN = 2
 """The minimum number of machines that survive the faults."""
 PATIENCE_S = 5
 """Seconds without a quorum, after the faults have ended, before an operator intervenes."""
@@ -28,14 +28,14 @@ def switch_off(state: FaultState, rng: Random) -> str:
 
     def lose(machine: Machine) -> None:
         survivors = state.world.machines.keys() - state.gone
-        is_needed = machine.name in state.seeds[:1] or len(survivors) <= LEFT_MIN
-        if state.all_served and not is_needed and len(state.off) < limit:
+        is_needed = machine.name in state.seeds[:1] or len(survivors) <= SURVIVORS_MIN
+        if state.is_formed and not is_needed and len(state.off) < limit:
             state.observer.mark("crash", f"{machine.name} is off, and nobody removes it", [machine.name])
             state.count("off")
             state.off.add(machine.name)
             state.lose([machine])
 
-    state.strike(mean_s, rng, lose)
+    state.every_on_random_machine(mean_s, rng, lose)
     return f"{limit} at most, one every {mean_s:g} s"
 
 
@@ -70,11 +70,11 @@ def has_all_electors(world: World) -> bool:
     return bool(electors) and electors <= {machine.life for machine in running}
 
 
-def help_without_majority(state: FaultState, remove_all: Callable[[], None], waited_s: int = 0) -> None:
+def remove_if_no_quorum(state: FaultState, remove_all: Callable[[], None], waited_s: int = 0) -> None:
     """Polls every second, and calls `remove_all` once the cluster has had no quorum for `PATIENCE_S`."""
     if waited_s >= PATIENCE_S:
         state.off.clear()
         remove_all()
     elif state.off:
         waited_s = 0 if has_majority(state.world) else waited_s + 1
-        state.world.timeline.after(1.0, help_without_majority, state, remove_all, waited_s)
+        state.world.timeline.after(1.0, remove_if_no_quorum, state, remove_all, waited_s)

@@ -19,7 +19,7 @@ from random import Random
 
 from ring.address import Family, Range
 from simulations.simulator.machine import Machine
-from simulations.simulator.policies import RequestOptions, drawn_wish, kind_for, told_by
+from simulations.simulator.policies import RequestOptions, kind_for, landmarks_of_response, random_request
 from simulations.simulator.world import World
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests import Reason, Refusal, Response
@@ -39,7 +39,7 @@ BLOCK_BITS_MAX = 6
 """
 The base-2 logarithm of the largest block size that clients request. The smallest block has two addresses.
 """
-HANDED = "handed"
+TRANSFERRED = "handed"
 """The tag of a client whose allocation appears to have been transferred to another daemon."""
 RETRY_S = 0.5
 """Seconds until a runtime retries a failed request."""
@@ -47,20 +47,20 @@ NAMES_COUNT = 5
 """The number of distinct sticky names that clients use."""
 RENEWALS = 3
 """The number of times per TTL that a client renews a temporary allocation."""
-OVER = 1.1
+EXPIRED_TTLS = 1.1
 """The number of TTLs after which an unrenewed allocation has certainly expired, unless a clock has jumped."""
-OVER_REASONS = {Reason.CONFLICT, Reason.EXHAUSTED, Reason.IN_USE, Reason.NO_SUCH_POOL}
+EXPIRED_REASONS = {Reason.CONFLICT, Reason.EXHAUSTED, Reason.IN_USE, Reason.NO_SUCH_POOL}
 """
 The reasons for which a daemon may reject the renewal of an allocation that has already expired.
 
 An allocation can expire early after a clock jump, and its pool may have been disabled in the meantime.
 """
-LOST = 3.0
+GIVE_UP_TTLS = 3.0
 """The number of TTLs after which a client stops searching for its transferred allocation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Habits:
+class ClientBehaviour:
     """The behaviour of a population of clients. Probabilities apply to each client independently."""
 
     adds_per_s: float = 0.0
@@ -88,7 +88,7 @@ class Habits:
     lapse: float = 0.5
     """The probability that a client lets its temporary allocation expire instead of releasing it."""
     choosy: float = 0.0
-    """The probability of sending a request from `policies.drawn_wish` instead of a plain one."""
+    """The probability of sending a request from `policies.random_request` instead of a plain one."""
     sticky: float = 0.0
     """The probability of using one of a few sticky names, which keep their addresses between clients."""
 
@@ -111,7 +111,7 @@ class Client:
     """The TTL that it requests, or None for an allocation that does not expire."""
     lapses: bool = False
     """Whether it will let its allocation expire instead of releasing it."""
-    heard_at: float = 0.0
+    allocated_at: float = 0.0
     """The virtual time of its latest successful allocation or renewal."""
     tags: set[str] = field(default_factory=set)
 
@@ -132,21 +132,21 @@ class Clients:
         self.other_keys: list[str] = []
         """The keys that belong to other kinds of clients, which garbage collection must keep."""
         self._rng = rng
-        self._habits = Habits()
+        self._habits = ClientBehaviour()
         self._machine_names: tuple[str, ...] = ()
         self._generation = 0
         """Incremented by each call to `load`, which invalidates the arrival that was already scheduled."""
         self._staying = False
         self._numbers = count(1)
 
-    def load(self, habits: Habits, at: Sequence[str] = ()) -> None:
+    def load(self, habits: ClientBehaviour, at: Sequence[str] = ()) -> None:
         """Starts a stream of new clients on the machines in `at`, or on all. A rate of 0 stops arrivals."""
         self._habits, self._machine_names = habits, tuple(at)
         self._generation += 1
         if habits.adds_per_s > 0:
             self._schedule_arrival(self._generation)
 
-    def add(self, machine: Machine, habits: Habits, pool: str = "") -> Client:
+    def add(self, machine: Machine, habits: ClientBehaviour, pool: str = "") -> Client:
         """Adds a client on a machine with a running daemon. The client stays until `leave` is called."""
         rng = self._rng
         key = f"k{next(self._numbers)}"
@@ -168,7 +168,7 @@ class Clients:
             wants = (self._subnet_want(machine, pools[pool]),)
         options = RequestOptions(network, wants)
         if habits.choosy and rng.random() < habits.choosy:
-            options = drawn_wish(tuple(pools.values()), rng)
+            options = random_request(tuple(pools.values()), rng)
         if habits.sticky and rng.random() < habits.sticky:
             options = self._sticky_request(rng.randrange(NAMES_COUNT))
         if habits.ttl and rng.random() < habits.ttl:
@@ -233,9 +233,9 @@ class Clients:
         """Adds a client like `add`, but with the given request instead of a random one."""
         client = Client(machine, f"k{next(self._numbers)}", durable=False, pool="", network=wish.network)
         self.here[client.key] = client
-        return self._send_first_request(client, wish, Habits())
+        return self._send_first_request(client, wish, ClientBehaviour())
 
-    def _send_first_request(self, client: Client, options: RequestOptions, habits: Habits) -> Client:
+    def _send_first_request(self, client: Client, options: RequestOptions, habits: ClientBehaviour) -> Client:
         client.network = options.network
         request = Allocate(
             client.key,
@@ -255,7 +255,7 @@ class Clients:
 
     def stay(self) -> None:
         """Stops arrivals, and makes clients keep their allocations until `leave` is called."""
-        self.load(Habits())
+        self.load(ClientBehaviour())
         self._staying = True
 
     def hold(self, client: Client, seconds: float) -> None:
@@ -275,7 +275,7 @@ class Clients:
         for client in self.here.values():
             is_missing = (client.size or client.durable) and not self._has_key(client.machine, client.key)
             if is_missing and not self._may_have_expired(client):
-                client.tags.add(HANDED)
+                client.tags.add(TRANSFERRED)
             self._follow(client)
 
     def _may_have_expired(self, client: Client) -> bool:
@@ -301,7 +301,7 @@ class Clients:
         if not client.leaving:
             client.leaving = True
             self.counters["lapsed"] += 1
-            self.world.timeline.after(OVER * ttl_s, self._forget, client)
+            self.world.timeline.after(EXPIRED_TTLS * ttl_s, self._forget, client)
 
     def _forget(self, client: Client) -> None:
         self.here.pop(client.key, None)
@@ -316,7 +316,9 @@ class Clients:
     def emptied(self, machine: Machine, *, for_good: bool = False) -> None:
         """Forgets the pods of a host that lost power. Durable clients survive, unless `for_good` is set."""
         for client in [client for client in self.here.values() if client.machine is machine]:
-            transferred = client.durable and HANDED in client.tags  # its allocation is on another machine
+            transferred = (
+                client.durable and TRANSFERRED in client.tags
+            )  # its allocation is on another machine
             if not transferred and (for_good or not client.durable):
                 client.leaving = True
                 del self.here[client.key]
@@ -370,7 +372,7 @@ class Clients:
         ranges = next(candidate.ranges for candidate in self.world.pools if candidate.name == pool)
         return ranges[0].family
 
-    def _request(self, client: Client, request: Allocate, habits: Habits) -> None:
+    def _request(self, client: Client, request: Allocate, habits: ClientBehaviour) -> None:
         rng, timeline = self._rng, self.world.timeline
         number = self._send(client, request)
         if rng.random() < habits.repeat:
@@ -404,11 +406,11 @@ class Clients:
             self.leave(client)
 
     def _handle_response(self, client: Client, request: Allocate, response: Response | None) -> None:
-        self.counters.update(told_by(request, response, self.world.pools))
+        self.counters.update(landmarks_of_response(request, response, self.world.pools))
         if isinstance(response, Allocated):
             if client.ttl_s and not client.size:
                 self.world.timeline.after(client.ttl_s / RENEWALS, self._renew, client, request, client.ttl_s)
-            client.heard_at = self.world.now
+            client.allocated_at = self.world.now
             client.size = sum(assigned.range.size for assigned in response.allocation.given)
             client.life = client.machine.life
             if client.key not in self.here:  # the client has already left, but still got an allocation
@@ -427,8 +429,8 @@ class Clients:
         if client.leaving or client.ttl_s is None or not isinstance(response, Refusal):
             return
         if response.reason is Reason.NOT_OWNER:
-            client.tags.add(HANDED)
-        elif response.reason in OVER_REASONS:  # this includes the expired allocation of a sticky name
+            client.tags.add(TRANSFERRED)
+        elif response.reason in EXPIRED_REASONS:  # this includes the expired allocation of a sticky name
             self.leave(client)
 
     def _is_retryable(self, response: Response) -> bool:
@@ -457,7 +459,7 @@ class Clients:
 
     def _is_lost(self, client: Client) -> bool:
         """Returns whether a client's temporary allocation must have expired, on whichever daemon it was."""
-        return client.ttl_s is not None and self.world.now > client.heard_at + LOST * client.ttl_s
+        return client.ttl_s is not None and self.world.now > client.allocated_at + GIVE_UP_TTLS * client.ttl_s
 
     # Departures
 
@@ -482,7 +484,7 @@ class Clients:
             client.size = 0
         else:
             if isinstance(response, Refusal) and response.reason is Reason.NOT_OWNER:
-                client.tags.add(HANDED)
+                client.tags.add(TRANSFERRED)
             self.world.timeline.after(RETRY_S, self._release, client)
 
     # Transferred allocations
@@ -502,7 +504,7 @@ class Clients:
         Returns False if the allocation was transferred but cannot be found yet, so that the client must wait.
         """
         departed = self.world.departed
-        transferred = client.life in departed or HANDED in client.tags
+        transferred = client.life in departed or TRANSFERRED in client.tags
         if client.life is None:
             transferred = any(peer.name == client.machine.name for peer in departed)
         # The daemon may have lost its disk, and its identity, during the transfer.
@@ -514,6 +516,6 @@ class Clients:
                 self.counters["followed"] += 1
                 self.world.moved(client.machine, client.key, machine)
                 client.machine, client.life = machine, machine.life
-                client.tags.discard(HANDED)
+                client.tags.discard(TRANSFERRED)
                 return True
         return client.life is None or not transferred

@@ -18,7 +18,7 @@ from random import Random
 
 from simulations.simulator.clients import RETRY_S, Clients
 from simulations.simulator.facts import NameAnswered, NameAsked
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.policies import RequestOptions, kind_for
 from simulations.simulator.views import addresses_of
 from weaveipam.core.protocol.requests import Request, Response
@@ -94,7 +94,7 @@ class NameClients:
                 continue
             for allocation in listing.allocations:
                 if machine.running and (allocation.cluster_wide or allocation.name in VIRTUAL_MACHINES):
-                    self._world.hear(NameAsked(self._world.now, 0, machine.name, allocation.name, None))
+                    self._world.emit(NameAsked(self._world.now, 0, machine.name, allocation.name, None))
                     self._send(machine, Release(allocation.key), lambda _response: None)
         self._world.timeline.after(RETRY_S, self.stop)
 
@@ -154,13 +154,13 @@ class NameClients:
         key, machine = key or self._keys[slot], self._any_machine()
         name = sticky_name_of(Allocate(key, cluster_wide=True))
         number = self._world.next_request()
-        self._world.hear(NameAsked(self._world.now, number, machine.name, name, key, remote=True))
+        self._world.emit(NameAsked(self._world.now, number, machine.name, name, key, remote=True))
 
         def on_response(response: Response | None) -> None:
             complete = isinstance(response, MemberResponses) and not response.silent
             if complete:
                 self._clients.counters["released-elsewhere"] += 1
-                self._world.hear(NameAnswered(self._world.now, number))
+                self._world.emit(NameAnswered(self._world.now, number))
                 self._world.timeline.after(0.0, self._request_old_address, key)
             # Retire the key if a member has not responded, as the release could still reach it at any time.
             if self._keys[slot] == key and (not complete or self._rng.random() < RETIRED):
@@ -198,7 +198,7 @@ class NameClients:
         if self._stopped:
             return
         retry = partial(self._world.timeline.after, RETRY_S, self._delete_container, machine, request)
-        self._world.hear(NameAsked(self._world.now, 0, machine.name, request.sticky_name, request.key))
+        self._world.emit(NameAsked(self._world.now, 0, machine.name, request.sticky_name, request.key))
         if machine.running:
             self._send(
                 machine, Release(request.key), lambda response: isinstance(response, Released) or retry()
@@ -213,23 +213,23 @@ class NameClients:
 
     def _allocate(self, machine: Machine, request: Allocate) -> None:
         world, number = self._world, self._world.next_request()
-        world.hear(NameAsked(world.now, number, machine.name, sticky_name_of(request), request.key, request))
+        world.emit(NameAsked(world.now, number, machine.name, sticky_name_of(request), request.key, request))
 
         def on_response(response: Response | None) -> None:
             if not isinstance(response, Allocated):
-                world.hear(NameAnswered(world.now, number))
+                world.emit(NameAnswered(world.now, number))
                 return
             allocation = self._last_allocations[request.key] = response.allocation
             self._clients.counters["key-elsewhere"] += response.node is not None
             self._clients.counters["address-shared"] += request.shared
-            world.hear(NameAnswered(world.now, number, addresses_of(allocation), allocation.durable))
+            world.emit(NameAnswered(world.now, number, addresses_of(allocation), allocation.durable))
 
         self._send(machine, request, on_response)
 
     def _send(
         self, machine: Machine, request: Request, callback: Callable[[Response | None], object]
     ) -> None:
-        def on_result(result: Answered | None) -> None:
+        def on_result(result: RequestResult | None) -> None:
             callback(None if result is None else result.response)
 
         machine.ask(self._world.next_request(), request, on_result)

@@ -193,7 +193,7 @@ class Connection:
     def _reaches_sender(self) -> bool:
         """Returns whether the receiver's replies arrive. A machine that is powered off sends none."""
         medium = self._medium
-        return medium.links.reaches(self._receiver, self._sender) and self._receiver not in medium.dark
+        return medium.links.reaches(self._receiver, self._sender) and self._receiver not in medium.powered_off
 
     # Opening
 

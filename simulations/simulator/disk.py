@@ -96,7 +96,7 @@ class Disk:
         self._stable: dict[RecordKey, bytes] = {}
         self._unsynced: deque[_Commit] = deque()
         """The finished commits that are still only in the page cache, oldest first."""
-        self._begun: tuple[_Commit, Durability] | None = None
+        self._in_progress: tuple[_Commit, Durability] | None = None
         self._open = self._failed = self._full = self._damaged = self._torn = False
 
     def open(self) -> Opened:
@@ -135,7 +135,7 @@ class Disk:
             ValueError: a record exceeds the codec's limits. Nothing has changed.
         """
         assert self._open, "the process that commits has it open"
-        assert self._begun is None, "one commit at a time"
+        assert self._in_progress is None, "one commit at a time"
         if self._failed:
             raise StorageError("the store has failed before; nothing more is written to it")
         commit = _commit_of(persists)
@@ -144,14 +144,14 @@ class Disk:
             self.counters["full"] += 1
             raise StorageError("cannot write to the store (disk is full): free some space and start again")
         durability = max((persist.durability for persist in persists), default=Durability.PROCESS)
-        self._begun = commit, durability
+        self._in_progress = commit, durability
         return min(commit_s(durability, self._rng, self.slowness), self.longest_s)
 
     def finish(self) -> None:
         """Finishes the current commit. A `HOST` commit also moves all earlier commits to stable storage."""
-        assert self._begun is not None, "there is a commit to finish"
-        commit, durability = self._begun
-        self._begun = None
+        assert self._in_progress is not None, "there is a commit to finish"
+        commit, durability = self._in_progress
+        self._in_progress = None
         self._unsynced.append(commit)
         self._sync(0 if durability is Durability.HOST else _UNSYNCED_COMMITS_MAX)
 
@@ -162,7 +162,7 @@ class Disk:
 
     def close(self) -> None:
         """Closes the store cleanly, which moves all commits to stable storage."""
-        assert self._begun is None, "nobody closes a store below a commit"
+        assert self._in_progress is None, "nobody closes a store below a commit"
         self._end_process()
         self._sync(0)
 
@@ -246,7 +246,7 @@ class Disk:
         """Marks the store as closed, and returns the commit that was in progress, if any."""
         assert self._open, "a process has it open"
         self._open = False
-        in_progress, self._begun = self._begun, None
+        in_progress, self._in_progress = self._in_progress, None
         return None if in_progress is None else in_progress[0]
 
     def _tear(self) -> None:

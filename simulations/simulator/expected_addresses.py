@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 from simulations.simulator.stage import Stage
 
-CAUTION = 5
+BURST_DIVISOR = 5
 """The divisor that limits a burst to a fraction of the pool, because some addresses are in use or cooling."""
-UNEVEN = 16
+IMBALANCE_MAX = 16
 """
 The greatest factor by which a daemon's addresses can fall short of an even share.
 
@@ -18,7 +18,7 @@ Shares are uneven because a new daemon gets half of the largest aligned block th
 
 def share(stage: Stage) -> int:
     """Returns how many addresses even an isolated daemon has free in a nearly empty pool. This can be 0."""
-    return stage.pool_size // (UNEVEN * len(stage.names))
+    return stage.pool_size // (IMBALANCE_MAX * len(stage.names))
 
 
 def serve(stage: Stage, at: Sequence[str]) -> bool:
@@ -27,5 +27,5 @@ def serve(stage: Stage, at: Sequence[str]) -> bool:
 
     If the pool is small, only some of the daemons get a request.
     """
-    count = min(len(at), stage.pool_size // CAUTION)
+    count = min(len(at), stage.pool_size // BURST_DIVISOR)
     return stage.burst(count, at) == count

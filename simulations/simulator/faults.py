@@ -14,13 +14,13 @@ from itertools import count
 from random import Random
 from typing import Any, NamedTuple
 
-from simulations.simulator.absence import LEFT_MIN, switch_off
+from simulations.simulator.absence import SURVIVORS_MIN, switch_off
 from simulations.simulator.addresses import readdress
-from simulations.simulator.host_faults import FaultState, Restorable
+from simulations.simulator.host_faults import FaultState, HostSnapshot
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
 from simulations.simulator.operators import change_pools, use_new_pools
-from simulations.simulator.outages import fail_zones, late_return, long_absence, names_come_and_go
+from simulations.simulator.outages import churn_names, fail_zones, late_return, long_absence
 from simulations.simulator.recoveries import is_witnessed, salvage
 from simulations.simulator.restores import restore_elector
 from simulations.simulator.scaling import scale_down
@@ -34,7 +34,7 @@ WITNESSES_MIN = 2
 """The number of peers that must know of all of a daemon's allocations before its disk may be rolled back."""
 CALM_S = 10.0
 """Seconds after a rollback during which no partition starts."""
-AGAIN_S = 0.2
+RETRY_S = 0.2
 """Seconds until a rollback is retried if its preconditions are not met."""
 
 
@@ -116,7 +116,7 @@ def _partition(state: FaultState, rng: Random) -> str:
     world = state.world
 
     def cut() -> None:
-        if world.network.is_cut or world.now < state.calm_until:
+        if world.network.is_cut or world.now < state.no_partition_until:
             return
         names = list(world.machines)
         rng.shuffle(names)
@@ -160,7 +160,7 @@ def _one_link(state: FaultState, rng: Random) -> str:
     world = state.world
 
     def cut() -> None:
-        if world.network.is_cut or world.now < state.calm_until:
+        if world.network.is_cut or world.now < state.no_partition_until:
             return
         source, target = rng.sample(list(world.machines), 2)
         world.network.cut([source], [target])
@@ -199,9 +199,9 @@ def _clock_jump(state: FaultState, rng: Random) -> str:
         machine.clock.set_wall(rng.uniform(0.0, max_s))
         state.count("clock-jump")
         state.observer.mark("clock", f"the clock of {machine.name} jumps", [machine.name])
-        machine.touch()
+        machine.reschedule_timer()
 
-    state.strike(mean_s, rng, jump)
+    state.every_on_random_machine(mean_s, rng, jump)
     return f"by up to {max_s:g} s, every {mean_s:g} s"
 
 
@@ -215,7 +215,7 @@ def _crash(state: FaultState, rng: Random) -> str:
         state.observer.mark("crash", f"kill -9 at {machine.name}", [machine.name])
         machine.kill()
 
-    state.strike(mean_s, rng, crash)
+    state.every_on_random_machine(mean_s, rng, crash)
     return f"every {mean_s:g} s"
 
 
@@ -226,7 +226,7 @@ def _stop(state: FaultState, rng: Random) -> str:
         state.observer.mark("stop", f"{machine.name} is stopped", [machine.name])
         machine.stop()
 
-    state.strike(mean_s, rng, stop)
+    state.every_on_random_machine(mean_s, rng, stop)
     return f"every {mean_s:g} s"
 
 
@@ -246,9 +246,9 @@ def _power_cut(state: FaultState, rng: Random) -> str:
         state.observer.mark("power-cut", "no power", [machine.name for machine in victims])
         state.cut_power(victims)
         for victim in victims:
-            state.world.timeline.after(rng.expovariate(1 / state.downtime_s), state.settle_down, victim)
+            state.world.timeline.after(rng.expovariate(1 / state.downtime_s), state.restart_daemon, victim)
 
-    state.strike(mean_s, rng, cut)
+    state.every_on_random_machine(mean_s, rng, cut)
     return f"{'of all' if all_hosts else 'of one'}, every {mean_s:g} s"
 
 
@@ -261,7 +261,7 @@ def _pause(state: FaultState, rng: Random) -> str:
         machine.pause()
         state.world.timeline.after(seconds, machine.resume)
 
-    state.strike(mean_s, rng, pause)
+    state.every_on_random_machine(mean_s, rng, pause)
     return f"for {duration_s:g} s, every {mean_s:g} s"
 
 
@@ -273,17 +273,17 @@ def _remove(state: FaultState, rng: Random) -> str:
     def lose(machine: Machine) -> None:
         survivors = [machine for machine in world.machines.values() if machine.name not in state.gone]
         others = [other for other in survivors if other is not machine and other.name not in state.seeds[:1]]
-        if not state.all_served or machine.name in state.seeds[:1] or len(state.gone - state.off) >= limit:
+        if not state.is_formed or machine.name in state.seeds[:1] or len(state.gone - state.off) >= limit:
             return
         lost = [machine, *rng.sample(others, min(len(others), int(rng.random() < 1 / 4)))]
-        if len(survivors) - len(lost) < LEFT_MIN:
+        if len(survivors) - len(lost) < SURVIVORS_MIN:
             return
         names = [machine.name for machine in lost]
         state.observer.mark("crash", f"{', '.join(names)} is lost", names)
         state.count("lost")
         state.lose(lost)
         if rng.random() < 1 / 3:
-            state.come_back(machine, rng)
+            state.schedule_return(machine, rng)
         for _ in range(1 + (rng.random() < 1 / 3)):
             to_remove = names if rng.random() < 1 / 2 else [rng.choice(names)]
             world.timeline.after(rng.expovariate(1 / delay_s), remove, to_remove)
@@ -295,7 +295,7 @@ def _remove(state: FaultState, rng: Random) -> str:
         if running:
             state.remove(names, rng.choice(running), rng, force=rng.random() < 1 / 5)
 
-    state.strike(mean_s, rng, lose)
+    state.every_on_random_machine(mean_s, rng, lose)
     return f"{limit} at most, one every {mean_s:g} s, after {delay_s:g} s"
 
 
@@ -307,14 +307,14 @@ def _leave(state: FaultState, rng: Random) -> str:
     )
 
     def leave(machine: Machine) -> None:
-        if not state.all_served or machine.name in state.clients.cordoned:
+        if not state.is_formed or machine.name in state.clients.cordoned:
             return
         state.observer.mark("stop", f"{machine.name} is to leave", [machine.name])
         state.tell_to_leave(machine)
         if rng.random() < cancel_chance:
             state.world.timeline.after(rng.expovariate(1 / duration_s), state.tell_to_stay, machine)
 
-    state.strike(mean_s, rng, leave)
+    state.every_on_random_machine(mean_s, rng, leave)
     return f"one every {mean_s:g} s; {cancel_chance:.0%} are told to stay, {duration_s:g} s later"
 
 
@@ -331,7 +331,7 @@ def _cordon(state: FaultState, rng: Random) -> str:
             state.observer.mark("phase", f"{victim.name} is cordoned", [victim.name])
             state.cordon(victim, may_stay=scope != "one" or rng.random() < 1 / 2)
             world.timeline.after(seconds, state.uncordon, victim)
-        if scope == "all but one" and state.all_served:
+        if scope == "all but one" and state.is_formed:
             world.timeline.after(seconds * rng.random(), fail, machine)
 
     def fail(machine: Machine) -> None:
@@ -340,7 +340,7 @@ def _cordon(state: FaultState, rng: Random) -> str:
             state.observer.mark("power-cut", "no power", [machine.name])
             state.keep_off([machine], duration_s)
 
-    state.strike(mean_s, rng, cordon)
+    state.every_on_random_machine(mean_s, rng, cordon)
     return f"of {scope} for {duration_s:g} s, every {mean_s:g} s"
 
 
@@ -352,7 +352,7 @@ def _profiles(state: FaultState, rng: Random) -> str:
             content = rng.randbytes(rng.choice((0, 1, 300, 3000)))
             machine.ask(state.world.next_request(), SetProfile(content), lambda _result: None)
 
-    state.strike(mean_s, rng, publish)
+    state.every_on_random_machine(mean_s, rng, publish)
     return f"one changes every {mean_s:g} s"
 
 
@@ -410,7 +410,7 @@ def _readdress(state: FaultState, rng: Random) -> str:
         state.observer.mark("phase", f"{machine.name} gets another address", [machine.name])
         readdress(state.world, machine, next(numbers))
 
-    state.strike(mean_s, rng, move)
+    state.every_on_random_machine(mean_s, rng, move)
     return f"of one every {mean_s:g} s"
 
 
@@ -431,7 +431,7 @@ def _disk_loss(state: FaultState, rng: Random) -> str:
     mean_s, damaged = rng.choice((5.0, 15.0)), rng.random() < 1 / 2
 
     def lose(machine: Machine) -> None:
-        if machine.name == state.seeds[0] or not state.all_served:
+        if machine.name == state.seeds[0] or not state.is_formed:
             return
         state.observer.mark("disk", f"the disk of {machine.name} is lost", [machine.name])
         state.clients.follow()  # allocations transferred to this machine are lost with its disk
@@ -443,7 +443,7 @@ def _disk_loss(state: FaultState, rng: Random) -> str:
             machine.disk.wipe()
         state.world.forgot(machine, cause="damaged" if damaged else "")
 
-    state.strike(mean_s, rng, lose)
+    state.every_on_random_machine(mean_s, rng, lose)
     return f"{'damaged' if damaged else 'replaced'}, every {mean_s:g} s"
 
 
@@ -456,7 +456,7 @@ def _disk_full(state: FaultState, rng: Random) -> str:
         state.observer.mark("disk", f"the disk of {machine.name} is full", [machine.name], seconds)
         state.world.timeline.after(seconds, machine.disk.free)
 
-    state.strike(mean_s, rng, fill)
+    state.every_on_random_machine(mean_s, rng, fill)
     return f"for {duration_s:g} s, every {mean_s:g} s"
 
 
@@ -474,21 +474,21 @@ def _roll_back(state: FaultState, rng: Random) -> str:
     state.wait_for_members()
 
     def take_snapshot(machine: Machine) -> None:
-        if machine.name != state.seeds[0] and state.all_served:
+        if machine.name != state.seeds[0] and state.is_formed:
             snapshot = state.snapshot(machine)
             state.world.timeline.after(rng.expovariate(1 / age_s), restore, machine, snapshot)
 
-    def restore(machine: Machine, snapshot: Restorable) -> None:
+    def restore(machine: Machine, snapshot: HostSnapshot) -> None:
         if state.over or machine.name in state.gone:
             return
         if world.network.is_cut or not machine.running or not is_witnessed(world, machine, WITNESSES_MIN):
-            world.timeline.after(AGAIN_S, restore, machine, snapshot)
+            world.timeline.after(RETRY_S, restore, machine, snapshot)
         else:
-            state.calm_until = world.now + CALM_S
+            state.no_partition_until = world.now + CALM_S
             state.observer.mark("disk", f"{machine.name} is restored from a snapshot", [machine.name])
             state.roll_back(machine, snapshot)
 
-    state.strike(mean_s, rng, take_snapshot)
+    state.every_on_random_machine(mean_s, rng, take_snapshot)
     return f"by {age_s:g} s, every {mean_s:g} s"
 
 
@@ -528,7 +528,7 @@ FAULTS: dict[str, Fault] = {
     "roll-back": Fault(0.1, _roll_back),
     "pools": Fault(0.25, change_pools),
     "new-pools": Fault(0.15, use_new_pools),
-    "names": Fault(0.25, names_come_and_go),
+    "names": Fault(0.25, churn_names),
     "away": Fault(0.2, long_absence),
     "return": Fault(0.15, late_return),
     "zones": Fault(0.2, fail_zones),

@@ -13,7 +13,7 @@ from random import Random
 
 from simulations.checkers.progress import decision_s
 from simulations.simulator import scaling
-from simulations.simulator.clients import Habits
+from simulations.simulator.clients import ClientBehaviour
 from simulations.simulator.cluster_keys import NameClients
 from simulations.simulator.facts import Connected, Reachable
 from simulations.simulator.machine import Machine
@@ -59,7 +59,7 @@ def grow(stage: SimulatedStage, rng: Random) -> None:
     (new,) = stage.join(1)
     for at in (new, rng.choice(names), new):
         stage.use_name("last", at, "last")
-    world.hear(Connected(world.now, holds=False))
+    world.emit(Connected(world.now, holds=False))
     stage.fault_state.count("served-by-majority")
     stage.fault_state.off.clear()
     stage.lose(new)
@@ -89,7 +89,7 @@ def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
     stage.fault_state.change_pool(first, new_pool(world, "fresh", "10.61.0.0/28"), use)
     stage.wait(lambda: not waiting and not busy.paused, decision_s(0.0))
     stage.run(BUSY_S)
-    world.hear(Reachable(world.now, holds=False))
+    world.emit(Reachable(world.now, holds=False))
 
 
 def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
@@ -160,13 +160,13 @@ def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
 def lose_disk(stage: SimulatedStage, rng: Random) -> None:
     """Creates each kind of durable record on one daemon, and loses it right after its last response."""
     world, state = stage.world, stage.fault_state
-    if len(world.running()) < 2 or state.gone - state.removed or world.forgetful:  # noqa: PLR2004 - one stays
+    if len(world.running()) < 2 or state.gone - state.removed or world.has_lost_records:  # noqa: PLR2004 - one stays
         return
     lost, other = rng.sample(world.running(), 2)
     stage.expect_healthy_disks()
     stage.set_pool("records", ["10.65.0.0/27"], other.name)
     stage.run(SPREAD_S)
-    stage.clients.add(lost, Habits(durable=1.0), "records")
+    stage.clients.add(lost, ClientBehaviour(durable=1.0), "records")
     stage.use_name("record", lost.name, "records")
     stage.run(REPLICATION_S)
     stage.observer.observe(replicated=True)
@@ -182,7 +182,7 @@ def lose_disk(stage: SimulatedStage, rng: Random) -> None:
 
 def _expect_reachable(stage: SimulatedStage, round_trip_s: float) -> None:
     stage.expect_healthy_disks()
-    stage.world.hear(Reachable(stage.world.now, round_trip_s))
+    stage.world.emit(Reachable(stage.world.now, round_trip_s))
 
 
 def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:
@@ -197,7 +197,7 @@ def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_tr
     stage.wait(
         lambda: stage.fault_state.changing <= changes_before or bool(stage.checkers.violations), wait_s
     )
-    world.hear(Reachable(world.now, holds=False))
+    world.emit(Reachable(world.now, holds=False))
 
 
 TRIALS: dict[str, Callable[[SimulatedStage, Random], None]] = {

@@ -14,7 +14,7 @@ from random import Random
 from typing import Any
 
 from simulations.simulator.kubernetes_model import FAILED, ApiServer, Controller
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
@@ -63,11 +63,11 @@ class Bootstrap:
     def _poll(self) -> None:
         self._ask(GetForming(), self._decide)
 
-    def _ask(self, request: Request, callback: Callable[[Answered | None], None]) -> None:
+    def _ask(self, request: Request, callback: Callable[[RequestResult | None], None]) -> None:
         if self._machine.running and not self.is_over:
             self._machine.ask(next(self._numbers), request, callback)
 
-    def _decide(self, result: Answered | None) -> None:
+    def _decide(self, result: RequestResult | None) -> None:
         if result is None:  # the daemon is taking a new identity
             self._timeline.after(0.1, self._poll)
             return

@@ -49,7 +49,7 @@ class HealthMonitor:
             self.replicated_until = world.now - self.replication_s
             self._state.count("replicated")
             holdings = tuple(holding for machine in world.running() for holding in holdings_of(machine))
-            world.hear(Replicated(world.now, self.replicated_until, holdings))
+            world.emit(Replicated(world.now, self.replicated_until, holdings))
         world.timeline.after(CHECK_S, self.start)
 
     @property

@@ -12,7 +12,7 @@ from functools import partial
 from random import Random
 
 from simulations.simulator.clients import Clients
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from weaveipam.core.protocol.effects import NoteHistory
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release
 from weaveipam.core.protocol.requests.history import (
@@ -33,7 +33,7 @@ AGE_S = 3.0
 """The mean time between picking an allocation and querying its history."""
 
 
-class Investigators:
+class HistoryQueries:
     """Queries the history until the time `until`, and calls `complain` for each wrong result."""
 
     def __init__(self, clients: Clients, rng: Random, until: float, complain: Callable[[str], None]) -> None:
@@ -82,14 +82,16 @@ class Investigators:
             check = partial(self._check, machine, machine.node, allocation)
             self._world.timeline.after(self._rng.expovariate(1 / AGE_S), self._query, allocation, check)
 
-    def _query(self, allocation: Allocation, check: Callable[[Answered | None], None]) -> None:
+    def _query(self, allocation: Allocation, check: Callable[[RequestResult | None], None]) -> None:
         assigned = allocation.given[0]
         by_address = GetHistory(address=(assigned.family, assigned.range.stop - 1))
         request = AskMembers(self._rng.choice((GetHistory(allocation.key), by_address)))
         if self._world.now < self._until and (machines := self._world.running()):
             self._rng.choice(machines).ask(self._world.next_request(), request, check)
 
-    def _check(self, machine: Machine, node: object, expected: Allocation, result: Answered | None) -> None:
+    def _check(
+        self, machine: Machine, node: object, expected: Allocation, result: RequestResult | None
+    ) -> None:
         if machine.node is not node or result is None or not isinstance(result.response, MemberResponses):
             return  # a killed daemon may lose its latest entries
         if sum(other.life == machine.life for other in self._world.machines.values()) > 1:

@@ -11,13 +11,13 @@ from ring.ring import Peer
 from simulations.simulator.clients import Client, Clients
 from simulations.simulator.disk import Snapshot
 from simulations.simulator.facts import Condemned, Emptied
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.observer import Observer
 from simulations.simulator.pool_changes import pool_of_block
 from simulations.simulator.recoveries import mark_restored
 from simulations.simulator.removal import Removal
 from simulations.simulator.stateful import StatefulSets
-from simulations.simulator.world import Heard, World
+from simulations.simulator.world import ResponseCallback, World
 from weaveipam.core.protocol.requests import Refusal, Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.membership import Leave, Stay
@@ -38,7 +38,7 @@ PATIENCE_S = 120.0
 """Seconds for which a restarted daemon waits for other members in runs that restore snapshots."""
 
 
-class Restorable(NamedTuple):
+class HostSnapshot(NamedTuple):
     """A snapshot of a host: its disk, and the clients that held addresses there."""
 
     disk: Snapshot
@@ -66,15 +66,15 @@ class FaultState:
     """The lost machines that no operator removes."""
     removals: list[Removal] = field(default_factory=list)
     """All removals that operators have started."""
-    dark: set[str] = field(default_factory=set)
+    powered_off: set[str] = field(default_factory=set)
     """The machines that have lost power and have not booted since."""
-    calm_until: float = 0.0
+    no_partition_until: float = 0.0
     """The virtual time before which no partition may start."""
     changing: int = 0
     """The number of pool and network changes that are in progress."""
     retired: set[str] = field(default_factory=set)
     """The machines whose daemons were told to leave permanently, and must not be restarted."""
-    wishes: dict[str, Peer] = field(default_factory=dict)
+    leave_requests: dict[str, Peer] = field(default_factory=dict)
     """The identity that has been told to leave, by machine name."""
     cordons: dict[str, bool] = field(default_factory=dict)
     """The machines whose daemons are cordoned, each with its value of `SetCordoned.may_stay`."""
@@ -92,7 +92,7 @@ class FaultState:
         self.stateful = StatefulSets(self.clients)
 
     @property
-    def all_served(self) -> bool:
+    def is_formed(self) -> bool:
         """Whether the cluster has formed, and every seed has been ready at least once."""
         served = {name for name, machine in self.world.machines.items() if machine.reports["ready"]}
         return served.issuperset(self.seeds)
@@ -113,7 +113,7 @@ class FaultState:
 
         self.world.timeline.after(rng.expovariate(1 / mean_s), repeat)
 
-    def strike(self, mean_s: float, rng: Random, act: Callable[[Machine], None]) -> None:
+    def every_on_random_machine(self, mean_s: float, rng: Random, act: Callable[[Machine], None]) -> None:
         """Calls `act` with a random running machine at random intervals, until fault injection ends."""
 
         def strike_one() -> None:
@@ -123,14 +123,14 @@ class FaultState:
 
         self.every(mean_s, rng, strike_one)
 
-    def settle_down(self, machine: Machine) -> None:
+    def restart_daemon(self, machine: Machine) -> None:
         """Restarts a daemon that is down, as a service manager would, unless it must stay down."""
         if machine.running or any(machine.name in down for down in (self.gone, self.retired, self.kept_off)):
             return
         self.observer.mark("start", f"{machine.name} starts", [machine.name])
         machine.start()
-        if machine.running and machine.name in self.dark:
-            self.dark.discard(machine.name)
+        if machine.running and machine.name in self.powered_off:
+            self.powered_off.discard(machine.name)
             self.clients.rebooted(machine)
 
     def join(self) -> Machine:
@@ -158,7 +158,7 @@ class FaultState:
         """Boots those of the hosts that `keep_off` has powered off."""
         for machine in machines:
             if self.kept_off.pop(machine.name, None) is not None:
-                self.settle_down(machine)
+                self.restart_daemon(machine)
 
     def wait_for_members(self) -> None:
         """Gives all daemons the long `sync_wait` that the manual requires for restoring snapshots."""
@@ -176,9 +176,9 @@ class FaultState:
         if for_good:
             self.clients.follow()  # clients with transferred allocations are not lost with the host
         for machine in machines:
-            self.dark.add(machine.name)
+            self.powered_off.add(machine.name)
             self.clients.emptied(machine, for_good=for_good)
-            self.world.hear(Emptied(self.world.now, machine.name, for_good, machine.name in self.gone))
+            self.world.emit(Emptied(self.world.now, machine.name, for_good, machine.name in self.gone))
             machine.lose_power()
 
     def lose(self, machines: Sequence[Machine]) -> None:
@@ -186,7 +186,7 @@ class FaultState:
         self.gone.update(machine.name for machine in machines)
         self.cut_power(machines, for_good=True)
 
-    def come_back(self, machine: Machine, rng: Random) -> None:
+    def schedule_return(self, machine: Machine, rng: Random) -> None:
         """Boots a lost machine some time after its removal, unless fault injection has ended by then."""
         if machine.name in self.removed and not self.over:
             self.removed.discard(machine.name)
@@ -195,28 +195,28 @@ class FaultState:
             # The daemon must wait for a member. Alone, it could not learn of its removal, and would serve.
             allocation = replace(machine.settings.allocation, sync_wait_s=RETURN_WAIT_S)
             machine.settings = replace(machine.settings, allocation=allocation)
-            self.settle_down(machine)
+            self.restart_daemon(machine)
         elif not self.over:
-            self.world.timeline.after(rng.expovariate(1 / RETURN_S), self.come_back, machine, rng)
+            self.world.timeline.after(rng.expovariate(1 / RETURN_S), self.schedule_return, machine, rng)
 
     def empty(self, machine: Machine) -> None:
         """Reboots a host to end all its pods, including those with addresses from an earlier identity."""
         if machine.name not in self.rebooted:
             self.cut_power([machine], for_good=True)
-        self.settle_down(machine)
+        self.restart_daemon(machine)
 
     def remove(self, names: Collection[str], at: str, rng: Random, *, force: bool = False) -> Removal:
         """Asks the daemon `at` to remove lost daemons, and keeps retrying until the removal is done."""
         self.observer.mark("phase", f"{at} is to remove {', '.join(sorted(names))}", [at, *sorted(names)])
         lives = tuple(self.world.machines[name].life for name in sorted(names) if name in self.world.machines)
-        self.world.hear(Condemned(self.world.now, lives))
+        self.world.emit(Condemned(self.world.now, lives))
         removal = Removal(self, names, at, rng, force=force)
         self.removals.append(removal)
         removal.ask()
         return removal
 
     def change_pool(
-        self, machine: Machine, wanted: ChangePool, callback: Heard = lambda _response: None
+        self, machine: Machine, wanted: ChangePool, callback: ResponseCallback = lambda _response: None
     ) -> None:
         """Asks a daemon to change a pool, after creating its network. `callback` gets the response."""
         network = DEFAULT_NETWORK if wanted.wanted is None else wanted.wanted.network
@@ -232,10 +232,10 @@ class FaultState:
             machine, ChangeNetwork(network, exists=True, wait_s=wanted.wait_s), on_network_created
         )
 
-    def carve(self, machine: Machine, request: Allocate) -> None:
+    def create_pool_in_free_block(self, machine: Machine, request: Allocate) -> None:
         """Asks a daemon to find a free block, and creates a pool in that block."""
 
-        def on_result(result: Answered | None) -> None:
+        def on_result(result: RequestResult | None) -> None:
             if result is not None and isinstance(result.response, Allocated) and machine.running:
                 self.count("block-found")
                 self.change_pool(machine, pool_of_block(result.response.allocation))
@@ -251,7 +251,7 @@ class FaultState:
         """Asks a daemon to create or delete a network."""
         self.changing += 1
 
-        def on_result(result: Answered | None) -> None:
+        def on_result(result: RequestResult | None) -> None:
             self.changing -= 1
             response = None if result is None else result.response
             match response:
@@ -266,7 +266,7 @@ class FaultState:
 
         machine.ask(self.world.next_request(), request, on_result)
 
-    def _change_pool(self, machine: Machine, request: ChangePool, callback: Heard) -> None:
+    def _change_pool(self, machine: Machine, request: ChangePool, callback: ResponseCallback) -> None:
         self.observer.mark("phase", f"{machine.name} is to change pool {request.name}", [machine.name])
         self.changing += 1
 
@@ -283,15 +283,20 @@ class FaultState:
 
         self.world.change(machine, request, on_response)
 
-    def snapshot(self, machine: Machine) -> Restorable:
+    def snapshot(self, machine: Machine) -> HostSnapshot:
         """Returns a snapshot of a host's disk and of the clients that hold addresses there."""
         clients = [
             client for client in self.clients.here.values() if client.machine is machine and client.size
         ]
-        return Restorable(machine.disk.snapshot(), clients)
+        return HostSnapshot(machine.disk.snapshot(), clients)
 
     def roll_back(
-        self, machine: Machine, snapshot: Restorable, *, apart: bool = False, marked_by: Random | None = None
+        self,
+        machine: Machine,
+        snapshot: HostSnapshot,
+        *,
+        apart: bool = False,
+        marked_by: Random | None = None,
     ) -> None:
         """
         Restores a host from a snapshot, and starts its daemon. Pods that started later disappear.
@@ -313,19 +318,19 @@ class FaultState:
         for client in restored_clients:
             client.leaving = False
             self.clients.here[client.key] = client
-        self.settle_down(machine)
+        self.restart_daemon(machine)
 
     def tell_to_leave(self, machine: Machine) -> None:
         """Drains a host, and keeps telling its daemon to leave until it does, or is told to stay."""
-        self.wishes[machine.name] = machine.life
+        self.leave_requests[machine.name] = machine.life
         self._repeat_leave(machine)
 
     def _repeat_leave(self, machine: Machine) -> None:
-        identity = self.wishes.get(machine.name)
+        identity = self.leave_requests.get(machine.name)
         if identity is None:
             return
         if machine.life != identity:  # the daemon has left, and returned with a new identity
-            self.wishes.pop(machine.name)
+            self.leave_requests.pop(machine.name)
             self.clients.cordoned.discard(machine.name)
             return
         self.clients.drain(machine)
@@ -335,7 +340,7 @@ class FaultState:
 
     def tell_to_stay(self, machine: Machine) -> None:
         """Cancels a leave: the host gets new clients again, and its daemon, if running, is told to stay."""
-        self.wishes.pop(machine.name, None)
+        self.leave_requests.pop(machine.name, None)
         self.clients.cordoned.discard(machine.name)
         if machine.running and not machine.paused:
             machine.ask(self.world.next_request(), Stay(), lambda _result: None)
@@ -357,7 +362,7 @@ class FaultState:
             self.uncordon(machine)
             return
 
-        def on_result(result: Answered | None) -> None:
+        def on_result(result: RequestResult | None) -> None:
             if cordoned or result is None or isinstance(result.response, Refusal):
                 self.world.timeline.after(CORDON_S, self._send_cordon, machine)
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 from random import Random
 
 from simulations.simulator.clients import Clients
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from weaveipam.core.protocol.requests import Request
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.network import Depth, Inspection, NodeNetwork, ReportNetwork
@@ -24,7 +24,7 @@ WORK_S = 0.2
 """The mean time that a daemon needs to inspect its node."""
 
 
-class Inspectors:
+class NetworkChecks:
     """Runs network checks at random times, and verifies that each finding is attributed to the right node."""
 
     def __init__(self, clients: Clients, rng: Random) -> None:
@@ -67,7 +67,7 @@ class Inspectors:
         if not self._stopped:
             machine.ask(self._world.next_request(), request, self._verify_findings)
 
-    def _verify_findings(self, result: Answered | None) -> None:
+    def _verify_findings(self, result: RequestResult | None) -> None:
         if result is None or not isinstance(result.response, MemberResponses):
             return
         for member in result.response.responses:

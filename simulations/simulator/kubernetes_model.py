@@ -27,7 +27,7 @@ TIMEOUT_S = 2.0
 """Seconds for which a client waits for the API server."""
 FAILED = object()
 """The result of a request to which the API server did not respond."""
-LOOK_S = 5.0
+CHECK_S = 5.0
 """Seconds between two checks by the controller."""
 GRACE_S = 20.0
 
@@ -137,7 +137,7 @@ class Controller:
         self._check()
 
     def _check(self) -> None:
-        self._timeline.after(LOOK_S, self._check)
+        self._timeline.after(CHECK_S, self._check)
         running = sorted(name for name, machine in self._machines.items() if machine.running and machine.idle)
         if not running:
             return
@@ -182,7 +182,7 @@ class Controller:
 
         def on_nodes(nodes: Any) -> None:
             now = self._timeline.now
-            if nodes is FAILED or not self._end_detector.seems_over(entry.cluster, config_map, nodes, now):
+            if nodes is FAILED or not self._end_detector.seems_ended(entry.cluster, config_map, nodes, now):
                 return
             if self._end_detector.is_due(now):
                 ended = Entry(entry.version, ended=entry.cluster)

@@ -117,7 +117,7 @@ def reached(counts: Mapping[str, int]) -> dict[str, int]:
     return {name: counts.get(name, 0) for name in LANDMARKS}
 
 
-def added(runs: list[dict[str, int]]) -> dict[str, int]:
+def sum_reached(runs: list[dict[str, int]]) -> dict[str, int]:
     """Returns the total count of every landmark over several runs."""
     total: Counter[str] = Counter()
     for counts in runs:

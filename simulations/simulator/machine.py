@@ -71,7 +71,7 @@ WAKES_MAX = 500
 REQUESTS_MAX = 256
 """The most requests in one batch, as in the real driver."""
 
-Callback: TypeAlias = Callable[["Answered | None"], None]
+Callback: TypeAlias = Callable[["RequestResult | None"], None]
 """A callback that is called once, with the result of a request or with None if the daemon has exited."""
 
 
@@ -79,7 +79,7 @@ Restore: TypeAlias = Callable[[Peer, NodeSettings, Random, Sequence[Record], flo
 """A factory with the signature of `Node.restore`."""
 
 
-HASTE = 40
+MORTALITY_BOOST = 40
 """
 The factor by which a daemon is more likely to be killed just before a write that follows an output.
 
@@ -91,7 +91,7 @@ class NodeError(Exception):
     """A bug in the node: it raised an exception, or its timer is always due."""
 
 
-class Answered:
+class RequestResult:
     """A daemon's response, together with details of how the request was served."""
 
     __slots__ = ("free_before", "immediate", "response")
@@ -139,7 +139,7 @@ class Machine:
         self.node: StateMachine | None = None
         self.life = Peer(name, 0)
         """The daemon's latest identity."""
-        self.lives_count = 0
+        self.identity_count = 0
         """The number of identities that the daemon has had."""
         self.unmarked = False
         """Whether the daemon has stored an allocation since it last raised its rollback mark."""
@@ -177,7 +177,7 @@ class Machine:
         # The action that became due while the process was paused, and that runs when it resumes.
         self._overdue: Callable[[], None] | None = None
         # The local time of the node's last input. `show` reuses it, because a later time could cause effects.
-        self._local = -math.inf
+        self._local_now = -math.inf
         # The virtual time of the scheduled wake-up, or infinity if there is none.
         self._armed_at = math.inf
         # The local time of the node's next deadline. Only an input can change it.
@@ -226,8 +226,8 @@ class Machine:
                 self.disk.die()
                 self._trace.note(self.name, "unstarted", "the disk is full")
                 return
-            self.lives_count += 1
-            self.reports["second-life"] += self.lives_count > 1
+            self.identity_count += 1
+            self.reports["second-life"] += self.identity_count > 1
         self.reports["restart-with-grant"] += any(
             isinstance(record, PendingGrant) for record in opened.records
         )
@@ -235,7 +235,7 @@ class Machine:
         self.reports["restart-leaving"] += any(isinstance(record, Leaving) for record in opened.records)
         self._starts += 1
         self._trace.note(self.name, "start", f"{identity} {len(opened.records)} {opened.damage}")
-        self._local = self.clock.read()
+        self._local_now = self.clock.read()
         self._port = self._network.attach(self.name, self.settings.endpoint, self.deliver)
         self._make_node(identity, opened.records, self.settings.keyring)
         self._process_inputs()
@@ -245,7 +245,7 @@ class Machine:
         rng = Random(f"{self.seed}/{self._starts}")
         session = Random(f"{self.seed}/{self._starts}/session").randbytes(SESSION_BYTES)
         settings = replace(self.settings, session=session, keyring=keyring)
-        self.node = self._call(self._restore, life, settings, rng, records, self._local)
+        self.node = self._call(self._restore, life, settings, rng, records, self._local_now)
         self._wake_at = self.node.wake_at
 
     def _restart(self, effect: Restart) -> None:
@@ -255,7 +255,7 @@ class Machine:
         self._starts += 1
         self._armed_at = math.inf
         self._trace.note(self.name, "restart", f"{life} {len(records)}")
-        self.lives_count += 1
+        self.identity_count += 1
         self._make_node(life, records, effect.keyring)
         for request_id in [number for number, pending in self._pending.items() if pending.is_submitted]:
             self._timeline.after(0.0, self._pending.pop(request_id).callback, None)
@@ -321,7 +321,7 @@ class Machine:
             overdue()
         self._process_inputs()
 
-    def touch(self) -> None:
+    def reschedule_timer(self) -> None:
         """Reschedules the daemon's timer. Call it after changing the clock."""
         self._armed_at = math.inf
         self._process_inputs()
@@ -364,9 +364,9 @@ class Machine:
     def show(self, request: Request) -> Response:
         """Serves a read-only request without affecting the run. The daemon must be `idle`."""
         assert self.node is not None
-        effects = self.node.request(0, request, self._local)
+        effects = self.node.request(0, request, self._local_now)
         if not effects and self._is_adopting:
-            self.node.cancel(0, self._local)
+            self.node.cancel(0, self._local_now)
             return Refusal(Reason.NOT_READY, "the daemon is adopting allocations")
         (reply,) = effects
         assert isinstance(reply, Reply)
@@ -382,10 +382,10 @@ class Machine:
     def _process_inputs(self) -> None:
         """Processes batches until there are no more inputs or the daemon is busy."""
         while self.node is not None and not self._busy and not self.paused:
-            now = max(self._local, self.clock.read())
+            now = max(self._local_now, self.clock.read())
             if not (self._wake_at <= now or self._packets or self._requests):
                 break
-            self._local = now
+            self._local_now = now
             self._execute_batch(self._submit_batch(now))
         self._arm_timer()
 
@@ -491,7 +491,7 @@ class Machine:
             return
         self.disk.finish()
         self._busy = False
-        self._wrote(persists)
+        self._after_write(persists)
         self._perform_outputs(effects)
         self._spend_cpu_time(effects)
         self._process_inputs()
@@ -508,7 +508,7 @@ class Machine:
             self._busy = False
             self._process_inputs()
 
-    def _wrote(self, persists: Sequence[Persist]) -> None:
+    def _after_write(self, persists: Sequence[Persist]) -> None:
         for persist in persists:
             self._trace.note(self.name, "persist", (persist.durability, persist.delete, persist.put))
             for record in persist.put:
@@ -546,7 +546,7 @@ class Machine:
                 except StorageError as error:
                     self._fail(error)
                     return
-                self._wrote([effect])
+                self._after_write([effect])
             case Reply():
                 self._reply(effect)
             case Restart():
@@ -569,7 +569,7 @@ class Machine:
         self._trace.note(self.name, "reply", (reply.request_id, reply.response))
         pending = self._pending.pop(reply.request_id, None)
         if pending is not None:
-            result = Answered(
+            result = RequestResult(
                 reply.response, immediate=not pending.is_submitted, free_before=pending.free_before
             )
             # Defer the callback, because the client may send its next request before this batch is done.
@@ -584,7 +584,7 @@ class Machine:
             and type(effects[number]) is Persist
             and type(effects[number - 1]) not in {Persist, NoteHistory}
         )
-        if self._rng.random() >= self.mortality * (HASTE if follows_output else 1):
+        if self._rng.random() >= self.mortality * (MORTALITY_BOOST if follows_output else 1):
             return False
         self._trace.note(self.name, "dies", (number, len(effects)))
         effect_name = "Persist" if type(effects[number]) is Persist else type(effects[number]).__name__
@@ -626,7 +626,7 @@ class Machine:
         due = self._wake_at
         # Because of rounding, the clock may read slightly less than the deadline.
         if self.clock.when(due) <= self._timeline.now:
-            self._local = max(self._local, due)
+            self._local_now = max(self._local_now, due)
         self._process_inputs()
 
 

@@ -54,7 +54,7 @@ class Medium:
         self.listeners: dict[Endpoint, Listener] = {}
         self.machines: dict[Endpoint, str] = {}
         """The name of the machine that has each endpoint, or that had it last."""
-        self.dark: set[str] = set()
+        self.powered_off: set[str] = set()
         """The machines that are powered off. The set is never iterated, so its order cannot affect a run."""
         self.connections = count()
         """A counter that numbers the connections."""

@@ -65,7 +65,7 @@ class Network:
         listener = Listener(name, endpoint, deliver)
         medium.listeners[endpoint] = listener
         medium.machines[endpoint] = name
-        medium.dark.discard(name)
+        medium.powered_off.discard(name)
         medium.sent_bytes.setdefault(name, 0)
         return Port(medium, listener, self._datagrams)
 
@@ -144,7 +144,7 @@ class Port:
                 it opens a port again.
         """
         if silent:
-            self._medium.dark.add(self._listener.machine)
+            self._medium.powered_off.add(self._listener.machine)
         if self._detach():
             self._streams.abort(silent=silent)
 

@@ -12,7 +12,7 @@ from collections.abc import Collection
 from simulations.simulator.clock import WALL_EPOCH_S
 from simulations.simulator.facts import Condemned, Removed
 from simulations.simulator.host_faults import FaultState
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from weaveipam.controller.nodes.removal import Bindings, MemberInfo, NodeInfo, RemovalPlan, RemovalPlanner
 from weaveipam.controller.nodes.survivors import survivors_of
 from weaveipam.core.forming.new_identity import INCARNATION_RANDOM_BITS
@@ -21,7 +21,7 @@ from weaveipam.core.protocol.requests.membership import DecisionProgress, Remove
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 
 GRACE_S = 10.0
-LOOK_S = 2.0
+CHECK_S = 2.0
 """Seconds between two checks by the controller."""
 
 INCARNATION_RATE = 1000 / 1024
@@ -55,7 +55,7 @@ class NodePool:
         """Deletes these Nodes, and permanently powers off their hosts."""
         self._register()
         machines = [self._world.machines[name] for name in names]
-        self._world.hear(Condemned(self._world.now, tuple(machine.life for machine in machines)))
+        self._world.emit(Condemned(self._world.now, tuple(machine.life for machine in machines)))
         for name in names:
             del self._nodes[name]
             self._deleted.add(name)
@@ -71,11 +71,11 @@ class NodePool:
         for name, machine in self._world.machines.items():
             if name not in self._nodes and name not in self._deleted:
                 created_s = (machine.life.incarnation >> INCARNATION_RANDOM_BITS) / 1000
-                self._nodes[name] = NodeInfo(name, f"uid-{name}", created_s - LOOK_S)
+                self._nodes[name] = NodeInfo(name, f"uid-{name}", created_s - CHECK_S)
 
     def _check(self) -> None:
         """Performs one of the leading controller's periodic checks."""
-        self._world.timeline.after(LOOK_S, self._check)
+        self._world.timeline.after(CHECK_S, self._check)
         self._register()
         leader = self._choose_leader()
         if leader is None:
@@ -111,14 +111,14 @@ class NodePool:
             self._ask(leader, ReplaceElectors(plan.leaving))
         if plan.remove:
             survivors = survivors_of(plan, members, tuple(self._nodes.values()), plan.remove)
-            named = survivors.names if self._needs_survivors and survivors.are_all else None
+            named = survivors.names if self._needs_survivors and survivors.is_complete else None
             self._ask(leader, RemovePeers(plan.remove, survivors=named))
 
     def _ask(self, leader: Machine, request: Request) -> None:
         if leader.running:
             leader.ask(self._world.next_request(), request, self._handle_result)
 
-    def _handle_result(self, result: Answered | None) -> None:
+    def _handle_result(self, result: RequestResult | None) -> None:
         progress = None if result is None else result.response
         if isinstance(progress, DecisionProgress):
             self._needs_survivors = progress.needs_survivors or (self._needs_survivors and bool(self.pending))
@@ -129,7 +129,7 @@ class NodePool:
         newly_removed = sorted(self._deleted.intersection(names) - self._state.removed)
         if newly_removed:
             identities = tuple(self._world.machines[name].life for name in newly_removed)
-            self._world.hear(Removed(self._world.now, identities))
+            self._world.emit(Removed(self._world.now, identities))
             self._state.removed.update(newly_removed)
 
 

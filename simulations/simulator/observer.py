@@ -25,7 +25,7 @@ MACHINES_PER_S = 10
 """The average number of machines that are observed per virtual second in a larger cluster."""
 COMPARE_S, COMPARE_S_MAX = 0.005, 0.5
 """The initial and the longest interval at which rings are compared while they differ."""
-LOOKS_MAX = 10_000
+OBSERVATIONS_MAX = 10_000
 """The most observations in one run. A run that simulates a week is observed once a minute."""
 SAMPLES_MAX = 600
 """The most samples in one chart."""
@@ -53,7 +53,7 @@ class Observer:
         machine_count = len(self.world.machines)
         self._is_small = machine_count <= SMALL
         base_interval_s = 1.0 if self._is_small else machine_count / MACHINES_PER_S
-        self._interval_s = max(base_interval_s, self._seconds / LOOKS_MAX)
+        self._interval_s = max(base_interval_s, self._seconds / OBSERVATIONS_MAX)
         self._sample_s = max(self._interval_s, self._seconds / SAMPLES_MAX)
         self.world.on_ownership = self.ownership_changed
         self._poll()
@@ -68,7 +68,7 @@ class Observer:
         stable_reach = {name: reach[name] & self._reach.get(name, frozenset()) for name in reach}
         self._reach = reach
         paused = frozenset(name for name, machine in self.world.machines.items() if machine.paused)
-        self.world.hear(Observed(self.world.now, views, settled, gone, stable_reach, paused, replicated))
+        self.world.emit(Observed(self.world.now, views, settled, gone, stable_reach, paused, replicated))
         if settled:
             self.samples.settle(views.values())
         return views
@@ -76,7 +76,7 @@ class Observer:
     def views(self) -> dict[str, View]:
         """Returns the state of each daemon that can be queried now, by machine name."""
         world = self.world
-        ended = [name for name, host in world.machines.items() if not host.running or host.lives_count > 1]
+        ended = [name for name, host in world.machines.items() if not host.running or host.identity_count > 1]
         return {
             name: view_of(machine, world.rings, ended)
             for name, machine in world.machines.items()

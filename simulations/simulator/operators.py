@@ -9,13 +9,13 @@ from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
 from simulations.simulator.policies import RequestOptions
 from simulations.simulator.pool_changes import (
-    CARVED,
-    NETWORK_ENDS,
+    DELETE_NETWORK_CHANCE,
+    FREE_BLOCK_CHANCE,
     RINGS,
     STOCK,
-    drawn_block,
-    drawn_change,
     new_pool,
+    random_block_request,
+    random_change,
 )
 from simulations.simulator.views import is_ready, pools_of
 from weaveipam.core.protocol.requests import Response
@@ -40,16 +40,20 @@ def change_pools(state: FaultState, rng: Random) -> str:
         name = ""
         for machine in rng.sample(ready, min(len(ready), 1 + (rng.random() < 1 / 4))):
             policies = bool(world.layout.node_labels)
-            wanted = drawn_change(pools_of(machine), rng, name=name, policies=policies)
+            wanted = random_change(pools_of(machine), rng, name=name, policies=policies)
             name = wanted.name
             state.change_pool(machine, wanted)
         # The requests above may have killed any of these daemons.
-        if rng.random() < CARVED and (running := [machine for machine in ready if machine.running]):
+        if rng.random() < FREE_BLOCK_CHANCE and (
+            running := [machine for machine in ready if machine.running]
+        ):
             machine = rng.choice(running)
-            block = drawn_block(pools_of(machine), rng)
+            block = random_block_request(pools_of(machine), rng)
             if block is not None:
-                state.carve(machine, block)
-        if rng.random() < NETWORK_ENDS and (running := [machine for machine in ready if machine.running]):
+                state.create_pool_in_free_block(machine, block)
+        if rng.random() < DELETE_NETWORK_CHANCE and (
+            running := [machine for machine in ready if machine.running]
+        ):
             network = rng.choice([name for name in STOCK if name != DEFAULT_NETWORK])
             state.change_network(rng.choice(running), ChangeNetwork(network, exists=False))
 
@@ -76,5 +80,5 @@ def use_new_pools(state: FaultState, rng: Random) -> str:
         if number < NEW_POOLS_MAX:
             state.change_pool(machine, new_pool(world, name, f"10.59.{number}.0/29"), use)
 
-    state.strike(mean_s, rng, create)
+    state.every_on_random_machine(mean_s, rng, create)
     return f"one every {mean_s:g} s"

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from random import Random
 
-from simulations.simulator.absence import LEFT_MIN
+from simulations.simulator.absence import SURVIVORS_MIN
 from simulations.simulator.clients import RETRY_S
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
@@ -21,7 +21,7 @@ LABEL_S = 0.5
 """The mean time between two scans for nodes that have no zone yet."""
 
 
-def names_come_and_go(state: FaultState, rng: Random) -> str:
+def churn_names(state: FaultState, rng: Random) -> str:
     """Starts the `names` fault. In some runs, a node is lost right after it has served or granted a name."""
     state.stateful.start(Random(rng.random()), state.until)
     is_fatal = rng.random() < 1 / 2
@@ -39,7 +39,7 @@ def names_come_and_go(state: FaultState, rng: Random) -> str:
             state.world.timeline.after(rng.choice((0.0, 0.0003, 0.002)), lose, machine)
 
     if is_fatal:
-        state.world.on_name_given, state.world.on_name_granted = on_name_served, on_name_granted
+        state.world.on_name_allocated, state.world.on_name_granted = on_name_served, on_name_granted
     return "begin, move and end" + (", and a node is lost amid that" if is_fatal else "")
 
 
@@ -49,7 +49,7 @@ def long_absence(state: FaultState, rng: Random) -> str:
     down_s = state.until * rng.choice((0.2, 0.4))
 
     def power_off(machine: Machine) -> None:
-        if not state.all_served or state.kept_off:
+        if not state.is_formed or state.kept_off:
             return
         state.observer.mark("power-cut", f"{machine.name} is away", [machine.name], down_s)
         state.count("away")
@@ -61,7 +61,7 @@ def long_absence(state: FaultState, rng: Random) -> str:
         if others and not state.over:
             _lose_and_remove(state, rng.choice(others), rng)
 
-    state.strike(down_s / 2, rng, power_off)
+    state.every_on_random_machine(down_s / 2, rng, power_off)
     return f"for {down_s:.1f} s, while names end and begin"
 
 
@@ -74,7 +74,7 @@ def late_return(state: FaultState, rng: Random) -> str:
         keys = state.stateful.pods_at(machine)
         if keys and not state.gone - state.off and _lose_and_remove(state, machine, rng):
             state.clients.other_keys += keys
-            state.come_back(machine, rng)
+            state.schedule_return(machine, rng)
             for key in keys:
                 delete(machine, key)
 
@@ -93,15 +93,15 @@ def late_return(state: FaultState, rng: Random) -> str:
 
         world.timeline.after(RETRY_S if state.over else rng.expovariate(1 / delay_s), ask)
 
-    state.strike(2.0, rng, lose)
+    state.every_on_random_machine(2.0, rng, lose)
     return f"after a removal, and pods are deleted {delay_s:g} s later"
 
 
 def _lose_and_remove(state: FaultState, machine: Machine, rng: Random) -> bool:
     """Loses a machine and starts its removal, unless the cluster needs it. Returns whether it was lost."""
     survivors = [name for name in state.world.machines if name not in {*state.gone, machine.name}]
-    is_needed = machine.name in state.seeds[:1] or len(survivors) < LEFT_MIN
-    if not state.all_served or is_needed or machine.name in state.gone:
+    is_needed = machine.name in state.seeds[:1] or len(survivors) < SURVIVORS_MIN
+    if not state.is_formed or is_needed or machine.name in state.gone:
         return False
     state.observer.mark("crash", f"{machine.name} is lost", [machine.name])
     state.count("lost")
@@ -124,7 +124,7 @@ def fail_zones(state: FaultState, rng: Random) -> str:
     def fail() -> None:
         zone = rng.choice(ZONES)
         inside = [name for name in world.machines if world.zones.get(name) == zone and name not in state.gone]
-        if not inside or state.kept_off or world.network.is_cut or world.now < state.calm_until:
+        if not inside or state.kept_off or world.network.is_cut or world.now < state.no_partition_until:
             return
         state.count("zone-failed")
         if rng.random() < 1 / 2:

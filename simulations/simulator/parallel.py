@@ -143,7 +143,7 @@ class _Worker:
             outcome = self.pipe.recv()
         except (EOFError, OSError):
             self.process.join()
-            return failed(plan, f"the process that ran it {_end(self.process.exitcode)}")
+            return failed(plan, f"the process that ran it {_describe_exit(self.process.exitcode)}")
         assert isinstance(outcome, Outcome)
         return outcome
 
@@ -153,7 +153,7 @@ class _Worker:
         self.pipe.close()
 
 
-def _end(exit_code: int | None) -> str:
+def _describe_exit(exit_code: int | None) -> str:
     """Returns a description of how a process exited."""
     if exit_code == -signal.SIGKILL:
         return "was killed with signal 9; most often that is the kernel, for want of memory"

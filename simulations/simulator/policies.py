@@ -37,7 +37,7 @@ DERIVED = 1 / 2
 """The probability, in a run with policies, that all pools but the first are derived from Multus NADs."""
 NAMES = ("vm1", "vm2", "vm3", "vm4")
 """The names for which pools can have pre-allocated addresses."""
-KEPT_PART = 8
+RESERVED_DIVISOR = 8
 """The divisor that limits both the reserved and the pre-allocated addresses to a fraction of a range."""
 COOLDOWNS_S = (0, 1, 3)
 """The possible cooldowns. None exceeds a preset's, so waiting for the preset's cooldown is always enough."""
@@ -45,13 +45,13 @@ NODE_LIMITS = (3, 8, 20)
 Labels = tuple[tuple[str, str], ...]
 
 
-def drawn_node_labels(rng: Random) -> tuple[Labels, ...]:
+def random_node_labels(rng: Random) -> tuple[Labels, ...]:
     """Returns random zone labels, which are assigned to the machines in turn."""
     zones = rng.choice(("ab", "aab", "abc"))
     return tuple((("zone", zone),) for zone in zones)
 
 
-def drawn_policies(pool: Pool, rng: Random) -> Pool:
+def random_policies(pool: Pool, rng: Random) -> Pool:
     """Returns a copy of a pool with random policies."""
     ranges = tuple(
         _with_reservations(addresses, rng) if rng.random() < 1 / 2 else addresses for addresses in pool.ranges
@@ -124,7 +124,7 @@ def _usable_ranges(pool_range: PoolRange) -> tuple[Range, ...]:
 def _with_reservations(pool_range: PoolRange, rng: Random) -> PoolRange:
     """Returns a copy of a range with one or two more reserved subranges, if it is large enough."""
     found = [*pool_range.reserved]
-    limit = sum(free.size for free in _usable_ranges(pool_range)) // KEPT_PART // 2
+    limit = sum(free.size for free in _usable_ranges(pool_range)) // RESERVED_DIVISOR // 2
     count = rng.randint(1, 2) if limit else 0
     for _ in range(count):
         free = rng.choice(_usable_ranges(pool_range))
@@ -138,7 +138,7 @@ def _random_preallocations(ranges: Sequence[PoolRange], rng: Random) -> tuple[Pr
     pool_range = rng.choice(ranges)
     spans = (range(free.start, free.stop) for free in _usable_ranges(pool_range))
     addresses = [address for span in spans for address in span if address != pool_range.gateway]
-    limit = min(3, len(addresses) // KEPT_PART)
+    limit = min(3, len(addresses) // RESERVED_DIVISOR)
     names = rng.sample(NAMES, rng.randint(1, limit)) if limit else []
     chosen = rng.sample(addresses, len(names))
     return tuple(sorted(map(Preallocation, names, [pool_range.family] * len(names), chosen)))
@@ -159,11 +159,11 @@ class RequestOptions(NamedTuple):
     routed: tuple[tuple[Family, Range], ...] = ()
 
 
-def drawn_wish(pools: Sequence[Pool], rng: Random) -> RequestOptions:
+def random_request(pools: Sequence[Pool], rng: Random) -> RequestOptions:
     """Returns a random, possibly unsatisfiable, request for one of the pools. There must be a pool."""
     pool = rng.choice(pools)
     named = (pool.name,) if rng.random() < 1 / 2 else ()
-    draw = _request_spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(WISHES)
+    draw = _request_spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(REQUEST_GENERATORS)
     options = draw(pool, named, rng)
     subject = _random_subject(rng)
     if options == RequestOptions(wants=(Want(),)) and not subject.labels:
@@ -235,7 +235,7 @@ def _request_exact(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOp
     return RequestOptions(wants=(Want(family, named, (Range(address, address + 1),)),), name=name)
 
 
-WISHES: tuple[Callable[[Pool, tuple[str, ...], Random], RequestOptions], ...] = (
+REQUEST_GENERATORS: tuple[Callable[[Pool, tuple[str, ...], Random], RequestOptions], ...] = (
     _request_any,
     _request_any,
     _request_by_label,
@@ -260,7 +260,7 @@ def kind_for(pool: Pool | None) -> str:
     return PrefixKind.LOOPBACK.value if pool is not None and pool.kind == PrefixKind.AGGREGATE else ""
 
 
-def exactly(pool: Pool) -> Iterator[RequestOptions]:
+def reserved_requests(pool: Pool) -> Iterator[RequestOptions]:
     """Yields a valid request for each reserved or pre-allocated address of a pool."""
     names = _preallocated_names(pool)
     special = {*names}
@@ -275,7 +275,9 @@ def exactly(pool: Pool) -> Iterator[RequestOptions]:
         yield RequestOptions(pool.network, (want,), names.get((family, address), ""))
 
 
-def told_by(request: Allocate, response: Response | None, pools: Iterable[Pool]) -> Iterator[str]:
+def landmarks_of_response(
+    request: Allocate, response: Response | None, pools: Iterable[Pool]
+) -> Iterator[str]:
     """Yields the policy landmarks (rare situations) that a response has reached."""
     if isinstance(response, Refusal) and response.cause is Cause.NODE_LIMIT:
         yield "node-limited"

@@ -11,7 +11,7 @@ from dataclasses import replace
 from random import Random
 
 from ring.address import Range, parse_range, subtract
-from simulations.simulator.policies import drawn_policies, trimmed
+from simulations.simulator.policies import random_policies, trimmed
 from simulations.simulator.pools import rings_of
 from simulations.simulator.world import World
 from weaveipam.config.pools import parse_pool
@@ -44,11 +44,11 @@ DRAIN = 0.4
 """The probability that a change waits until the addresses that it removes have been released."""
 WAITS_S = (0.5, 3.0, 10.0)
 """The possible timeouts of a change."""
-CARVED = 0.3
+FREE_BLOCK_CHANCE = 0.3
 """
 The probability that a change is accompanied by a request for a new pool in a free block of another pool.
 """
-NETWORK_ENDS = 0.1
+DELETE_NETWORK_CHANCE = 0.1
 """
 The probability that a change is accompanied by an attempt to delete a network, which may still have pools.
 """
@@ -78,7 +78,9 @@ RINGS = rings_of(_pool(network, network, _stock_ranges(network)) for network in 
 """The IDs of all rings that can contain addresses from `STOCK`."""
 
 
-def drawn_change(pools: Sequence[Pool], rng: Random, *, name: str = "", policies: bool = False) -> ChangePool:
+def random_change(
+    pools: Sequence[Pool], rng: Random, *, name: str = "", policies: bool = False
+) -> ChangePool:
     """
     Returns a random request to create, change or delete a pool.
 
@@ -98,7 +100,7 @@ def drawn_change(pools: Sequence[Pool], rng: Random, *, name: str = "", policies
     base = next((pool for pool in pools if pool.name == name), None)
     wanted = _random_pool(name, rng) if base is None else rng.choice(KINDS)(base, rng)
     if base is None and wanted is not None and policies:
-        wanted = drawn_policies(wanted, rng)
+        wanted = random_policies(wanted, rng)
     return ChangePool(name, base, wanted, drain=rng.random() < DRAIN, wait_s=rng.choice(WAITS_S))
 
 
@@ -109,7 +111,7 @@ def new_pool(world: World, name: str, addresses: str) -> ChangePool:
     return ChangePool(name, None, wanted)
 
 
-def drawn_block(pools: Sequence[Pool], rng: Random) -> Allocate | None:
+def random_block_request(pools: Sequence[Pool], rng: Random) -> Allocate | None:
     """Returns a dry-run request that finds a free block for a nested pool, or None if none can be created."""
     unused_names = [name for name in NAMES if name not in {pool.name for pool in pools}]
     parents = [

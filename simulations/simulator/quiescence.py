@@ -20,7 +20,7 @@ PATIENCE_CHECKS = 16
 """The time allowed for noticing an absence and making the decisions, in units of `member_check_s`."""
 
 
-def let_adapt(stage: SimulatedStage) -> None:
+def wait_for_adaptation(stage: SimulatedStage) -> None:
     """Waits until the cluster has adapted or the deadline has passed. Call it after all faults have ended."""
     if stage.checkers.violations:
         return
@@ -33,7 +33,7 @@ def let_adapt(stage: SimulatedStage) -> None:
     check_s = world.allocation.member_check_s
     stage.wait(is_adapted, PATIENCE_CHECKS * check_s, check_s)
     if (quiet := _quiet_fact(state)) is not None:
-        world.hear(quiet)
+        world.emit(quiet)
 
 
 def _quiet_fact(state: FaultState) -> Quiet | None:

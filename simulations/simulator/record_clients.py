@@ -168,7 +168,7 @@ class RecordClients:
         assert not client.is_busy
         world, was_healthy = self._world, self._monitor.is_healthy
         client.is_busy = True
-        world.hear(RecordAsked(world.now, client.key, client.kind, machine.name, give))
+        world.emit(RecordAsked(world.now, client.key, client.kind, machine.name, give))
 
         def report_result(
             addresses: tuple[Address, ...] | None, holders: set[str], response: Response | None
@@ -176,7 +176,7 @@ class RecordClients:
             client.is_busy = False
             is_healthy = was_healthy and self._monitor.is_healthy
             detail = response.detail if isinstance(response, Refusal) else ""
-            world.hear(
+            world.emit(
                 RecordAnswered(world.now, client.key, addresses, frozenset(holders), is_healthy, detail)
             )
 

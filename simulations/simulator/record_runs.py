@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from random import Random
 
 from simulations.simulator import faults
-from simulations.simulator.clients import Habits
+from simulations.simulator.clients import ClientBehaviour
 from simulations.simulator.facts import RecordKind
 from simulations.simulator.machine import Machine
 from simulations.simulator.record_clients import RecordClient
@@ -45,7 +45,7 @@ def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str
     stage.fault_state.wait_for_members()
     stage.form(nodes)
     stage.fault_state.seeds = tuple(stage.names[: stage.world.layout.seeds])
-    stage.clients.load(Habits(adds_per_s=1.0, hold_s=3.0))
+    stage.clients.load(ClientBehaviour(adds_per_s=1.0, hold_s=3.0))
     workload = _Workload(stage, Random(f"{seed}/record-clients"))
     rounds = _Rounds(stage, seed, fault_names)
     workload.start()

@@ -10,7 +10,7 @@ from simulations.simulator import faults
 from simulations.simulator.disk import Snapshot
 from simulations.simulator.facts import RecordKind
 from simulations.simulator.health import CHECK_S, HealthMonitor
-from simulations.simulator.host_faults import FaultState, Restorable
+from simulations.simulator.host_faults import FaultState, HostSnapshot
 from simulations.simulator.machine import Machine
 from simulations.simulator.record_clients import RecordClient, RecordClients
 from simulations.simulator.recoveries import salvage
@@ -92,7 +92,7 @@ class RecordStage:
     def restore(self, name: str, *, marked: bool) -> None:
         """Boots a host from its snapshot. If `marked` is set, runs `weaveipam restored` first."""
         machine = self._prepare(name, "is restored from a snapshot")
-        snapshot = Restorable(self._snapshots[name], [])
+        snapshot = HostSnapshot(self._snapshots[name], [])
         self._state.roll_back(machine, snapshot, marked_by=self._rng if marked else None)
 
     def replace_disk(self, name: str) -> None:
@@ -103,7 +103,7 @@ class RecordStage:
         machine.disk.wipe()
         if not was_lost:
             self._world.forgot(machine)
-        self._world.forgetful = True
+        self._world.has_lost_records = True
         self.bring_back(name)
 
     def damage_disk(self, name: str, kinds: tuple[str, ...] | None = None) -> None:
@@ -112,7 +112,7 @@ class RecordStage:
         self._state.cut_power([machine])
         salvage(machine, self._rng, kinds)
         self._world.forgot(machine, cause="damaged")
-        self._state.settle_down(machine)
+        self._state.restart_daemon(machine)
 
     def lose_host(self, name: str) -> None:
         """Powers off a host until `bring_back` or `replace_disk` is called."""
@@ -122,7 +122,7 @@ class RecordStage:
         """Boots a lost host with the disk that it has."""
         self._state.gone.discard(name)
         self._state.removed.discard(name)
-        self._state.settle_down(self._world.machines[name])
+        self._state.restart_daemon(self._world.machines[name])
 
     def _prepare(self, name: str, text: str) -> Machine:
         """Configures a host to join and never form a cluster, as the manual requires after disk loss."""
@@ -137,7 +137,7 @@ class RecordStage:
     def downgrade(self, name: str) -> None:
         """Restarts a daemon with the previous release, until `repair` or `recover` is called."""
         install(self._state, self._world.machines[name], PREVIOUS)
-        self._state.settle_down(self._world.machines[name])
+        self._state.restart_daemon(self._world.machines[name])
 
     # Recovery
 
@@ -161,7 +161,7 @@ class RecordStage:
         for machine in self._world.machines.values():
             if machine.settings.wire is PREVIOUS:
                 install(self._state, machine, WIRE)
-            self._state.settle_down(machine)
+            self._state.restart_daemon(machine)
 
     def recover(self) -> bool:
         """
@@ -183,7 +183,7 @@ class RecordStage:
             if condition() and all(removal.done for removal in removals):
                 return True
             self.remove_lost()
-        waiting = "".join(f"; a removal {removal.told}" for removal in removals if not removal.done)
+        waiting = "".join(f"; a removal {removal.waiting_for}" for removal in removals if not removal.done)
         self._claim(f"[stuck] the repaired cluster recovers, but {self.monitor.problem}{waiting}", False)
         return False
 

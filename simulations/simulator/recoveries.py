@@ -59,7 +59,7 @@ def salvage(machine: Machine, rng: Random, kinds: tuple[str, ...] | None = None)
             rows[index] = _corrupt(rows[index])
     recovery = choose_records(Salvage(tuple(rows), unread_pages), machine.incarnation_now, rng)
     machine.disk.replace_store(recovery.records)
-    machine.lives_count += identity_record(recovery.records) is not None  # otherwise `start` counts it
+    machine.identity_count += identity_record(recovery.records) is not None  # otherwise `start` counts it
     machine.disk.counters["salvaged"] += 1
 
 
@@ -76,7 +76,7 @@ def mark_restored(machine: Machine, rng: Random) -> None:
         settings = replace(machine.settings, session=bytes(SESSION_BYTES))
         effects = renewal_effects(identity.peer, settings, records, machine.incarnation_now, rng)
         machine.disk.write([effect for effect in effects if isinstance(effect, Persist)])
-        machine.lives_count += 1
+        machine.identity_count += 1
         machine.disk.counters["marked-restored"] += 1
     machine.disk.close()
 

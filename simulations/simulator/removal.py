@@ -16,7 +16,7 @@ from random import Random
 from typing import Protocol
 
 from simulations.simulator.facts import Removed
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.world import World
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Refusal
@@ -26,11 +26,11 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 
 REPEAT_S = 0.5
 """Seconds between two progress checks, as in the real command."""
-TURN = 0.2
+SWITCH_CHANCE = 0.2
 """The probability of switching to another daemon when the current one does not respond."""
 
 
-class Surroundings(Protocol):
+class OperatorContext(Protocol):
     """The part of `FaultState` that an operator uses."""
 
     world: World
@@ -63,10 +63,10 @@ PATIENCE = 5
 """The number of checks after which lost electors are removed, even if a daemon also waits for live ones."""
 
 
-class Attendant:
+class AdmissionOperator:
     """An operator who, after the faults have ended, removes lost electors that block a daemon's admission."""
 
-    def __init__(self, state: Surroundings, rng: Random) -> None:
+    def __init__(self, state: OperatorContext, rng: Random) -> None:
         self._state = state
         self._rng = rng
         self._wait_counts: dict[str, int] = {}
@@ -74,13 +74,13 @@ class Attendant:
         For each daemon that is not admitted, the number of checks at which it was waiting for lost electors.
         """
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Checks the status of every daemon now, and then once per second."""
         world = self._state.world
         for machine in world.running():
-            if all(removal.is_resting for removal in self._state.removals) and world.serving(machine):
+            if all(removal.is_done_or_stalled for removal in self._state.removals) and world.serving(machine):
                 self._check_daemon(machine)
-        world.timeline.after(1.0, self.look)
+        world.timeline.after(1.0, self.poll)
 
     def _check_daemon(self, machine: Machine) -> None:
         status = machine.show(GetStatus())
@@ -117,10 +117,10 @@ class Removal:
     """One removal command, which is repeated until all specified members have been removed."""
 
     def __init__(
-        self, state: Surroundings, names: Collection[str], at: str, rng: Random, *, force: bool = False
+        self, state: OperatorContext, names: Collection[str], at: str, rng: Random, *, force: bool = False
     ) -> None:
         self.done = False
-        self.told = ""
+        self.waiting_for = ""
         """What the removal is waiting for, according to the latest response."""
         self._awaited: set[str] = set()
         """The members that the removal is waiting for, or empty if it is also waiting for something else."""
@@ -146,7 +146,7 @@ class Removal:
             self._include(name)
 
     @property
-    def is_resting(self) -> bool:
+    def is_done_or_stalled(self) -> bool:
         """Whether the removal is done, or is only waiting for lost machines that no operator removes."""
         return self.done or (bool(self._awaited) and self._awaited <= self._state.off)
 
@@ -156,7 +156,7 @@ class Removal:
             return
         machine = self._world.machines[self._at]
         if not machine.running:
-            self._turn(1.0 if self._at in self._state.gone else TURN)
+            self._switch_daemon(1.0 if self._at in self._state.gone else SWITCH_CHANCE)
             self._retry_later()
             return
         self._asked_names = [name for name in self._names if self._at not in self._unknown_to[name]]
@@ -165,7 +165,7 @@ class Removal:
         }
         if not self._asked_names and not self._asked_identities:
             self._record_unknown(())  # the daemons that knew these members may have been lost since
-            self._turn(1.0, self._uninformed_daemons())
+            self._switch_daemon(1.0, self._uninformed_daemons())
             self._retry_later()
             return
         survivors = tuple(self._surviving_machines()) if self._needs_survivors else None
@@ -183,14 +183,14 @@ class Removal:
         unknown = [self._unknown_to.get(name, set()) for name in (*self._names, *self._identities)]
         return set.intersection(*unknown) if unknown else set()
 
-    def _turn(self, chance: float, avoided: Collection[str] = ()) -> None:
+    def _switch_daemon(self, chance: float, avoided: Collection[str] = ()) -> None:
         """Switches to another running daemon with the probability `chance`."""
         skipped = {*self._names, *avoided}
         candidates = [machine.name for machine in self._world.running() if machine.name not in skipped]
         if candidates and self._rng.random() < chance:
             self._at = self._rng.choice(candidates)
 
-    def _handle_result(self, result: Answered | None) -> None:
+    def _handle_result(self, result: RequestResult | None) -> None:
         response = None if result is None else result.response
         self._awaited = set()
         match response:
@@ -198,20 +198,20 @@ class Removal:
                 self._handle_progress(response)
             case Refusal(cause=Cause.UNKNOWN_MEMBER) if response.subject in (*self._names, *self._identities):
                 # The error specifies one unknown member. A person would drop it and try again.
-                self.told = response.detail
+                self.waiting_for = response.detail
                 self._record_unknown([response.subject])
                 self._world.timeline.after(REPEAT_S / 10, self.ask)
                 return
             case Refusal():
-                self.told = response.detail
-                self._turn(1.0)
+                self.waiting_for = response.detail
+                self._switch_daemon(1.0)
             case _:
-                self._turn(TURN)
+                self._switch_daemon(SWITCH_CHANCE)
         if not self.done:
             self._retry_later()
 
     def _handle_progress(self, progress: DecisionProgress) -> None:
-        self.told = f"waits for {', '.join(progress.awaited)}; {progress.detail}"
+        self.waiting_for = f"waits for {', '.join(progress.awaited)}; {progress.detail}"
         named = {*self._asked_names, *self._asked_identities}
         in_progress = [peer for peer in progress.fenced if named & {peer.name, str(peer)}]
         if in_progress or not named <= {name for peer in progress.removed for name in (peer.name, str(peer))}:
@@ -226,7 +226,7 @@ class Removal:
             removed_names.intersection(self._state.gone).union(self._asked_names).difference(not_removed)
         )
         self._names = [name for name in self._names if name not in self._asked_names]
-        self._world.hear(Removed(self._world.now, progress.removed))
+        self._world.emit(Removed(self._world.now, progress.removed))
         # While a daemon appears to be running, its name refers to an earlier identity, and only that one has
         # been removed. So specify the latest identity explicitly.
         self._identities -= self._asked_identities
@@ -234,7 +234,7 @@ class Removal:
         self._record_unknown(())  # the command may still list members that no remaining daemon knows
         self.done = not self._names and not self._identities
         if not self.done:
-            self._turn(1.0)
+            self._switch_daemon(1.0)
 
     def _include(self, awaited: str) -> None:
         """Adds an awaited member to the command, if it is certain that the member will never respond."""

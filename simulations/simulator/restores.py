@@ -33,7 +33,7 @@ def restore_elector(state: FaultState, rng: Random) -> str:
     chosen: list[Machine] = []
 
     def choose(machine: Machine) -> None:
-        if not chosen and state.all_served and machine.name != state.seeds[0]:
+        if not chosen and state.is_formed and machine.name != state.seeds[0]:
             chosen.append(machine)
             state.clients.cordoned.add(machine.name)
             state.world.timeline.after(QUIET_S, begin, machine)
@@ -43,7 +43,7 @@ def restore_elector(state: FaultState, rng: Random) -> str:
             state.clients.cordoned.discard(machine.name)
             chosen.clear()
 
-    state.strike(0.5, rng, choose)
+    state.every_on_random_machine(0.5, rng, choose)
     return "of an elector, while the others that know a decision are off"
 
 

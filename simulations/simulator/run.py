@@ -24,19 +24,19 @@ from simulations import scenarios
 from simulations.checkers.all_checkers import AllCheckers, all_checkers
 from simulations.checkers.cooldown import DRIFT_MARGIN
 from simulations.simulator import faults, final_trials, landmarks, policies, record_runs
-from simulations.simulator.absence import has_all_electors, has_majority, help_without_majority
-from simulations.simulator.clients import Habits
+from simulations.simulator.absence import has_all_electors, has_majority, remove_if_no_quorum
+from simulations.simulator.clients import ClientBehaviour
 from simulations.simulator.cluster_keys import NameClients
 from simulations.simulator.health import HealthMonitor
-from simulations.simulator.histories import Investigators
-from simulations.simulator.inspections import Inspectors
+from simulations.simulator.histories import HistoryQueries
+from simulations.simulator.inspections import NetworkChecks
 from simulations.simulator.machine import Machine, NodeError
 from simulations.simulator.outcome import Outcome, percentiles
 from simulations.simulator.plan import SWARM, Plan
-from simulations.simulator.quiescence import let_adapt
+from simulations.simulator.quiescence import wait_for_adaptation
 from simulations.simulator.releases import RELEASES
-from simulations.simulator.removal import Attendant
-from simulations.simulator.scaling import rely_on
+from simulations.simulator.removal import AdmissionOperator
+from simulations.simulator.scaling import make_only_seed
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import is_ready, members_of
 from simulations.simulator.world import Layout, World
@@ -48,25 +48,25 @@ from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, RingId
 from weaveipam.core.state.settings import AllocationSettings
 
-CLOCKS = frozenset({"clock-jump"})
+CLOCK_FAULTS = frozenset({"clock-jump"})
 """The faults that make it impossible to check cooldowns and TTLs."""
-QUICK_MAX = 12
+TEST_PRESET_MAX = 12
 """The largest cluster that can use the fast `test` preset. Larger clusters use `lan`."""
 STEPWISE = 0.3
 """The probability that a machine performs its effects one at a time instead of in batches."""
 SEALED = 0.5
 """The probability that a run's gossip is encrypted."""
-AGREEING = 0.25
+CONSENSUS_CHANCE = 0.25
 """The probability that a cluster forms by consensus instead of from seeds, if the run loses no disks."""
-RESTORING = frozenset({"roll-back", "restore"})
+RESTORE_FAULTS = frozenset({"roll-back", "restore"})
 """The faults that restore snapshots, with which a restarted daemon waits a long time for other members."""
-FORGETTING = RESTORING | {"disk-loss"}
+DISK_LOSS_FAULTS = RESTORE_FAULTS | {"disk-loss"}
 """The faults that make a daemon forget its Paxos promises."""
 CHOOSY = (0.2, 0.6)
-"""The possible values of `Habits.choosy` in a run whose pools have policies."""
+"""The possible values of `ClientBehaviour.choosy` in a run whose pools have policies."""
 NAMING = 1 / 3
 """The probability that a run's clients use sticky names."""
-PREPARED = 0.5
+NAME_POOL_CHANCE = 0.5
 """The probability that a run with sticky names starts with a pool for names, instead of creating it later."""
 STICKY = 0.3
 """The probability that a client uses a name, in a run with sticky names."""
@@ -78,13 +78,13 @@ BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
 """The block settings that a run's first pool can have, each with its probability."""
 BLOCKS_POOL_MIN = 64
 """The size of the smallest pool that can have a block setting."""
-CORES = 0.4
+CORE_CHANCE = 0.4
 """The probability that only a subset of the machines, the *core*, survives at the end of a run."""
-REMOVED_CORES = 0.5
+CORE_REMOVAL_CHANCE = 0.5
 """The probability that the machines outside the core are removed."""
-WAITING = RESTORING | {"pools"}
+BLOCKING_FAULTS = RESTORE_FAULTS | {"pools"}
 """The faults after which the surviving daemons can legitimately wait forever for lost ones."""
-NEGLECTED = 0.75
+NEVER_REMOVED_CHANCE = 0.75
 """The probability that the `off` fault's machines are never removed, as long as the others have a quorum."""
 CORE = "core"
 """The name of a pseudo-fault: at the end, only some machines are repaired, and the others are lost."""
@@ -160,7 +160,7 @@ def _play_scenario(stage: SimulatedStage, scenario: ModuleType, nodes: int) -> N
 def _is_record_run(plan: Plan) -> bool:
     if plan.faults is not None:
         return RECORDS in plan.faults
-    has_second_disk = plan.nodes is None or 1 < plan.nodes <= QUICK_MAX
+    has_second_disk = plan.nodes is None or 1 < plan.nodes <= TEST_PRESET_MAX
     return has_second_disk and Random(f"{plan.seed}/is-record-run").random() < RECORD_RUNS
 
 
@@ -201,17 +201,17 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
     node_labels: tuple[policies.Labels, ...] = ()
     policy_rng = Random(f"{seed}/policies")
     if policy_rng.random() < policies.CHANCE:
-        pools = tuple(policies.drawn_policies(pool, policy_rng) for pool in pools)
+        pools = tuple(policies.random_policies(pool, policy_rng) for pool in pools)
         if Random(f"{seed}/draining").random() < 1 / 3:
             pools = tuple(map(policies.draining, pools))
         if Random(f"{seed}/restricted").random() < policies.RESTRICTED:
             pools = tuple(map(policies.restricting, pools))
         if Random(f"{seed}/derived").random() < policies.DERIVED:
             pools = (pools[0], *map(policies.derived, pools[1:]))
-        node_labels = policies.drawn_node_labels(policy_rng)
+        node_labels = policies.random_node_labels(policy_rng)
         habits = replace(habits, choosy=policy_rng.choice(CHOOSY))
     if Random(f"{seed}/names").random() < NAMING:
-        if Random(f"{seed}/pool-for-names").random() < PREPARED:
+        if Random(f"{seed}/pool-for-names").random() < NAME_POOL_CHANCE:
             pools = with_changes(pools, pools_of([("names", "100::/64")]), ())
         habits = replace(habits, sticky=STICKY)
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
@@ -226,11 +226,11 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
         keyring=_keyring(seed),
         node_labels=node_labels,
     )
-    cooldown_s = 0.0 if CLOCKS & set(fault_names) else DRIFT_MARGIN * _cooldown_s(preset)
+    cooldown_s = 0.0 if CLOCK_FAULTS & set(fault_names) else DRIFT_MARGIN * _cooldown_s(preset)
     stage = _make_stage(seed, layout, seconds, watch, cooldown_s=cooldown_s)
     if habits.sticky:
         stage.world.rings = tuple(sorted({*stage.world.rings, RingId(DEFAULT_NETWORK, Family.V6)}))
-    stage.world.sure_part = 0.0 if CLOCKS & set(fault_names) else DRIFT_MARGIN
+    stage.world.guaranteed_ttl_fraction = 0.0 if CLOCK_FAULTS & set(fault_names) else DRIFT_MARGIN
     choices: dict[str, str] = {}
     guarded(stage, lambda: choices.update(_play_swarm(stage, seed, nodes, fault_names, habits, plan)))
     return stage, {
@@ -244,7 +244,7 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
 
 
 def _play_swarm(
-    stage: SimulatedStage, seed: str, nodes: int, fault_names: list[str], habits: Habits, plan: Plan
+    stage: SimulatedStage, seed: str, nodes: int, fault_names: list[str], habits: ClientBehaviour, plan: Plan
 ) -> dict[str, str]:
     """Runs a cluster under random faults, then repairs and checks it. Returns the fault intensities."""
     world, state = stage.world, stage.fault_state
@@ -260,7 +260,7 @@ def _play_swarm(
     _monitor_health(stage, habits)
     choices = faults.begin(fault_names, state, seed)
     for machine in machines:
-        world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), state.settle_down, machine)
+        world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), state.restart_daemon, machine)
     stage.clients.load(habits)
     if habits.sticky and Random(f"{seed}/keys").random() < CLUSTER_KEYS:
         name_clients = NameClients(stage.clients, Random(f"{seed}/key-clients"))
@@ -268,47 +268,49 @@ def _play_swarm(
         world.timeline.after(stage.seconds, name_clients.stop)
         choices["keys"] = "cluster-wide keys, remote releases and shared addresses"
     if Random(f"{seed}/inspected").random() < INSPECTED:
-        inspectors = Inspectors(stage.clients, Random(f"{seed}/inspectors"))
+        inspectors = NetworkChecks(stage.clients, Random(f"{seed}/inspectors"))
         inspectors.start()
         world.timeline.after(stage.seconds, inspectors.stop)
     if Random(f"{seed}/investigated").random() < INSPECTED:
         complain = partial(stage.claim, held=False)
-        Investigators(stage.clients, Random(f"{seed}/history"), world.now + stage.seconds, complain).start()
+        HistoryQueries(stage.clients, Random(f"{seed}/history"), world.now + stage.seconds, complain).start()
     stage.run(stage.seconds)
-    may_have_core = (plan.faults is None or CORE in plan.faults) and WAITING.isdisjoint(fault_names)
+    may_have_core = (plan.faults is None or CORE in plan.faults) and BLOCKING_FAULTS.isdisjoint(fault_names)
     core = _choose_core(stage, Random(f"{seed}/core")) if may_have_core else None
     removes = "remove" in fault_names
     if core is not None:
-        removes = removes or Random(f"{seed}/last-word").random() < REMOVED_CORES
+        removes = removes or Random(f"{seed}/last-word").random() < CORE_REMOVAL_CHANCE
         choices[CORE] = f"only {', '.join(core)} are healed"
         if "readdress" in choices:  # two readdressed daemons cannot find each other through lost peers
-            rely_on(stage.fault_state, stage.world.machines[core[0]])
+            make_only_seed(stage.fault_state, stage.world.machines[core[0]])
         _lose_all_but(stage, core)
     faults.end(state)
     remove_all = partial(_remove_all, stage, Random(f"{seed}/removal"))
-    if state.off and (RESTORING.intersection(fault_names) or Random(f"{seed}/neglect").random() >= NEGLECTED):
+    if state.off and (
+        RESTORE_FAULTS.intersection(fault_names) or Random(f"{seed}/neglect").random() >= NEVER_REMOVED_CHANCE
+    ):
         state.off.clear()
         removes = True
     if removes:
         remove_all()
-    help_without_majority(state, remove_all)
-    Attendant(state, Random(f"{seed}/attendant")).look()
+    remove_if_no_quorum(state, remove_all)
+    AdmissionOperator(state, Random(f"{seed}/attendant")).poll()
     stage.judge()
-    let_adapt(stage)
+    wait_for_adaptation(stage)
     _run_final_trials(stage, seed, fault_names)
     return choices
 
 
-def _monitor_health(stage: SimulatedStage, habits: Habits) -> None:
+def _monitor_health(stage: SimulatedStage, habits: ClientBehaviour) -> None:
     """Lets the checkers know when releases of durable keys are replicated, if the cluster is small."""
-    if habits.durable and len(stage.names) <= QUICK_MAX:
+    if habits.durable and len(stage.names) <= TEST_PRESET_MAX:
         HealthMonitor(stage.fault_state).start()
 
 
 def _run_final_trials(stage: SimulatedStage, seed: str, fault_names: Sequence[str]) -> None:
     """Runs the final trials for the run's faults, and stops at the first violation."""
     world, state = stage.world, stage.fault_state
-    has_losses = bool(state.gone - state.removed) or world.forgetful
+    has_losses = bool(state.gone - state.removed) or world.has_lost_records
     if has_losses and not stage.checkers.violations and has_majority(world):
         final_trials.grow(stage, Random(f"{seed}/growth"))
     for name, trial in final_trials.TRIALS.items():
@@ -329,7 +331,7 @@ def _choose_core(stage: SimulatedStage, rng: Random) -> list[str] | None:
         for name, machine in machines.items()
         if machine.running and name not in gone and is_ready(machine)
     ]
-    if rng.random() >= CORES or not ready:
+    if rng.random() >= CORE_CHANCE or not ready:
         return None
     first = rng.choice(ready)
     known = members_of(machines[first])
@@ -360,7 +362,7 @@ def _service_manager(stage: SimulatedStage, rng: Random) -> Callable[[Machine, s
 
     def restart_later(machine: Machine, _reason: str) -> None:
         delay_s = rng.expovariate(1 / stage.fault_state.downtime_s)
-        stage.world.timeline.after(delay_s, stage.fault_state.settle_down, machine)
+        stage.world.timeline.after(delay_s, stage.fault_state.restart_daemon, machine)
 
     return restart_later
 
@@ -377,14 +379,14 @@ def _make_stage(
     seed: str, layout: Layout, seconds: float, watch: Callable[[float], None], *, cooldown_s: float
 ) -> SimulatedStage:
     checkers = AllCheckers(all_checkers(cooldown_s))
-    world = World(seed, layout, checkers.hear)
+    world = World(seed, layout, checkers.on_fact)
     checkers.on_first = world.trace.freeze
     return SimulatedStage(world, checkers, Random(f"{seed}/stage"), seconds, watch)
 
 
 def _preset(nodes: int, wanted: str) -> str:
     """Returns the preset to use, which is `lan` instead of `test` if the cluster is large."""
-    return "lan" if wanted == "test" and nodes > QUICK_MAX else wanted
+    return "lan" if wanted == "test" and nodes > TEST_PRESET_MAX else wanted
 
 
 def _keyring(seed: str) -> KeyRing:
@@ -395,7 +397,7 @@ def _keyring(seed: str) -> KeyRing:
 
 def _forms_by_consensus(seed: str, fault_names: Sequence[str]) -> bool:
     """Returns whether the cluster forms by consensus, which requires that no daemon loses its disk first."""
-    return Random(f"{seed}/birth").random() < AGREEING and not FORGETTING & set(fault_names)
+    return Random(f"{seed}/birth").random() < CONSENSUS_CHANCE and not DISK_LOSS_FAULTS & set(fault_names)
 
 
 def _describe_encryption(layout: Layout) -> str:
@@ -427,10 +429,10 @@ def _with_blocks(pool: Pool, rng: Random) -> Pool:
     return pool
 
 
-def _random_habits(rng: Random, size: int) -> Habits:
+def _random_habits(rng: Random, size: int) -> ClientBehaviour:
     hold_s = rng.choice((0.5, 3.0, 20.0))
     occupancy = rng.choice((0.1, 0.5, 0.9, 1.2))
-    return Habits(
+    return ClientBehaviour(
         adds_per_s=min(15.0, occupancy * size / hold_s),
         hold_s=hold_s,
         repeat=rng.choice((0.0, 0.1, 0.5)),
@@ -443,13 +445,13 @@ def _random_habits(rng: Random, size: int) -> Habits:
     )
 
 
-def _with_ttls(seed: str, habits: Habits) -> Habits:
+def _with_ttls(seed: str, habits: ClientBehaviour) -> ClientBehaviour:
     """Returns the habits with random TTL settings, which are independent of all other random choices."""
     rng = Random(f"{seed}/ttl")
     return replace(habits, ttl=rng.choice((0.0, 0.0, 0.3)), ttl_s=rng.choice((6, 20)))
 
 
-def _describe_habits(habits: Habits) -> str:
+def _describe_habits(habits: ClientBehaviour) -> str:
     chances = {
         "ask twice": habits.repeat,
         "vanish": habits.vanish,

@@ -27,13 +27,11 @@ def scale_down(state: FaultState, rng: Random) -> str:
 
     def begin(survivor: Machine) -> None:
         others = [name for name in world.machines if name not in {*state.gone, survivor.name}]
-        if "scaled-down" in state.counts or not (
-            state.all_served and others and _knows_all(survivor, others)
-        ):
+        if "scaled-down" in state.counts or not (state.is_formed and others and _knows_all(survivor, others)):
             return
         state.count("scaled-down")
         departing = [world.machines[name] for name in rng.sample(others, rng.randint(1, len(others)))]
-        rely_on(state, survivor)
+        make_only_seed(state, survivor)
         announce(state, departing, ways)
         world.timeline.after(notice_s, end, survivor, departing)
 
@@ -44,7 +42,7 @@ def scale_down(state: FaultState, rng: Random) -> str:
             state.lose([world.machines[name] for name in names])
             state.remove(names, survivor.name, rng)
 
-    state.strike(state.until / 3, rng, begin)
+    state.every_on_random_machine(state.until / 3, rng, begin)
     return f"announced by {' and '.join(ways)}, {notice_s:g} s before" if ways else "unannounced"
 
 
@@ -53,7 +51,7 @@ def _knows_all(machine: Machine, names: Sequence[str]) -> bool:
     return machine.idle and is_ready(machine) and members_of(machine).issuperset(names)
 
 
-def rely_on(state: FaultState, machine: Machine) -> None:
+def make_only_seed(state: FaultState, machine: Machine) -> None:
     """Makes a machine the only seed, so that it keeps its disk, and adds it to all other join lists."""
     state.seeds = (machine.name,)
     for other in state.world.machines.values():

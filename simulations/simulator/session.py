@@ -18,15 +18,15 @@ from simulations.simulator.cluster_dask import run_on
 from simulations.simulator.outcome import Outcome
 from simulations.simulator.parallel import attempt, cores, run_all
 from simulations.simulator.plan import Plan
-from simulations.simulator.shrink import HeldError, shrink
-from simulations.simulator.summary import of_many, of_one
+from simulations.simulator.shrink import NotFailingError, shrink
+from simulations.simulator.summary import summarize_run, summarize_runs
 
-EXIT_HELD, EXIT_VIOLATED, EXIT_CANNOT, EXIT_INTERRUPTED = 0, 1, 2, 130
+EXIT_HELD, EXIT_VIOLATED, EXIT_ERROR, EXIT_INTERRUPTED = 0, 1, 2, 130
 
 STDOUT = "-"
 """The file name that stands for standard output."""
 
-DRAWN_MAX = 20
+CHARTS_MAX = 20
 """
 The limit on runs that keep their chart data. It applies separately to failed runs and to the first runs.
 """
@@ -70,7 +70,7 @@ class _Results:
     wall_seconds: float = 0.0
 
 
-def carry_out(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int:
+def run_session(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int:
     """
     Runs all plans, reports their outcomes, and returns the exit status.
 
@@ -85,14 +85,14 @@ def carry_out(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int:
     results = _run_plans(plans, run, options)
     outcomes = sorted(results.outcomes, key=lambda outcome: outcome.seed)
     if len(plans) == 1:
-        lines = [line for outcome in outcomes for line in of_one(outcome)]
+        lines = [line for outcome in outcomes for line in summarize_run(outcome)]
     else:
-        lines = of_many(outcomes, results.wall_seconds) if outcomes else []
+        lines = summarize_runs(outcomes, results.wall_seconds) if outcomes else []
     _print_lines(lines, options.screen)
     if results.interrupted:
         progress = f"{len(outcomes)} of {noun(len(plans), 'run')} were made"
         _print_lines([f"interrupted: {progress}; the first is `{plans[0].command()}`"], sys.stderr)
-    _write(outcomes, options)
+    _write_files(outcomes, options)
     failure = next((outcome for outcome in outcomes if not outcome.held), None)
     if failure is None:
         return EXIT_INTERRUPTED if results.interrupted else EXIT_HELD
@@ -103,8 +103,8 @@ def carry_out(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int:
 
 def conclude(outcome: Outcome, options: SessionOptions) -> int:
     """Prints and writes the outcome of a run that was executed elsewhere, and returns the exit status."""
-    _print_lines(of_one(outcome), options.screen)
-    _write([outcome], options)
+    _print_lines(summarize_run(outcome), options.screen)
+    _write_files([outcome], options)
     return EXIT_HELD if outcome.held else EXIT_VIOLATED
 
 
@@ -119,7 +119,7 @@ def write_json(outcomes: Sequence[Outcome], file: str) -> None:
         Path(file).write_text(text)
 
 
-def _write(outcomes: Sequence[Outcome], options: SessionOptions) -> None:
+def _write_files(outcomes: Sequence[Outcome], options: SessionOptions) -> None:
     if options.json_file is not None:
         write_json(outcomes, options.json_file)
     if options.html_file is not None and outcomes:
@@ -153,7 +153,7 @@ def _run_many(plans: Sequence[Plan], run: Run, options: SessionOptions, outcomes
     with closing(results), Meter(f"{len(plans)} runs", sys.stderr) as meter:
         for outcome in results:
             rank = len(outcomes) if outcome.held else len(failed)
-            outcomes.append(outcome if rank < DRAWN_MAX else replace(outcome, chart=None))
+            outcomes.append(outcome if rank < CHARTS_MAX else replace(outcome, chart=None))
             if not outcome.held:
                 failed.append(str(outcome.seed))
             failed_seeds = ", ".join(failed[:_FAILED_SHOWN_MAX])
@@ -171,7 +171,7 @@ def _shrink(plan: Plan, run: Run, options: SessionOptions) -> None:
     _print_lines(["", "looking for the smallest run that fails like it:"], screen)
     try:
         smallest = shrink(plan, partial(attempt, run=run, draw=False), show_progress, faults=options.faults)
-    except HeldError as error:
+    except NotFailingError as error:
         _print_lines([f"{error}: the failure is not one of the run itself, but of where it was made"], screen)
     except KeyboardInterrupt:
         _print_lines(["interrupted: the last one is the smallest so far"], screen)

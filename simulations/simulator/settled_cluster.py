@@ -39,7 +39,7 @@ ACQUAINTANCES = 4
 """The number of peers on each daemon's disk, through which it can rejoin its cluster."""
 
 
-class Settled:
+class SteadyState:
     """
     The records and the membership gossip of a cluster that formed long ago.
 
@@ -67,7 +67,7 @@ class Settled:
         return [Identity(member), *(self._roster if member in self._electors else ())]
 
 
-def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
+def start_settled(world: World, machines: Sequence[Machine], rng: Random) -> None:
     """Starts new machines as the members of a cluster that formed long ago."""
     peers = [Peer(machine.name, 1 + rng.getrandbits(40)) for machine in machines]
     endpoints = [machine.settings.endpoint for machine in machines]
@@ -75,7 +75,7 @@ def season(world: World, machines: Sequence[Machine], rng: Random) -> None:
     genesis = ClusterGenesis(
         rng.randbytes(16), seeds, tuple(sorted(world.layout.pools, key=lambda pool: pool.name))
     )
-    settled = Settled(genesis, [*zip(peers, endpoints, strict=True)], _divide_pools(genesis.pools, peers))
+    settled = SteadyState(genesis, [*zip(peers, endpoints, strict=True)], _divide_pools(genesis.pools, peers))
     common = _write_records(Disk(rng), settled.common)
     member_list = MemberShare(0, PLACES, False, settled.rumours)
     seal = Seal(world.layout.keyring, rng.randbytes(SESSION_BYTES))

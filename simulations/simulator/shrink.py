@@ -23,7 +23,7 @@ STEP_S = 3
 """The granularity of durations. It is a twentieth of a minute, which `--minutes` can express exactly."""
 
 
-class HeldError(Exception):
+class NotFailingError(Exception):
     """The plan does not fail, so it cannot be shrunk."""
 
 
@@ -50,11 +50,11 @@ def shrink(
         runs_max: The number of runs after which the smallest plan so far is returned. At least 1.
 
     Raises:
-        HeldError: the plan does not fail.
+        NotFailingError: the plan does not fail.
     """
     runs = _Runs(failing, runs_max)
     if runs.outcome(plan).held:
-        raise HeldError(f"every invariant held in `{plan.command()}`")
+        raise NotFailingError(f"every invariant held in `{plan.command()}`")
     search = _Search(plan, runs, faults, progress)
     try:
         while search.smaller():

@@ -13,19 +13,19 @@ from simulations.checkers.configuration import differences
 from simulations.checkers.convergence import disagreements
 from simulations.checkers.majority import HEALTHY_COMMIT_S
 from simulations.simulator import faults
-from simulations.simulator.clients import HANDED, OVER, Client, Clients, Habits
+from simulations.simulator.clients import EXPIRED_TTLS, TRANSFERRED, Client, ClientBehaviour, Clients
 from simulations.simulator.cluster_keys import NameClients
 from simulations.simulator.facts import Connected
-from simulations.simulator.host_faults import FaultState, Restorable
+from simulations.simulator.host_faults import FaultState, HostSnapshot
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
 from simulations.simulator.nodepool import NodePool
 from simulations.simulator.observer import Observer
-from simulations.simulator.policies import RequestOptions, exactly
+from simulations.simulator.policies import RequestOptions, reserved_requests
 from simulations.simulator.pools import is_mixed, rings_of, size_of
 from simulations.simulator.record_stage import RecordStage
 from simulations.simulator.releases import RELEASES, Release
-from simulations.simulator.settled_cluster import season
+from simulations.simulator.settled_cluster import start_settled
 from simulations.simulator.views import is_ready, pools_of
 from simulations.simulator.world import World
 from weaveipam.config.pools import parse_pool
@@ -36,19 +36,19 @@ from weaveipam.core.protocol.values import Order, Pool
 
 LEAVE_MAX_S = 60.0
 """Seconds that a daemon may take to leave a healthy cluster."""
-ANSWERS_S = 30.0
+RESPONSE_S = 30.0
 """Seconds to wait for the responses to requests."""
-ANSWER_SLICE_S = 0.01
+RESPONSE_POLL_S = 0.01
 """Virtual seconds between two polls for the response to a single request."""
 SLICE_S = 1.0
 """Virtual seconds that the timeline advances in one step."""
-DRAIN_MAX = 4096
+EXHAUST_MAX = 4096
 """The most free addresses for which the final check tries to allocate every one."""
 FORMED_MAX = 500
 """The largest cluster that forms during the run. A larger cluster starts in its steady state."""
-ASKERS_MAX = 8
+FINAL_DAEMONS_MAX = 8
 """The most daemons that get the final requests."""
-IN_TURN = 4
+SEQUENTIAL_REQUESTS = 4
 """The number of addresses that the final check first requests one at a time from each sequential pool."""
 SETTLE_ROUNDS = 150.0
 """
@@ -83,7 +83,7 @@ class SimulatedStage:
         self._rng = rng
         self._seconds = seconds
         self._watch = watch
-        self._snapshots: dict[str, Restorable] = {}
+        self._snapshots: dict[str, HostSnapshot] = {}
         self._name_clients: NameClients | None = None
         self._drained: list[Client] = []
 
@@ -105,7 +105,7 @@ class SimulatedStage:
         """Starts the initial daemons. If `wait` is set, they must converge in time, as in `settle`."""
         machines = self.world.found([f"n{number + 1}" for number in range(nodes)])
         if nodes > FORMED_MAX:
-            season(self.world, machines, self._rng)
+            start_settled(self.world, machines, self._rng)
         else:
             for machine in machines:
                 machine.start()
@@ -123,18 +123,20 @@ class SimulatedStage:
 
     def load(self, adds_per_s: float, hold_s: float, at: Sequence[str] = ()) -> None:
         self.observer.mark("load", f"{adds_per_s:g} ADDs/s, held for {hold_s:g} s", at)
-        self.clients.load(Habits(adds_per_s=adds_per_s, hold_s=hold_s), at)
+        self.clients.load(ClientBehaviour(adds_per_s=adds_per_s, hold_s=hold_s), at)
 
     def burst(self, count: int, at: Sequence[str]) -> int:
         self.observer.mark("load", f"{count} ADDs at once", at)
         running = [self.world.machines[name] for name in at if self.world.machines[name].running]
         pools = self.clients.open_pools()
         clients = [
-            self.clients.add(running[number % len(running)], Habits(), pools[number % len(pools)].name)
+            self.clients.add(
+                running[number % len(running)], ClientBehaviour(), pools[number % len(pools)].name
+            )
             for number in range(count)
             if running
         ]
-        self.wait(partial(_all_done, clients), ANSWERS_S)
+        self.wait(partial(_all_done, clients), RESPONSE_S)
         return sum(bool(client.size) for client in clients)
 
     def release(self, at: Sequence[str] = ()) -> None:
@@ -146,10 +148,10 @@ class SimulatedStage:
     def use_name(self, name: str, at: str, pool: str = "default") -> bool:
         options = RequestOptions(wants=(Want(pools=(pool,)),), name=name, sticky=True)
         client = self.clients.wish(self.world.machines[at], options)
-        self.wait(partial(_all_done, [client]), ANSWERS_S, ANSWER_SLICE_S)
+        self.wait(partial(_all_done, [client]), RESPONSE_S, RESPONSE_POLL_S)
         is_served = bool(client.size)
         self.clients.leave(client)
-        self.wait(lambda: client.key not in self.clients.here, ANSWERS_S, ANSWER_SLICE_S)
+        self.wait(lambda: client.key not in self.clients.here, RESPONSE_S, RESPONSE_POLL_S)
         return is_served
 
     def use_key(self, key: str, at: str) -> None:
@@ -159,12 +161,12 @@ class SimulatedStage:
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
         machine, changes_before = self.world.machines[at], self.fault_state.changing
-        self.wait(lambda: machine.idle, ANSWERS_S, ANSWER_SLICE_S)
+        self.wait(lambda: machine.idle, RESPONSE_S, RESPONSE_POLL_S)
         base = next((pool for pool in pools_of(machine) if pool.name == name), None)
         wanted = parse_pool({"name": name, "ranges": list(ranges), "manual": True})
         self.world.rings = tuple(sorted({*self.world.rings, *rings_of([wanted])}))
         self.fault_state.change_pool(machine, ChangePool(name, base, wanted))
-        self.wait(lambda: self.fault_state.changing <= changes_before, ANSWERS_S, ANSWER_SLICE_S)
+        self.wait(lambda: self.fault_state.changing <= changes_before, RESPONSE_S, RESPONSE_POLL_S)
 
     # The network
 
@@ -317,7 +319,7 @@ class SimulatedStage:
         return sum(view.twice for view in self.observer.views().values())
 
     def unreachable(self, at: str) -> int:
-        self.wait(lambda: self.world.machines[at].idle, ANSWERS_S, ANSWER_SLICE_S)
+        self.wait(lambda: self.world.machines[at].idle, RESPONSE_S, RESPONSE_POLL_S)
         return self.observer.views()[at].unreachable
 
     # Keys
@@ -342,7 +344,7 @@ class SimulatedStage:
 
     def expect_majority(self) -> None:
         self.expect_healthy_disks()
-        self.world.hear(Connected(self.world.now))
+        self.world.emit(Connected(self.world.now))
 
     def expect_healthy_disks(self) -> None:
         """Limits the duration of all future commits, because a stalled disk would be another fault."""
@@ -351,9 +353,9 @@ class SimulatedStage:
     def recall_names(self) -> None:
         """Restarts the pods of all StatefulSets on random nodes, then deletes them and releases all names."""
         stateful = self.fault_state.stateful
-        self.wait(partial(self._are_gone, stateful.delete_pods()), ANSWERS_S)
-        self.wait(partial(_all_done, stateful.start_pods()), ANSWERS_S)
-        self.wait(partial(self._are_gone, stateful.delete_pods()), ANSWERS_S)
+        self.wait(partial(self._are_gone, stateful.delete_pods()), RESPONSE_S)
+        self.wait(partial(_all_done, stateful.start_pods()), RESPONSE_S)
+        self.wait(partial(self._are_gone, stateful.delete_pods()), RESPONSE_S)
         self.clients.forget_names()
 
     def _are_gone(self, clients: Sequence[Client]) -> bool:
@@ -361,7 +363,7 @@ class SimulatedStage:
 
     def settle(self) -> None:
         """Ends all faults, and waits up to `SETTLE_ROUNDS` after slow links have drained for convergence."""
-        self.world.hear(Connected(self.world.now, holds=False))
+        self.world.emit(Connected(self.world.now, holds=False))
         faults.end(self.fault_state)
         self.observer.mark("cut", "healed")
         for machine in self.world.machines.values():
@@ -395,7 +397,9 @@ class SimulatedStage:
         if self._name_clients is not None:
             self._name_clients.stop()
         self.settle()
-        self.run(OVER * self.clients.ttl_s_max)  # let the allocations that are no longer renewed expire
+        self.run(
+            EXPIRED_TTLS * self.clients.ttl_s_max
+        )  # let the allocations that are no longer renewed expire
         self.recall_names()
         self.clients.release_inherited()
         # An owner that has missed the release of a lent address keeps it until the loan ends.
@@ -405,7 +409,7 @@ class SimulatedStage:
         if self.clients.release_inherited():  # an operator has removed lost electors meanwhile
             self.run(quiet_s(self.world.allocation))
         # Wait for any commit or grant in progress. If daemons still disagree, the checkers report it below.
-        self.wait(self._has_converged, ANSWERS_S, self.world.gossip.probe_interval_s)
+        self.wait(self._has_converged, RESPONSE_S, self.world.gossip.probe_interval_s)
         self.clients.follow()
         self.observer.observe(settled=True, gone=frozenset(self.fault_state.gone))
         # In a larger cluster, allocating every address would take longer than the rest of the run.
@@ -445,12 +449,12 @@ class SimulatedStage:
         unreachable = max(view.unreachable for view in views.values())
         expected = first.size - unreachable - used - fenced - reserved
         if (
-            expected > DRAIN_MAX
+            expected > EXHAUST_MAX
             or self.checkers.violations
             or not all(map(_is_usable, self.clients.open_pools()))
         ):
             return
-        names = self._rng.sample(list(views), min(len(views), ASKERS_MAX))
+        names = self._rng.sample(list(views), min(len(views), FINAL_DAEMONS_MAX))
         count = self._allocate_sequentially(names) + self._exhaust_pools(names)
         if count != expected:
             text = f"{count} of {expected} addresses could be had in the end; {used} are in use"
@@ -475,8 +479,8 @@ class SimulatedStage:
     def _may_be_lost(self, client: Client) -> bool:
         """Returns whether a client's allocation may have been transferred to a machine that lost its disk."""
         may_have_moved = client.durable and client.machine.reports["space-bequeathed"] > 0
-        lost = bool(self.fault_state.gone) or self.world.forgetful
-        return may_have_moved and HANDED in client.tags and lost
+        lost = bool(self.fault_state.gone) or self.world.has_lost_records
+        return may_have_moved and TRANSFERRED in client.tags and lost
 
     def _allocate_sequentially(self, names: list[str]) -> int:
         """Requests a few addresses, one at a time, from each sequential pool. Returns how many it got."""
@@ -484,9 +488,11 @@ class SimulatedStage:
         for pool in self.clients.open_pools():
             if pool.order is not Order.SEQUENTIAL:
                 continue
-            for _ in range(IN_TURN):
-                client = self.clients.add(self.world.machines[self._rng.choice(names)], Habits(), pool.name)
-                self.wait(partial(_all_done, [client]), ANSWERS_S, 0.01)
+            for _ in range(SEQUENTIAL_REQUESTS):
+                client = self.clients.add(
+                    self.world.machines[self._rng.choice(names)], ClientBehaviour(), pool.name
+                )
+                self.wait(partial(_all_done, [client]), RESPONSE_S, 0.01)
                 allocated += client.size
         return allocated
 
@@ -497,10 +503,12 @@ class SimulatedStage:
             clients: list[Client] = []
             while True:
                 batch = [
-                    self.clients.add(self.world.machines[self._rng.choice(names)], Habits(), pool.name)
+                    self.clients.add(
+                        self.world.machines[self._rng.choice(names)], ClientBehaviour(), pool.name
+                    )
                     for _ in range(2 * len(names))
                 ]
-                self.wait(partial(_all_done, batch), ANSWERS_S, 0.05)
+                self.wait(partial(_all_done, batch), RESPONSE_S, 0.05)
                 clients += batch
                 if not any(client.size for client in batch):
                     break
@@ -512,9 +520,9 @@ class SimulatedStage:
         clients = [
             self.clients.wish(self.world.machines[self._rng.choice(names)], options)
             for pool in self.world.pools
-            for options in exactly(pool)
+            for options in reserved_requests(pool)
         ]
-        self.wait(partial(_all_done, clients), ANSWERS_S, 0.05)
+        self.wait(partial(_all_done, clients), RESPONSE_S, 0.05)
         return sum(client.size for client in clients)
 
     def _lends_nothing(self) -> bool:
@@ -525,10 +533,12 @@ class SimulatedStage:
 
     def _convergence_obstacles(self) -> list[str]:
         """Returns the reasons why the cluster has not converged, and tells leaving daemons to stay."""
-        removing = [removal.told for removal in self.fault_state.removals if not removal.is_resting]
+        removing = [
+            removal.waiting_for for removal in self.fault_state.removals if not removal.is_done_or_stalled
+        ]
         if removing:
             return [f"a removal {name}" for name in removing]
-        lost = bool(self.fault_state.gone - self.fault_state.removed) or self.world.forgetful
+        lost = bool(self.fault_state.gone - self.fault_state.removed) or self.world.has_lost_records
         # After a loss, the change may be waiting for the lost daemon.
         if self.fault_state.changing and not lost:
             return ["a change of a pool is not decided"]
@@ -553,7 +563,7 @@ class SimulatedStage:
         return [*disagreements(views, lost=lost), *differences(views)]
 
     def _boot(self, machine: Machine) -> None:
-        self.fault_state.settle_down(machine)
+        self.fault_state.restart_daemon(machine)
 
     def _machines(self, names: Sequence[str]) -> list[Machine]:
         return [self.world.machines[name] for name in names]

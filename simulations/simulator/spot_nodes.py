@@ -15,7 +15,7 @@ SPOTS_MAX = 8
 def park_node(state: FaultState, rng: Random) -> str:
     """Starts the `parked` fault, and returns a description of its intensity."""
     parking = _Parking(state, rng)
-    state.strike(1.0, rng, parking.park)
+    state.every_on_random_machine(1.0, rng, parking.park)
     state.every(2 * parking.life_s, rng, parking.add_spot)
     reach = "cannot" if parking.is_hidden else "can"
     return f"for {parking.apart_s:g} s, with spot nodes of {parking.life_s:g} s that {reach} reach it"
@@ -36,7 +36,12 @@ class _Parking:
     def park(self, machine: Machine) -> None:
         state, world = self._state, self._world
         others = [name for name in world.machines if name not in {*state.gone, machine.name}]
-        if self._parked or world.network.is_cut or world.now < state.calm_until or not state.all_served:
+        if (
+            self._parked
+            or world.network.is_cut
+            or world.now < state.no_partition_until
+            or not state.is_formed
+        ):
             return
         if machine.name == state.seeds[0] or len(others) < OTHERS_MIN:
             return

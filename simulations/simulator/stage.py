@@ -12,11 +12,11 @@ from typing import Protocol
 from simulations.simulator.releases import Release
 from weaveipam.core.protocol.keyring import Key
 
-UNOPENED = frozenset({"unsealed-packet", "unknown-key", "forged-packet"})
+UNDECRYPTABLE_EVENTS = frozenset({"unsealed-packet", "unknown-key", "forged-packet"})
 """The events that a daemon reports for packets that it cannot decrypt. Replayed packets are not included."""
 
 
-class CannotError(Exception):
+class UnsupportedError(Exception):
     """
     The stage does not support an action or a scenario. The message says what is missing.
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from simulations.report.formatting import count, duration, moment, noun, size
 from simulations.simulator.outcome import Outcome
 
-TOLD_MAX = 1
+FULL_FAILURES_MAX = 1
 """The number of failed runs that are printed in full. The others get one line each."""
 
 VIOLATIONS_MAX = 10
@@ -20,8 +20,8 @@ _LABEL_COLUMNS = 15
 _COLUMNS_MIN, _COLUMNS_MAX = 60, 110
 
 
-def of_one(outcome: Outcome) -> list[str]:
-    """Returns the summary lines for one run. For a failed run, they include the lines from `of_failure`."""
+def summarize_run(outcome: Outcome) -> list[str]:
+    """Returns the summary lines for one run. If it failed, they include those of `describe_failure`."""
     head = f"{outcome.scenario}, seed {outcome.seed}, {noun(outcome.nodes, 'node')}"
     took = f"{duration(outcome.virtual_seconds)} in {duration(outcome.wall_seconds)}"
     lines = [f"{_verdict(outcome)}: {head}, {took}, {noun(outcome.events, 'event')}"]
@@ -38,10 +38,10 @@ def of_one(outcome: Outcome) -> list[str]:
     for sentence in outcome.unavailable:
         lines += _row("not done", sentence)
     lines += _row("trace", outcome.trace_hash)
-    return lines if outcome.held else [*lines, "", *of_failure(outcome)]
+    return lines if outcome.held else [*lines, "", *describe_failure(outcome)]
 
 
-def of_many(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
+def summarize_runs(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
     """
     Returns the summary lines for several runs: the verdict, the totals and the failures.
 
@@ -74,15 +74,18 @@ def of_many(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
         "failed by",
         ", ".join(f"{name} {count(runs)}" for name, runs in _failures_by_checker(failures).items()),
     )
-    for failure in failures[:TOLD_MAX]:
-        lines += ["", *of_failure(failure)]
-    if failures[TOLD_MAX:]:
+    for failure in failures[:FULL_FAILURES_MAX]:
+        lines += ["", *describe_failure(failure)]
+    if failures[FULL_FAILURES_MAX:]:
         lines += ["", "failed too:"]
-        lines += [f"  {failure.replay}  # {failure.violations[0].checker}" for failure in failures[TOLD_MAX:]]
+        lines += [
+            f"  {failure.replay}  # {failure.violations[0].checker}"
+            for failure in failures[FULL_FAILURES_MAX:]
+        ]
     return lines
 
 
-def of_failure(outcome: Outcome) -> list[str]:
+def describe_failure(outcome: Outcome) -> list[str]:
     """Returns the lines that describe a failure: the replay command, the violations and the last events."""
     lines = [f"seed {outcome.seed} failed, commit {outcome.commit or 'unknown'}; to replay it:", ""]
     lines += [f"  {outcome.replay}", "", "violations:"]

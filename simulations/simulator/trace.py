@@ -64,7 +64,7 @@ class Trace:
     def freeze(self) -> None:
         """Saves the latest events as `tail`. Repeated calls have no effect."""
         if not self._frozen:
-            self._frozen = tuple(_line(*entry, self.keyring) for entry in self._tail)
+            self._frozen = tuple(_format_line(*entry, self.keyring) for entry in self._tail)
 
     @property
     def tail(self) -> tuple[str, ...]:
@@ -90,14 +90,14 @@ def _to_json(value: object) -> object:
     return str(value)
 
 
-def _line(at: float, machine: str, event: str, detail: object, ring: KeyRing) -> str:
-    text = _packet(detail, ring) if isinstance(detail, bytes) else str(detail)
+def _format_line(at: float, machine: str, event: str, detail: object, ring: KeyRing) -> str:
+    text = _describe_packet(detail, ring) if isinstance(detail, bytes) else str(detail)
     if len(text) > _DETAIL_CHARACTERS_MAX:
         text = text[:_DETAIL_CHARACTERS_MAX] + "..."
     return f"{at:12.6f} {machine:<8} {event:<10} {text}".rstrip()
 
 
-def _packet(packet: bytes, ring: KeyRing) -> str:
+def _describe_packet(packet: bytes, ring: KeyRing) -> str:
     """Returns a description of a packet: its size, its sender and its messages."""
     try:
         content, _ = Seal(ring, bytes(SESSION_BYTES)).open(packet)

@@ -28,7 +28,7 @@ def change_releases(state: FaultState, rng: Random) -> str:
         for changed in machines:
             install(state, changed, wire)
 
-    state.strike(mean_s, rng, change)
+    state.every_on_random_machine(mean_s, rng, change)
     return f"or downgrade, every {mean_s:g} s, with the next release"
 
 

@@ -35,7 +35,7 @@ from simulations.simulator.facts import (
     Taken,
     Vanished,
 )
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.pools import rings_of
 from simulations.simulator.timeline import Timeline
@@ -57,7 +57,7 @@ from weaveipam.core.state.settings import AllocationSettings
 PORT = 6783
 FIRST_HOST = int(IPv4Address("172.16.0.1"))
 ZONE_LABEL = "topology.kubernetes.io/zone"
-WATCH_CLOSELY_MAX = 12
+FULL_CHECKS_MAX = 12
 """The largest cluster in which ownership is checked after every change, and free space on every request."""
 SMALL_PAGES = 0.4
 """The probability that a run uses pages of two names, because no run has enough names to fill a real page."""
@@ -90,7 +90,7 @@ class Layout:
     """Whether the wall clocks of new machines are correct. Otherwise they are off by up to about a day."""
 
 
-Heard = Callable[[Response | None], None]
+ResponseCallback = Callable[[Response | None], None]
 """A callback that is called once, with the response to a request or with None if there will be none."""
 
 
@@ -115,11 +115,11 @@ class World:
     """
     The machines, network and timeline of one run.
 
-    The random generators of the network and the machines are derived from `seed`. The callback `hear` passes
+    The random generators of the network and the machines are derived from `seed`. The callback `emit` passes
     a fact to the checkers. It is also an attribute, through which other modules report their facts.
     """
 
-    def __init__(self, seed: str, layout: Layout, hear: Callable[[Fact], None]) -> None:
+    def __init__(self, seed: str, layout: Layout, emit: Callable[[Fact], None]) -> None:
         self.timeline = Timeline()
         self.trace = Trace(lambda: self.timeline.now)
         self.trace.keyring = layout.keyring
@@ -132,23 +132,23 @@ class World:
         self.pools = layout.pools
         """The pools that existed when the daemons were last observed."""
         self.machines: dict[str, Machine] = {}
-        self.hear = hear
+        self.emit = emit
         self.on_end: Callable[[Machine, str], None] = lambda _machine, _reason: None
         """Called with the machine and the reason when a daemon's process exits."""
         self.on_ownership: Callable[[], None] = lambda: None
         """Called when any daemon's ring may have changed."""
-        self.on_name_given: Callable[[Machine], None] = lambda _machine: None
+        self.on_name_allocated: Callable[[Machine], None] = lambda _machine: None
         """Called when a daemon has served a request for a sticky name."""
         self.on_name_granted: Callable[[Machine], None] = lambda _machine: None
         """Called when a daemon has begun to transfer a sticky name."""
         self.zones: dict[str, str] = {}
         """The zone of each machine that has one, by machine name."""
         self._longest_commit_s = math.inf
-        self.forgetful = False
+        self.has_lost_records = False
         """Whether any daemon has lost stored records, because its disk was lost or rolled back."""
         self.departed: set[Peer] = set()
         """The identities that have left the cluster."""
-        self.sure_part = 1.0
+        self.guaranteed_ttl_fraction = 1.0
         """The fraction of a TTL for which an allocation is guaranteed to last, however the clocks behave."""
         self.given_count = 0
         """The number of successful allocation requests."""
@@ -172,7 +172,7 @@ class World:
         self.allocation = AllocationSettings.preset(layout.preset)
         if Random(f"{seed}/pages").random() < SMALL_PAGES:
             self.allocation = replace(self.allocation, names_per_page=2)
-        hear(Began(0.0, layout.pools))
+        emit(Began(0.0, layout.pools))
 
     @property
     def now(self) -> float:
@@ -279,32 +279,32 @@ class World:
 
     def _on_exit(self, machine: Machine, reason: str) -> None:
         self._reported_ranges.pop(machine.name, None)
-        self.hear(Down(self.now, machine.name))
+        self.emit(Down(self.now, machine.name))
         self.on_end(machine, reason)
 
     def _on_left(self, machine: Machine) -> None:
         if machine.life not in self.departed:
             self.departed.add(machine.life)
-            self.hear(Departed(self.now, machine.name, machine.life))
+            self.emit(Departed(self.now, machine.name, machine.life))
 
     def _on_report(self, machine: Machine, report: Report) -> None:
         if report.event == "next-life":  # the new identity reports no ranges until it is ready
             self._reported_ranges.pop(machine.name, None)
-            self.hear(Owns(self.now, machine.name, machine.life, {}, 0, {}))
+            self.emit(Owns(self.now, machine.name, machine.life, {}, 0, {}))
         if report.event == "name-moved":
             self.on_name_granted(machine)
 
     def _report_ownership(self, machine: Machine) -> None:
         """Reports a daemon's owned ranges and its electors to the checkers, if they have changed."""
         self.on_ownership()
-        if len(self.machines) > WATCH_CLOSELY_MAX or not self.serving(machine):
+        if len(self.machines) > FULL_CHECKS_MAX or not self.serving(machine):
             return
         name, life, progress = machine.name, machine.life, progress_of(machine)
         if progress is None:
             return
         if self._reported_electors.get(name) != (life, progress.number):
             self._reported_electors[name] = life, progress.number
-            self.hear(Elected(self.now, name, life, progress.number, progress.electors))
+            self.emit(Elected(self.now, name, life, progress.number, progress.electors))
         runs = owned_by(machine, self.rings)
         if runs is None:
             return
@@ -312,16 +312,16 @@ class World:
         if self._reported_ranges.get(name) != (generations, progress.number):
             self._reported_ranges[name] = generations, progress.number
             ranges = {ring: tuple(run.range for run in runs[ring]) for ring in runs}
-            self.hear(Owns(self.now, name, life, ranges, progress.number, generations))
+            self.emit(Owns(self.now, name, life, ranges, progress.number, generations))
 
     def _measure(self, machine: Machine, request: Request) -> int | None:
-        if not isinstance(request, Allocate) or len(self.machines) > WATCH_CLOSELY_MAX:
+        if not isinstance(request, Allocate) or len(self.machines) > FULL_CHECKS_MAX:
             return None
         return free_for(machine, request)
 
     # Clients
 
-    def ask(self, machine: Machine, request: Allocate | Release, callback: Heard) -> int:
+    def ask(self, machine: Machine, request: Allocate | Release, callback: ResponseCallback) -> int:
         """
         Sends a client request to a running daemon, and returns the request number.
 
@@ -347,9 +347,9 @@ class World:
             allocate_request,
             labels,
         )
-        self.hear(replace(asked, network=request.network))
+        self.emit(replace(asked, network=request.network))
 
-        def on_result(result: Answered | None) -> None:
+        def on_result(result: RequestResult | None) -> None:
             self._report_result(number, is_allocation, result, callback)
             if (
                 allocate_request is not None
@@ -357,32 +357,32 @@ class World:
                 and result
                 and isinstance(result.response, Allocated)
             ):
-                self.on_name_given(machine)
+                self.on_name_allocated(machine)
 
         machine.ask(number, request, on_result)
         return number
 
-    def change(self, machine: Machine, request: ChangePool, callback: Heard) -> None:
+    def change(self, machine: Machine, request: ChangePool, callback: ResponseCallback) -> None:
         """Sends a pool change to a running daemon, and reports the request and its result to the checkers."""
         number = self.next_request()
         is_repeat = request.base == request.wanted
-        self.hear(Changing(self.now, number, request.name, request.wanted, _only_adds(request), is_repeat))
+        self.emit(Changing(self.now, number, request.name, request.wanted, _only_adds(request), is_repeat))
 
-        def on_result(result: Answered | None) -> None:
+        def on_result(result: RequestResult | None) -> None:
             match None if result is None else result.response:
                 case PoolChanged(pool):
-                    self.hear(Changed(self.now, number, pool))
+                    self.emit(Changed(self.now, number, pool))
                 case Refusal(reason, detail):
-                    self.hear(Refused(self.now, number, str(reason), detail))
+                    self.emit(Refused(self.now, number, str(reason), detail))
                 case _:
-                    self.hear(Vanished(self.now, number))
+                    self.emit(Vanished(self.now, number))
             callback(None if result is None else result.response)
 
         machine.ask(number, request, on_result)
 
     def moved(self, machine: Machine, key: str, to: Machine) -> None:
         """Reports to the checkers that a key's allocation has moved from one machine to another."""
-        self.hear(Moved(self.now, machine.name, key, to.name))
+        self.emit(Moved(self.now, machine.name, key, to.name))
 
     def next_request(self) -> int:
         """Returns a request number that is unique in the run."""
@@ -391,19 +391,19 @@ class World:
     def cancel(self, machine: Machine, number: int) -> None:
         """Disconnects the client that is waiting for a request."""
         machine.cancel(number)
-        self.hear(Vanished(self.now, number))
+        self.emit(Vanished(self.now, number))
 
     def forgot(self, machine: Machine, *, older: bool = False, apart: bool = False, cause: str = "") -> None:
         """Reports to the checkers that a disk was lost or rolled back. `Forgot` describes the arguments."""
-        self.forgetful = True
-        self.hear(Forgot(self.now, machine.name, older, apart, cause))
+        self.has_lost_records = True
+        self.emit(Forgot(self.now, machine.name, older, apart, cause))
 
     def _report_result(
-        self, number: int, is_allocation: bool, result: Answered | None, callback: Heard
+        self, number: int, is_allocation: bool, result: RequestResult | None, callback: ResponseCallback
     ) -> None:
         now = self.now
         if result is None:
-            self.hear(Vanished(now, number))
+            self.emit(Vanished(now, number))
             self._count_failure("no-answer", is_allocation)
             callback(None)
             return
@@ -414,15 +414,15 @@ class World:
                 addresses = addresses_of(allocation)
                 if result.free_before == 0:
                     self._count_early_reuse(addresses)
-                held_s = None if allocation.ttl_s is None else self.sure_part * allocation.ttl_s
+                held_s = None if allocation.ttl_s is None else self.guaranteed_ttl_fraction * allocation.ttl_s
                 free_before = result.free_before
-                self.hear(Given(now, number, addresses, result.immediate, free_before, held_s))
+                self.emit(Given(now, number, addresses, result.immediate, free_before, held_s))
             case Released(allocations):
                 taken = tuple(address for allocation in allocations for address in addresses_of(allocation))
                 self._released_at.update(dict.fromkeys(taken, now))
-                self.hear(Taken(now, number, taken))
+                self.emit(Taken(now, number, taken))
             case Refusal(reason, detail):
-                self.hear(Refused(now, number, str(reason), detail, result.free_before))
+                self.emit(Refused(now, number, str(reason), detail, result.free_before))
                 self._count_failure(str(reason), is_allocation)
         callback(result.response)
 

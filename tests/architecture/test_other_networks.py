@@ -93,7 +93,7 @@ def accept_setting(text: str, directory: Path) -> None:
     """Reads a setting as `weaveipam routes` does."""
     file = directory / "config.toml"
     file.write_text(f"[routes]\n{text}\n")
-    load_routes({}, {}, file, may_be_none=True)
+    load_routes({}, {}, file, allow_no_pools=True)
 
 
 def test_our_side_exists(tmp_path: Path) -> None:

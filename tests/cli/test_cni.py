@@ -11,7 +11,7 @@ from click.testing import CliRunner, Result
 from cni.conflists import STANDARD_PLUGINS, NetworkKind
 from cni.install import CONFLIST, overlay_mtu, program_path
 from cni.standard_plugins import SOURCES
-from weaveipam.cli.cni import cni, why_unused
+from weaveipam.cli.cni import cni, explain_unused_conflist
 from weaveipam.errors import ConfigError
 
 
@@ -192,8 +192,8 @@ def test_only_a_file_that_hides_ours_is_named(
     for name, text in files.items():
         (tmp_path / name).write_text(text)
 
-    assert is_unused == ("mv 10-calico.conflist" in (why_unused(tmp_path) or ""))
-    assert is_unused == (why_unused(tmp_path) is not None)
+    assert is_unused == ("mv 10-calico.conflist" in (explain_unused_conflist(tmp_path) or ""))
+    assert is_unused == (explain_unused_conflist(tmp_path) is not None)
 
 
 def test_whereabouts_is_replaced_only_on_request(place: Path) -> None:

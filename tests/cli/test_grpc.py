@@ -16,7 +16,7 @@ import pytest
 
 from support.patience import PATIENCE_S
 from weaveipam.errors import ConfigError
-from weaveipam.integrations.address_manager import AbsentError
+from weaveipam.integrations.address_manager import ManagerUnavailableError
 from weaveipam.integrations.grpc.external import ExternalManager
 from weaveipam.integrations.grpc.main import ServerSettings, running
 
@@ -56,7 +56,7 @@ async def test_it_replaces_a_stale_socket_and_stops_cleanly(path: Path) -> None:
         stale.bind(str(path))
     with server(path, "--group", str(os.getgid())) as process:
         manager = ExternalManager(str(path), "public", PATIENCE_S)
-        with pytest.raises(AbsentError, match="Start `weaveipam agent`"):
+        with pytest.raises(ManagerUnavailableError, match="Start `weaveipam agent`"):
             await manager.usage()
         assert stat.S_IMODE(os.lstat(path).st_mode) == 0o660
         process.terminate()

@@ -19,8 +19,8 @@ from weaveipam.cli.kubectl_plugin import (
     COMMANDS_WITH_OPTION,
     KUBECTL_OPTIONS,
     KUBECTL_SWITCHES,
+    OPTIONS_WITH_VALUE,
     SHORT_OPTIONS,
-    WITH_VALUE,
     PluginError,
     parse,
 )
@@ -56,7 +56,9 @@ def test_the_plugin_knows_the_options_of_the_commands() -> None:
         shared = long_names & {"--node", *KUBECTL_OPTIONS, *KUBECTL_SWITCHES}
         assert shared == {flag for flag, commands in COMMANDS_WITH_OPTION.items() if name in commands}, name
         if name in {"backup", "support-bundle", "ui"}:
-            assert {flag for each in options(command) if not each.is_flag for flag in each.opts} <= WITH_VALUE
+            assert {
+                flag for each in options(command) if not each.is_flag for flag in each.opts
+            } <= OPTIONS_WITH_VALUE
 
 
 def test_the_plugin_knows_the_global_options_of_kubectl(tmp_path: Path) -> None:

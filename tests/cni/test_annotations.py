@@ -80,7 +80,7 @@ def test_the_order_of_annotations() -> None:
 
 def test_names_that_never_return_keep_no_addresses() -> None:
     """A Deployment's pods keep no addresses, even in a sticky namespace, as each new pod has another name."""
-    temporary = replace(POD, name_returns=False)
+    temporary = replace(POD, has_stable_name=False)
     for value, expected in (("true", ()), ("false", ("false",))):
         space = Namespace("shop", {}, {"weaveipam.io/sticky": value})
         assert ({}, (), expected) == chosen(read_annotations(Found(temporary, space), "eth0"))

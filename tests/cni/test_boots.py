@@ -9,7 +9,7 @@ from typing import Any
 
 from cni.framing import Call
 from cni.plugin import Plugin
-from cni.pods import Boots, this_boot
+from cni.pods import BootTracker, this_boot
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release
@@ -30,7 +30,7 @@ async def test_the_first_call_releases_addresses_of_earlier_boots(
     """Concurrent first calls release old addresses once. Each ADD has its boot ID, and DELs do not wait."""
     reports: list[Report] = []
     await Plugin(allocator.ask).answer(make_call("ADD", container="old"))
-    plugin = Plugin(Boots(allocator.ask, reports.append, "b2").ask)
+    plugin = Plugin(BootTracker(allocator.ask, reports.append, "b2").ask)
     allocator.asked.clear()
     await plugin.answer(make_call("DEL", container="c0"))
     assert [Release] == [type(request) for request in allocator.changes]
@@ -45,7 +45,7 @@ async def test_the_first_call_releases_addresses_of_earlier_boots(
 
 async def test_a_daemon_that_is_not_ready_is_asked_again(allocator: Any, make_call: MakeCall) -> None:
     """If the daemon is not ready, the next call tries again to release the addresses of earlier boots."""
-    plugin = Plugin(Boots(allocator.ask, lambda _: None, "b2").ask)
+    plugin = Plugin(BootTracker(allocator.ask, lambda _: None, "b2").ask)
     allocator.responses.append(Refusal(Reason.NOT_READY, "starting"))
     for container in ("c1", "c2", "c3"):
         await plugin.answer(make_call("ADD", container=container))
@@ -55,6 +55,6 @@ async def test_a_daemon_that_is_not_ready_is_asked_again(allocator: Any, make_ca
 
 async def test_without_a_boot_nothing_is_released(allocator: Any, make_call: MakeCall) -> None:
     """If the kernel has no boot id, calls are passed on unchanged."""
-    await Plugin(Boots(allocator.ask, lambda _: None, "").ask).answer(make_call("ADD"))
+    await Plugin(BootTracker(allocator.ask, lambda _: None, "").ask).answer(make_call("ADD"))
 
     assert [Allocate] == [type(request) for request in allocator.asked]

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from cni.add_request import read_request
-from cni.claims import FIRST_NETWORK, MACHINE, claim_of, wants_again
+from cni.claims import FIRST_NETWORK, MACHINE, claim_of, wants_to_restore
 from cni.codes import CniError, Code
 from cni.ipam import exactly
 from ring.address import Family, Range
@@ -81,12 +81,14 @@ def test_a_pod_asks_for_the_addresses_of_its_claim(conf: Callable[..., bytes]) -
     v4, v6 = (Family.V4, 0x0A200001), (Family.V6, 1)
     both = given(v4, v6)
 
-    assert () == wants_again(request, both, ())
-    assert () == wants_again(request, both, [(Family.V4, 0x0A200001)])
-    assert (exactly((Family.V4, 0x0A200002), ("pods",)), exactly(v6, ("pods",))) == wants_again(
+    assert () == wants_to_restore(request, both, ())
+    assert () == wants_to_restore(request, both, [(Family.V4, 0x0A200001)])
+    assert (exactly((Family.V4, 0x0A200002), ("pods",)), exactly(v6, ("pods",))) == wants_to_restore(
         request, both, [(Family.V4, 0x0A200002)]
     )
     named = read_request(conf(ipam={"type": "weaveipam", "pools": ["blue"]}), ())
-    assert (exactly(v4, ("blue",)),) == wants_again(named, given((Family.V4, 7)), [(Family.V4, 0x0A200001)])
+    assert (exactly(v4, ("blue",)),) == wants_to_restore(
+        named, given((Family.V4, 7)), [(Family.V4, 0x0A200001)]
+    )
     fixed = read_request(conf(ipam={"type": "weaveipam", "addresses": [{"address": "10.32.0.9/16"}]}), ())
-    assert () == wants_again(fixed, both, [(Family.V4, 0x0A200002)])
+    assert () == wants_to_restore(fixed, both, [(Family.V4, 0x0A200002)])

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from cni.lastroutes import NAME, LastRoutes
-from weaveipam.routing.state import State, StateFile, say_removed
+from weaveipam.routing.state import State, StateFile, mark_removed
 
 PODS = ("10.32.0.0/24", "fd00:32::/112")
 
@@ -25,13 +25,13 @@ def test_routes_are_known_until_they_are_removed(tmp_path: Path) -> None:
     with closing(StateFile(str(socket))) as routes:
         assert routes.lock()
         for prefixes in (("10.33.0.0/24",), PODS):
-            routes.say(State(ready=True, detail="", prefixes=prefixes))
+            routes.publish(State(ready=True, detail="", prefixes=prefixes))
             assert known() == prefixes
-        routes.say(State(ready=False, detail="the rules of iptables are not set yet"))
+        routes.publish(State(ready=False, detail="the rules of iptables are not set yet"))
         assert known() == PODS
     assert known() == PODS
 
-    say_removed(str(socket))
+    mark_removed(str(socket))
     assert known() == ()
 
 

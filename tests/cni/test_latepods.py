@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from cni.framing import Call
-from cni.pods import plugin_of_host
+from cni.pods import create_plugin
 from ring.address import Range
 from simulations.testbeds.apiserver import ApiServer
 from support.patience import PATIENCE_S
@@ -49,7 +49,7 @@ async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
             await client.create(PODS, new, "default")
         directory = PodCache(client, "node-1", lambda _: None, 0.2)
         eager, waiting = (
-            plugin_of_host(stack, ask, lambda _: None, 3600, directory, waits_for_api=waits)
+            create_plugin(stack, ask, lambda _: None, 3600, directory, waits_for_api=waits)
             for waits in (False, True)
         )
         own_api_server.stop()
@@ -85,7 +85,7 @@ async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client, AsyncExitStack() as stack:
         await client.create(PODS, {"metadata": {"name": "db-0"}, "spec": spec}, "default")
         directory = PodCache(client, "node-1", lambda _: None, PATIENCE_S)
-        plugin = plugin_of_host(stack, ask, lambda _: None, 3600, directory, waits_for_api=True)
+        plugin = create_plugin(stack, ask, lambda _: None, 3600, directory, waits_for_api=True)
         assert (await plugin.answer(call)).status == 0
         async with asyncio.timeout(PATIENCE_S):
             while not (events := (await client.listing(EVENTS, fields="involvedObject.name=db-0")).items):  # noqa: ASYNC110 - no watch

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from cni.fields import Block
-from cni.ranges import Span, needs_gateways, without_gateways
+from cni.ranges import Span, exclude_implicit_gateways, needs_gateways
 from ring.address import Family, Range
 
 
@@ -32,7 +32,7 @@ def test_ranges_do_not_give_the_gateway() -> None:
     """Ranges without a gateway never allocate the first address of their subnet."""
     plain = Span(Family.V4, Range(0x0A000001, 0x0A000007), 29, None)
     named = Span(Family.V4, Range(0x0A000009, 0x0A00000F), 29, 0x0A00000A)
-    ((first,), (second,)) = without_gateways(((plain,), (named,)))
+    ((first,), (second,)) = exclude_implicit_gateways(((plain,), (named,)))
 
     assert (Range(0x0A000002, 0x0A000007),) == first.free
     assert named == second

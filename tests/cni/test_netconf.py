@@ -16,8 +16,8 @@ from cni.fields import interface_of
 from cni.ipam import read_ipam
 from cni.netconf import (
     read_network,
-    read_previous,
-    read_valid,
+    read_previous_result,
+    read_valid_attachments,
     version_of,
 )
 
@@ -30,7 +30,7 @@ Conf = Callable[..., bytes]
 def test_check_needs_a_result(conf: Conf, previous: Any) -> None:
     """For CHECK, a missing or invalid prevResult is error 7."""
     with pytest.raises(CniError) as caught:
-        read_previous(read_network(Verb.CHECK, conf(prevResult=previous)))
+        read_previous_result(read_network(Verb.CHECK, conf(prevResult=previous)))
 
     assert caught.value.code is Code.BAD_CONFIG
 
@@ -50,7 +50,7 @@ def test_keys_to_keep_are_sorted_and_unique(conf: Conf) -> None:
     valid = [{"containerID": container, "ifname": interface} for container, interface in pairs]
     network = read_network(Verb.GC, conf("1.1.0", **{"cni.dev/valid-attachments": valid}))
 
-    assert read_valid(network) == ("cni/net/c1/eth0", "cni/net/c2/eth0")
+    assert read_valid_attachments(network) == ("cni/net/c1/eth0", "cni/net/c2/eth0")
 
 
 @pytest.mark.parametrize(
@@ -119,7 +119,11 @@ def understood(stdin: bytes) -> None:
             network = read_network(verb, stdin)
         except CniError:
             continue
-        for read in (lambda value: read_ipam(value, Arguments()).wants(), read_previous, read_valid):
+        for read in (
+            lambda value: read_ipam(value, Arguments()).wants(),
+            read_previous_result,
+            read_valid_attachments,
+        ):
             try:
                 read(network)
             except CniError as error:

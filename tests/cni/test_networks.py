@@ -12,8 +12,8 @@ import pytest
 
 from cni.framing import Call
 from cni.plugin import Plugin
-from cni.pods import Boots
-from cni.vanished_pods import CHECKS, Vanished
+from cni.pods import BootTracker
+from cni.vanished_pods import CHECKS, VanishedPodDetector
 from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Request
@@ -111,12 +111,12 @@ async def test_a_sticky_pod_keeps_its_address(node: Host) -> None:
 async def test_a_reboot_releases_addresses_in_all_networks(node: Host) -> None:
     """A reboot releases the addresses in all networks, and a restart of the daemon releases none."""
     for network in ("default", "red"):
-        await node.call("ADD", network, {"network": network}, Boots(node.ask, print, "first").ask)
+        await node.call("ADD", network, {"network": network}, BootTracker(node.ask, print, "first").ask)
 
     for boot, left in (("first", ["default", "red"]), ("second", [])):
         node.cluster.crash("a")
         node.cluster.start("a")
-        await Boots(node.ask, print, boot).begin()
+        await BootTracker(node.ask, print, boot).begin()
         assert left == node.networks()
 
 
@@ -131,7 +131,7 @@ async def test_leaks_are_found_in_all_networks(node: Host, tmp_path: Path) -> No
     result.write_text(json.dumps({**cached, "netns": str(netns)}))
     netns.touch()
     (tmp_path / "other").touch()
-    vanished = Vanished(node.ask, print, tmp_path)
+    vanished = VanishedPodDetector(node.ask, print, tmp_path)
     await vanished.check()
     netns.unlink()
     result.unlink()
@@ -196,11 +196,11 @@ async def test_a_reboot_releases_an_imported_pod(node: Host) -> None:
 
     The import does not record the boot, so the daemon does that while it runs.
     """
-    boots = Boots(node.ask, print, "first")
+    boots = BootTracker(node.ask, print, "first")
     await boots.begin()
     await node.call("ADD", "imported")
     await boots.record()
     assert ["default"] == node.networks()
 
-    await Boots(node.ask, print, "second").begin()
+    await BootTracker(node.ask, print, "second").begin()
     assert [] == node.networks()

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from cni.framing import Call
-from cni.pods import plugin_of_host, this_boot
+from cni.pods import create_plugin, this_boot
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations
 from weaveipam.errors import StorageError
@@ -19,7 +19,7 @@ Until = Callable[[Callable[[], bool]], Awaitable[None]]
 async def test_calls_have_the_boot_of_this_host(allocator: Any, make_call: Callable[..., Call]) -> None:
     """The addresses of pods from earlier boots are released before the first call is served."""
     async with contextlib.AsyncExitStack() as stack:
-        plugin = plugin_of_host(stack, allocator.ask, lambda _: None)
+        plugin = create_plugin(stack, allocator.ask, lambda _: None)
         assert 0 == (await plugin.answer(make_call("ADD"))).status
 
     collect, allocate = allocator.asked
@@ -33,7 +33,7 @@ async def test_addresses_of_earlier_boots_are_released_without_a_call(allocator:
     reports: list[Report] = []
     allocator.responses.append(StorageError("the disk is full"))
     async with contextlib.AsyncExitStack() as stack:
-        plugin_of_host(stack, allocator.ask, reports.append, settled_s=0)
+        create_plugin(stack, allocator.ask, reports.append, settled_s=0)
         await until(lambda: bool(reports))
         assert "pod-check-failed" == reports[0].event
     await asyncio.sleep(0)

@@ -36,13 +36,15 @@ def test_every_address_is_routed(tmp_path: Path) -> None:
 
     running = StateFile(str(tmp_path / "api.sock"))
     assert running.lock()
-    running.say(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fd00::/8")))
+    running.publish(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fd00::/8")))
     refuse_unrouted(routes_of(ptp), BOTH)
-    running.say(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fe00::/8")))
+    running.publish(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fe00::/8")))
     refuse_unrouted(routes_of(macvlan), BOTH)
     with pytest.raises(CniError, match="does not route pool six, so fd00::") as caught:
         refuse_unrouted(routes_of(ptp), BOTH)
-    running.say(State(ready=True, detail="", prefixes=("10.0.0.0/24",), unrouted={"six": "hosts have it"}))
+    running.publish(
+        State(ready=True, detail="", prefixes=("10.0.0.0/24",), unrouted={"six": "hosts have it"})
+    )
     with pytest.raises(CniError, match="could not be reached: hosts have it"):
         refuse_unrouted(routes_of(ptp), BOTH)
     running.close()
@@ -79,14 +81,14 @@ async def test_a_pod_waits_for_the_routes_of_its_new_pool(
     before = State(ready=True, detail="", prefixes=("10.32.0.0/24",), pools=("*",))
     with closing(StateFile(str(socket))) as routes:
         assert routes.lock()
-        routes.say(before)
+        routes.publish(before)
         plugin.refresh_routes()
-        routes.say(before if is_ready else State(ready=False, detail="the rules are not set yet"))
+        routes.publish(before if is_ready else State(ready=False, detail="the rules are not set yet"))
         adding = asyncio.ensure_future(add("first"))
         await asyncio.sleep(0)
         assert not adding.done()
-        routes.say(before._replace(prefixes=("10.32.0.0/24", "10.60.0.0/24")))
+        routes.publish(before._replace(prefixes=("10.32.0.0/24", "10.60.0.0/24")))
         assert b'"10.60.0.' in await adding
 
-        routes.say(before._replace(unrouted={"fast": "hosts have it"}))
+        routes.publish(before._replace(unrouted={"fast": "hosts have it"}))
         assert b'"10.32.0.' in await add("second")

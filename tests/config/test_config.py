@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from weaveipam.config.config import FIRST_WAIT, Config, load, parse_endpoint
+from weaveipam.config.config import INITIAL_WAIT_REASON, Config, load, parse_endpoint
 from weaveipam.core.forming.other_daemons import Init
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.values import Endpoint
@@ -119,7 +119,7 @@ def test_on_kubernetes_the_api_server_is_asked_first() -> None:
     here = Endpoint("h", 1)
     first, told = config(kubernetes=True), config(kubernetes=True, init="seeds=host")
 
-    assert (FIRST_WAIT, "") == (first.settings(here).waits_for, told.settings(here).waits_for)
+    assert (INITIAL_WAIT_REASON, "") == (first.settings(here).waits_for, told.settings(here).waits_for)
 
 
 def test_settings_of_the_node() -> None:

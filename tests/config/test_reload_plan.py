@@ -19,7 +19,7 @@ from weaveipam.config.reload_plan import (
     applied_to,
     option_values,
     plan,
-    with_former,
+    with_former_tables,
 )
 from weaveipam.config.toml_writer import toml_text
 from weaveipam.core.protocol.values import Pool
@@ -183,9 +183,9 @@ def test_earlier_tables_are_kept_until_the_pool_has_changed() -> None:
     running = applied_to(before, after, ("pool",))
 
     assert () == plan(running, after, held).steps
-    (step,) = plan(with_former(running, before, ["p"]), after, held).steps
+    (step,) = plan(with_former_tables(running, before, ["p"]), after, held).steps
     assert pool("p", "10.0.0.0/24") == step.wanted
-    assert running == with_former(running, before, ["p"])
+    assert running == with_former_tables(running, before, ["p"])
 
 
 def test_pools_need_a_restart_before_there_is_a_cluster() -> None:

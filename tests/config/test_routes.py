@@ -55,7 +55,7 @@ def test_a_pool_must_be_named() -> None:
     with pytest.raises(ConfigError, match="no pool is to be routed: name one with --pool"):
         load_routes({}, {}, None)
 
-    assert load_routes({}, {}, None, may_be_none=True) == RoutesConfig()
+    assert load_routes({}, {}, None, allow_no_pools=True) == RoutesConfig()
 
 
 def test_the_daemon_accepts_the_table_and_checks_it(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from support.management import until
 from weaveipam.client.errors import RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.controller.allocations import (
-    ANSWER_S,
+    RESPONSE_TIMEOUT_S,
     DaemonAllocations,
     TakenError,
     UnavailableError,
@@ -148,7 +148,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
     assert not without(address_set(["10.1.0.0/26"]), leader.away().ranges)
     for _ in range(2):
         await leader.allocate(KEYS[0], AddressRange.of("10.1.0.200"))
-    assert time.monotonic() - began < ANSWER_S, "nothing has waited for the daemon"
+    assert time.monotonic() - began < RESPONSE_TIMEOUT_S, "nothing has waited for the daemon"
 
     pair[0].start()
     pair[0].wait_ready()

@@ -86,7 +86,7 @@ def test_blocks_are_whole() -> None:
 
 def test_a_random_address_is_any_of_the_first_span() -> None:
     """All addresses of one span are used before the next one."""
-    free_list = FreeList([span("1-9", "20-29"), span("50-59")], chance=random.Random(1))
+    free_list = FreeList([span("1-9", "20-29"), span("50-59")], rng=random.Random(1))
 
     first, second = take(free_list, 19), take(free_list, 10)
 
@@ -136,7 +136,7 @@ def test_places_are_strict(text: str, length: int | None) -> None:
 def test_avoided_addresses() -> None:
     """Avoided addresses are never chosen as the next address, either in order or at random."""
     spans = [Span(Family.V4, (Range(0, 8),), 24)]
-    for chance in (None, random.Random(1)):
-        free_list = FreeList(spans, chance=chance)
+    for rng in (None, random.Random(1)):
+        free_list = FreeList(spans, rng=rng)
         assert AddressRange(Family.V4, Range(6, 7)) == free_list.next({Family.V4: (Range(0, 6), Range(7, 9))})
         assert free_list.next({Family.V4: (Range(0, 8),)}) is None

@@ -10,7 +10,7 @@ import pytest
 
 from simulations.testbeds.apiserver import ApiServer
 from support.manager import ManagerRun, managing, until
-from weaveipam.controller.manager import LOOK_S, RESTART_S, Controller, Manager
+from weaveipam.controller.manager import POLL_MAX_S, RESTART_S, Controller, Manager
 from weaveipam.kube.access import Access, from_kubeconfig
 from weaveipam.kube.client import CONFIG_MAPS, NAMESPACES, Client, Kind, Object
 from weaveipam.kube.informer import Informer, Key, Source
@@ -184,7 +184,7 @@ async def test_a_controller_follows_the_installed_versions(api_server: ApiServer
         controller.cleanup.callback(events.append, "stopped")
 
     def has_happened(*wanted: str) -> bool:
-        run.clock.advance(LOOK_S)
+        run.clock.advance(POLL_MAX_S)
         return events == list(wanted)
 
     async with Client(from_kubeconfig([api_server.kubeconfig])) as client:

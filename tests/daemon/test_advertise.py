@@ -15,7 +15,7 @@ from simulations.testbeds.hosts.place import within
 from simulations.testbeds.hosts.segments import Segments
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.advertise import AdvertisedEndpoint
-from weaveipam.daemon.host_addresses import of_interfaces
+from weaveipam.daemon.host_addresses import reachable_addresses
 
 ANY = Endpoint("0.0.0.0", 7)  # noqa: S104 - not bound here
 NOWHERE = Endpoint("198.51.100.7", 7)
@@ -35,7 +35,7 @@ def test_a_configured_endpoint_stays(
 ) -> None:
     """A configured endpoint never changes, and only the address in `bind` must belong to the host."""
     place = AdvertisedEndpoint(bound, advertise, [Endpoint("127.0.0.9", 1)])
-    place.look()
+    place.refresh()
 
     assert (endpoint, missing, False) == (place.endpoint, place.missing, place.alone)
 
@@ -59,7 +59,7 @@ def test_with_a_wildcard_it_is_the_address_towards_the_peers() -> None:
     """
     place = AdvertisedEndpoint(ANY, None, [Endpoint("127.0.0.9", 1)])
     place.join = [Endpoint("192.0.2.77", 1)]
-    place.look()
+    place.refresh()
 
     assert (Endpoint("127.0.0.1", 7), False, False) == (place.endpoint, place.missing, place.alone)
 
@@ -67,9 +67,9 @@ def test_with_a_wildcard_it_is_the_address_towards_the_peers() -> None:
 def test_it_is_never_the_address_of_a_service() -> None:
     """A daemon that has lost its address does not advertise a Service address instead."""
     place = AdvertisedEndpoint(ANY, None, [Endpoint("127.0.0.9", 1)], {})
-    place.is_of_service = lambda host: host == "127.0.0.1"
+    place.is_service_address = lambda host: host == "127.0.0.1"
     place.endpoint = NOWHERE
-    place.look()
+    place.refresh()
 
     assert place.endpoint.host != "127.0.0.1"
 
@@ -94,7 +94,7 @@ def test_a_look_does_not_read_all_interfaces_for_each_pod() -> None:
         subprocess.run(["ip", "-batch", "-"], input="\n".join(lines), text=True, check=True)
         place = AdvertisedEndpoint(ANY, None, [], {})
         assert place.alone
-        return cpu_s(place.look) / cpu_s(lambda: of_interfaces(socket.AF_INET))
+        return cpu_s(place.refresh) / cpu_s(lambda: reachable_addresses(socket.AF_INET))
 
     with Segments(1) as lab:
         assert within(lab.add("host", 0, 1), readings_in_a_look) < 15, "two are needed"

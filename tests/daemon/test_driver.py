@@ -423,16 +423,16 @@ async def test_no_commit_outlives_the_driver(world: _World) -> None:
 
 
 async def test_who_waits_for_a_turn_is_told_of_the_next_inputs(world: _World) -> None:
-    """`turned` returns after the next inputs or when the driver ends, but not for the caller's request."""
+    """`wait_for_batch` returns after the next inputs or when the driver ends, but not for its own request."""
     loop = asyncio.get_running_loop()
     world.start()
     await world.driver.ask(REQUEST)
     loop.call_later(0.01, world.deliver, "a")
-    await asyncio.wait_for(world.driver.turned(), PATIENCE_S)
+    await asyncio.wait_for(world.driver.wait_for_batch(), PATIENCE_S)
     assert ["request 1", "packet a"] == world.log
     loop.call_later(0.01, world.driver.stop)
     for _ in range(2):
-        await asyncio.wait_for(world.driver.turned(), PATIENCE_S)
+        await asyncio.wait_for(world.driver.wait_for_batch(), PATIENCE_S)
     await world.finish()
 
 

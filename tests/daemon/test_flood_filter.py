@@ -14,7 +14,7 @@ import pytest
 from support.patience import PATIENCE_S
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon import flood_filter
-from weaveipam.daemon.flood_filter import FloodFilter, shut_out
+from weaveipam.daemon.flood_filter import FloodFilter, block_hosts
 from weaveipam.daemon.udp import Datagrams, kernel_drops_count
 
 
@@ -35,7 +35,7 @@ class _World:
         self.now = 100.0
         self.timers: list[_Timer] = []
         self.shut: list[str] = []
-        self.gate = FloodFilter(self.shut_out, self)
+        self.gate = FloodFilter(self.block_hosts, self)
 
     def time(self) -> float:
         return self.now
@@ -44,7 +44,7 @@ class _World:
         self.timers.append(_Timer(self.now + delay, lambda: callback(host)))
         return self.timers[-1]
 
-    def shut_out(self, hosts: Sequence[str]) -> None:
+    def block_hosts(self, hosts: Sequence[str]) -> None:
         self.shut = list(hosts)
 
     def wait(self, seconds: float) -> None:
@@ -90,13 +90,13 @@ class TestGate:
         world.send("a", flood_filter.FLOOD_DATAGRAMS)
         assert world.shut == ["a"]
 
-        world.wait(flood_filter.SHUT_S / 2)
+        world.wait(flood_filter.BLOCK_S / 2)
         world.send("b", flood_filter.FLOOD_DATAGRAMS)
         assert world.shut == ["a", "b"]
 
-        world.wait(flood_filter.SHUT_S / 2)
+        world.wait(flood_filter.BLOCK_S / 2)
         assert world.shut == ["b"]
-        world.wait(flood_filter.SHUT_S / 2)
+        world.wait(flood_filter.BLOCK_S / 2)
         assert world.shut == []
 
         world.send("a", flood_filter.FLOOD_DATAGRAMS)
@@ -114,9 +114,9 @@ class TestGate:
         assert len(world.gate._counts) == flood_filter.HOSTS_MAX + 1
 
         world.wait(flood_filter.WINDOW_S)
-        for number in range(flood_filter.SHUT_HOSTS_MAX + 5):
+        for number in range(flood_filter.BLOCKED_HOSTS_MAX + 5):
             world.send(f"h{number}", flood_filter.FLOOD_DATAGRAMS)
-        assert len(world.shut) == flood_filter.SHUT_HOSTS_MAX
+        assert len(world.shut) == flood_filter.BLOCKED_HOSTS_MAX
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the filter is Linux's")
@@ -139,7 +139,7 @@ def test_the_kernel_drops_what_is_shut_out(family: int, bad: list[str], good: li
 
         receiver = bound(good[0])
         strangers = {host: bound(host) for host in bad if host.startswith("127.")}
-        shut_out(receiver, bad)
+        block_hosts(receiver, bad)
         for sock in strangers.values():
             sock.sendto(b"bad", receiver.getsockname())
         for host in good:
@@ -148,7 +148,7 @@ def test_the_kernel_drops_what_is_shut_out(family: int, bad: list[str], good: li
         assert good == [receiver.recv(64).decode() for _ in good]
         assert kernel_drops_count(receiver) == len(strangers)
 
-        shut_out(receiver, ())
+        block_hosts(receiver, ())
         for sock in list(strangers.values())[:1]:
             sock.sendto(b"heard", receiver.getsockname())
             assert receiver.recv(64) == b"heard"
@@ -157,8 +157,8 @@ def test_the_kernel_drops_what_is_shut_out(family: int, bad: list[str], good: li
 def test_without_filters_nothing_happens() -> None:
     """If the kernel does not support filters, there is no error."""
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
-        shut_out(sock, ())
-    shut_out(sock, ["127.0.0.1"])
+        block_hosts(sock, ())
+    block_hosts(sock, ["127.0.0.1"])
 
 
 @pytest.mark.slow

@@ -18,7 +18,7 @@ from weaveipam.client.errors import DaemonError
 from weaveipam.client.sync_transport import Transport
 from weaveipam.config.config import Config, load
 from weaveipam.core.protocol.records import Identity
-from weaveipam.daemon.identity import name_in_force
+from weaveipam.daemon.identity import effective_name
 from weaveipam.errors import ConfigError
 
 HOME = Path(__file__).parents[2]
@@ -45,26 +45,26 @@ def test_a_renamed_host_keeps_its_daemon(host_name: str, machine: str | None) ->
     """A daemon keeps its name if the host's domain or letter case changes, or if the machine is the same."""
     records = [Identity(Peer("node-1", 7), HERE)]
 
-    assert "node-1" == name_in_force(on_host(host_name), records, machine)
+    assert "node-1" == effective_name(on_host(host_name), records, machine)
 
 
 def test_a_configured_name_stays_without_the_flag() -> None:
     """On the same machine, the daemon keeps the name in its store."""
-    assert "alpha" == name_in_force(on_host("node-1"), [Identity(Peer("alpha", 7), HERE)], HERE)
-    assert "alpha" == name_in_force(on_host("node-1", name="alpha"), [Identity(Peer("alpha", 7))], HERE)
+    assert "alpha" == effective_name(on_host("node-1"), [Identity(Peer("alpha", 7), HERE)], HERE)
+    assert "alpha" == effective_name(on_host("node-1", name="alpha"), [Identity(Peer("alpha", 7))], HERE)
 
 
 @pytest.mark.parametrize(("held", "machine"), [(HERE, ELSEWHERE), (HERE, None), (None, HERE), (None, None)])
 def test_a_possible_copy_is_refused(held: str | None, machine: str | None) -> None:
     """If both the host name and the machine ID differ, the store is rejected with advice on what to do."""
     with pytest.raises(ConfigError, match="host was renamed, use --name node-1"):
-        name_in_force(on_host("node-2"), [Identity(Peer("node-1", 7), held)], machine)
+        effective_name(on_host("node-2"), [Identity(Peer("node-1", 7), held)], machine)
 
 
 def test_another_configured_name_is_refused() -> None:
     """A configured name that differs from the stored one is rejected, even on the same machine."""
     with pytest.raises(ConfigError, match=r"belongs to daemon node-1, not to node-1\.example\.com"):
-        name_in_force(on_host("x", name="node-1.example.com"), [Identity(Peer("node-1", 7), HERE)], HERE)
+        effective_name(on_host("x", name="node-1.example.com"), [Identity(Peer("node-1", 7), HERE)], HERE)
 
 
 def test_a_lone_seed_may_lack_the_domain() -> None:

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import gc
 
-from weaveipam.daemon.lazy_imports import lasting
+from weaveipam.daemon.lazy_imports import long_lived_objects
 
 
 def test_what_lasts_is_not_looked_at() -> None:
     """Objects that are created inside the block are never checked. Later ones are."""
     try:
-        with lasting():
+        with long_lived_objects():
             assert not gc.isenabled()
             made = [list[int]()]
         later = [made]

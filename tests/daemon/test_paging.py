@@ -43,7 +43,7 @@ def test_a_long_list_has_all_allocations_with_their_ends(tmp_path: Path) -> None
     with daemons.alone(tmp_path) as daemon:
         daemons.start(daemon)
         daemon.terminate()
-        daemons.give(daemon, ALLOCATIONS)
+        daemons.add_allocations(daemon, ALLOCATIONS)
         daemons.start(daemon)
         daemon.ask("POST", "/v1/allocations", {"key": "last", "ttl": 600})
         listed = daemon.ask("GET", "/v1/allocations")

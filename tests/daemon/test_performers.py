@@ -17,7 +17,7 @@ import pytest
 
 from ring.ring import Peer
 from simulations.simulator.disk import Disk
-from simulations.simulator.machine import Answered, Machine
+from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
@@ -311,7 +311,7 @@ class MachinePerformer:
         self._machine.ask(number, REQUEST, lambda answered: self._answered(number, answered))
         return number
 
-    def _answered(self, number: int, answered: Answered | None) -> None:
+    def _answered(self, number: int, answered: RequestResult | None) -> None:
         self.responses[number].append(None if answered is None else answered.response)
 
     async def give_up(self, number: int) -> None:

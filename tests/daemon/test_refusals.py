@@ -108,7 +108,7 @@ def test_an_oversized_block_is_reported_only_if_the_client_retries() -> None:
     found = []
     for now in (0, 15, 30):
         scene.now = now
-        scene.tracker.note_answer(Allocate("vm"), refusal)
+        scene.tracker.note_response(Allocate("vm"), refusal)
         found.append(len(scene.details(now + EXHAUSTED_S)))
 
     assert found == [0, 0, 1]
@@ -122,7 +122,7 @@ def test_the_controller_and_dry_runs_are_ignored() -> None:
     """
     tracker = RefusalTracker()
     for request in (Allocate("service/a/b"), Allocate("claim/a/b"), Allocate("vm", dry_run=True)):
-        tracker.note_answer(request, Refusal(Reason.EXHAUSTED, "full"))
+        tracker.note_response(request, Refusal(Reason.EXHAUSTED, "full"))
 
     assert tracker.is_empty
 
@@ -132,7 +132,7 @@ def test_findings_are_bounded() -> None:
     scene = Scene()
     for number in range(2 * GROUPS_MAX):
         request = Allocate("k" * 512, wants=(Want(pools=(f"p{number}",)),))
-        scene.tracker.note_answer(request, Refusal(Reason.EXHAUSTED, "\ud800\n" + "x" * 5000))
+        scene.tracker.note_response(request, Refusal(Reason.EXHAUSTED, "\ud800\n" + "x" * 5000))
     details = scene.details(EXHAUSTED_S)
 
     assert len(details) == FINDINGS_MAX
@@ -144,7 +144,7 @@ def test_one_refusal_of_a_full_pool_is_left_to_its_own_finding() -> None:
     """One rejection from a full pool is not reported here, so filling a pool passes a local `check`."""
     now = [0.0]
     tracker = RefusalTracker(lambda: now[0])
-    tracker.note_answer(Allocate("k"), Refusal(Reason.EXHAUSTED, "pool tiny is full (1 of 1 in use)."))
+    tracker.note_response(Allocate("k"), Refusal(Reason.EXHAUSTED, "pool tiny is full (1 of 1 in use)."))
     now[0] = 2 * EXHAUSTED_S
 
     assert tracker.problems() == []

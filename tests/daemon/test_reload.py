@@ -361,7 +361,7 @@ async def test_pools_wait_for_a_cluster(place: Place) -> None:
     place.said["pool"] = [P]
 
     assert Reloaded((), ("pool",), ()) == await place.reloader.reload()
-    assert await place.reloader.pools_in_force() is None
+    assert await place.reloader.current_pools() is None
 
 
 def _nonsense(place: Place) -> None:

@@ -6,7 +6,7 @@ import asyncio
 from contextlib import AsyncExitStack
 
 from support.patience import PATIENCE_S
-from weaveipam.daemon.tasks import run_beside
+from weaveipam.daemon.tasks import run_in_background
 
 
 async def test_a_failure_is_logged_at_once() -> None:
@@ -19,7 +19,7 @@ async def test_a_failure_is_logged_at_once() -> None:
         raise ZeroDivisionError
 
     async with AsyncExitStack() as stack:
-        run_beside(stack, fail(), "node")
+        run_in_background(stack, fail(), "node")
         assert "node has failed" == await asyncio.wait_for(logged, PATIENCE_S)
 
 
@@ -36,7 +36,7 @@ async def test_a_task_ends_with_its_stack() -> None:
 
     async with AsyncExitStack() as stack:
         stack.callback(ended.append, "client")
-        run_beside(stack, work(), "node")
+        run_in_background(stack, work(), "node")
         await started.wait()
 
     assert ["task", "client"] == ended

@@ -74,7 +74,7 @@ def test_kill_at_random_times_keeps_every_acknowledged_allocation(
         for container in runtime.containers():
             runtime.check(container)
     assert trio.responses.duplicates == []
-    assert trio.responses.answers_count > 3 * KILLS
+    assert trio.responses.assigned_count > 3 * KILLS
 
 
 def lose_store(daemon: Daemon, *, corrupt: bool) -> None:

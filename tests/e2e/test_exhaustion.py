@@ -42,7 +42,7 @@ def test_every_usable_address_can_be_had_at_once_through_all(small: Cluster) -> 
     with ThreadPoolExecutor(8) as workers:
         list(workers.map(lambda job: small.runtimes[job[0]].add(job[1]), jobs))
 
-    assert (small.responses.duplicates, small.responses.answers_count) == ([], USABLE)
+    assert (small.responses.duplicates, small.responses.assigned_count) == ([], USABLE)
     for runtime in small.runtimes.values():
         with pytest.raises(PluginError, match=EXHAUSTED):
             runtime.add("one-more")

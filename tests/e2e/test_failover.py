@@ -121,7 +121,7 @@ def check_another_node_cut_off(cluster: AnnouncingCluster) -> None:
 def test_no_connection_fails(cluster: AnnouncingCluster) -> None:
     """No connection fails, because the addresses move only in a drain, and then with their connections."""
     with cluster.callers(ADDRESSES) as callers:
-        cluster.wait(lambda: callers.are_answered(FIRST), "connections are open")
+        cluster.wait(lambda: callers.has_served(FIRST), "connections are open")
         cluster.move_endpoints("web", [SECOND, THIRD])
         check_busy(cluster)
         check_upgrade(cluster)
@@ -132,7 +132,7 @@ def test_no_connection_fails(cluster: AnnouncingCluster) -> None:
         with cluster.cordoned(FIRST):
             wait_for_only(cluster, SECOND)
         count = OPEN + max(answers[SECOND] for answers in callers.responses.values())
-        cluster.wait(lambda: callers.are_answered(SECOND, count), "all connections were used again")
+        cluster.wait(lambda: callers.has_served(SECOND, count), "all connections were used again")
 
     assert [] == callers.failures
 

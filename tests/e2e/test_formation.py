@@ -60,7 +60,7 @@ def test_a_second_daemon_on_the_same_data_refuses_to_run(
     first = cluster.daemons["a"]
     second = start_daemon(first.plan)
 
-    assert second.wait_end() == 1
+    assert second.wait_for_exit() == 1
     assert "data" in second.log_tail(3)
     assert cluster.runtimes["a"].add("c1") == ("10.32.0.2",)
 

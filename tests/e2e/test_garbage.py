@@ -57,7 +57,7 @@ def test_adds_go_on_under_a_flood_of_garbage(trio: Cluster) -> None:
     trio.wait_agreed()
 
     assert garbage.sent_count > 20
-    assert trio.responses.answers_count == 40
+    assert trio.responses.assigned_count == 40
     metrics = trio.daemons["a"].ask("GET", "/metrics")
     assert [line for line in metrics.splitlines() if "bad-packet" in line]
 
@@ -92,7 +92,7 @@ def test_adds_go_on_while_one_host_sends_all_it_can(trio: Cluster, kind: Kind) -
         )
     trio.wait_agreed()
 
-    assert trio.responses.answers_count == 40
+    assert trio.responses.assigned_count == 40
     assert flood.sent_count > 1000
     assert dropped(trio, "datagram-flood") + dropped(trio, "kernel") > 0
     assert trio.daemons["a"].log.stat().st_size - log_bytes < 100_000

@@ -62,7 +62,7 @@ def test_leave_waits_until_all_is_handed_over(trio: Cluster) -> None:
     assert left.returncode == 0, left.stderr
     assert "a has left the cluster" in left.stderr
     assert "addresses in" in left.stderr
-    assert a.wait_end() == 0
+    assert a.wait_for_exit() == 0
     assert held(trio, "b", "c") == before
     b.wait(lambda: trio.states("b")["a"] == "left", "told that a has left")
     owners = {entry["owner"] for entry in b.ask("GET", "/v1/ring")}
@@ -111,7 +111,7 @@ def test_an_interrupted_leave_goes_on(trio: Cluster) -> None:
         a.kill()
     a.start()
 
-    assert a.wait_end(PATIENCE_S) == 0
+    assert a.wait_for_exit(PATIENCE_S) == 0
     assert held(trio, "b", "c") == before
 
 

@@ -97,7 +97,7 @@ def test_all_answers_are_described(served: Served, tmp_path: Path, phases: str, 
     )
 
     assert f"Tested: {sum(map(len, DOCUMENT['paths'].values()))}" in output, output
-    served.daemon.demand_running()
+    served.daemon.assert_running()
 
 
 @pytest.mark.skipif(

@@ -157,5 +157,5 @@ def test_a_key_ring_open_to_all_is_refused(start: Start, tmp_path: Path) -> None
     (tmp_path / "a.keys").chmod(0o644)
     one.start()
 
-    assert 2 == one.wait_end()
+    assert 2 == one.wait_for_exit()
     assert f"chmod 600 {tmp_path}/a.keys" in one.log_tail()

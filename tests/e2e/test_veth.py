@@ -612,7 +612,7 @@ def unrouted_lan(node: Node) -> Iterator[None]:
     routes = StateFile(str(node.daemon.socket))
     assert (created.returncode, routes.lock()) == (0, True)
     with closing(routes):
-        routes.say(State(ready=True, detail="", prefixes=("10.32.0.0/24", "fd00:32::/112")))
+        routes.publish(State(ready=True, detail="", prefixes=("10.32.0.0/24", "fd00:32::/112")))
         yield
 
 

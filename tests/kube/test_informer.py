@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from weaveipam.kube.access import Access
 from weaveipam.kube.client import CONFIG_MAPS, Client, Object
-from weaveipam.kube.informer import Informer, Key, Source, without_managers
+from weaveipam.kube.informer import Informer, Key, Source, without_managed_fields
 from weaveipam.kube.watch import Changes
 
 
@@ -28,7 +28,7 @@ def test_an_old_state_never_returns() -> None:
     informer.wrote(item("a", 7))
     informer.wrote(item("gone", 3))
     informer.take(Changes([item("a", 8)]))
-    assert informer.objects["", "a"] == without_managers(item("a", 9))
+    assert informer.objects["", "a"] == without_managed_fields(item("a", 9))
     assert {("", "a"), ("", "b")} == informer.objects.keys()
 
     informer.take(Changes([item("c", 2)], version="3"))

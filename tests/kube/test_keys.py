@@ -54,16 +54,16 @@ def start(folder: Path, records: Sequence[Record] = (), **flags: object) -> Shar
     return SharedKeys(config, records, lambda _: None)
 
 
-async def look(keys: SharedKeys, client: Client, *, is_member: bool = False) -> KeyRing:
+async def sync_once(keys: SharedKeys, client: Client, *, is_member: bool = False) -> KeyRing:
     """Returns the keys after reading the Secret once."""
 
     async def ask(_: object) -> Any:
         return None
 
     try:
-        await keys.look(client, ask, is_member=is_member)
+        await keys.sync_once(client, ask, is_member=is_member)
     except ConflictError:
-        await keys.look(client, ask, is_member=is_member)
+        await keys.sync_once(client, ask, is_member=is_member)
     assert keys.known.is_set()
     return keys.first_ring()
 
@@ -78,11 +78,11 @@ async def test_daemons_that_race_agree_on_one_key(clients: Clients, tmp_path: Pa
     daemons = [start(tmp_path / name) for name in "abcde"]
     assert not any(PLAIN in keys.first_ring().keys or keys.known.is_set() for keys in daemons)
 
-    (ring,) = set(await asyncio.gather(*(look(keys, client) for keys in daemons)))
+    (ring,) = set(await asyncio.gather(*(sync_once(keys, client) for keys in daemons)))
 
     assert PLAIN not in ring.keys
     assert ring == start(tmp_path / "c", BORN).first_ring()
-    await look(daemons[0], client, is_member=True)
+    await sync_once(daemons[0], client, is_member=True)
     assert SecretContent(ring) == await KeySecret(client).read()
 
 
@@ -92,13 +92,13 @@ async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path
     await admin.patch(CONFIG_MAPS, OBJECT, {"data": {"cluster": "c1"}}, NAMESPACE)
     member, secret = start(tmp_path / "old", BORN), KeySecret(client)
 
-    assert UNSEALED == member.first_ring() == await look(member, client, is_member=True)
-    assert UNSEALED == await look(start(tmp_path / "new"), client)
+    assert UNSEALED == member.first_ring() == await sync_once(member, client, is_member=True)
+    assert UNSEALED == await sync_once(start(tmp_path / "new"), client)
     assert SecretContent() == await secret.read()
 
     ring = KeyRing((PLAIN, new_key()))
     await secret.write(SecretContent(ring))
-    assert ring == await look(member, client, is_member=True)
+    assert ring == await sync_once(member, client, is_member=True)
 
 
 @pytest.mark.parametrize(
@@ -106,7 +106,7 @@ async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path
 )
 async def test_options_that_create_no_key(clients: Clients, tmp_path: Path, flags: dict[str, object]) -> None:
     """No key is created if the operator has disabled it, or if some hosts may not have the Secret."""
-    assert UNSEALED == await look(start(tmp_path, (), **flags), clients[1])
+    assert UNSEALED == await sync_once(start(tmp_path, (), **flags), clients[1])
     assert SecretContent() == await KeySecret(clients[1]).read()
 
 
@@ -123,27 +123,27 @@ async def test_members_keep_their_keys_after_a_reinstallation(
     KeyringFile(tmp_path / COPY_NAME).write(ring)
     member, newcomer = start(tmp_path, BORN), start(tmp_path / "new")
 
-    assert ring != await look(newcomer, client)
-    assert ring == await look(member, client, is_member=True)
-    assert ring == await look(newcomer, client)
+    assert ring != await sync_once(newcomer, client)
+    assert ring == await sync_once(member, client, is_member=True)
+    assert ring == await sync_once(newcomer, client)
 
 
 async def test_a_lost_or_damaged_secret_changes_no_key(clients: Clients, tmp_path: Path) -> None:
     """A member keeps its key, and writes it into the next Secret."""
     admin, client = clients
     member = start(tmp_path)
-    ring = await look(member, client)
+    ring = await sync_once(member, client)
 
     damage = {"data": {"keyring": base64.b64encode(b"what?").decode()}}
     await admin.patch(SECRETS, SECRET, damage, NAMESPACE)
     with pytest.raises(ConfigError, match="Secret kube-system/weaveipam-gossip: line 1"):
-        await look(member, client, is_member=True)
+        await sync_once(member, client, is_member=True)
     await admin.delete(SECRETS, SECRET, NAMESPACE)
     with pytest.raises(NotFoundError):
-        await look(member, client, is_member=True)
+        await sync_once(member, client, is_member=True)
     await apply(admin, MANIFESTS / "cluster.yaml")
 
-    assert ring == await look(member, client, is_member=True)
+    assert ring == await sync_once(member, client, is_member=True)
     assert SecretContent(ring) == await KeySecret(client).read()
 
 

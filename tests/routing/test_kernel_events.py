@@ -33,8 +33,8 @@ def test_only_what_may_cost_routes_is_a_reason(host: str, command: str, reason: 
     def look() -> str:
         with RouteEvents(protocol=87, own_port=1) as events:
             eth0 = socket.if_nametoindex("eth0")
-            events.take([])
+            events.consume([])
             subprocess.run(command.split(), check=True)
-            return events.take([eth0])
+            return events.consume([eth0])
 
     assert within(host, look) == reason

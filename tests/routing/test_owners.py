@@ -143,8 +143,8 @@ def test_node_addresses_are_held_while_they_are_wanted(daemon: tuple[str, Callab
 def test_no_thread_ends_alone() -> None:
     """An unexpected error ends the whole process with the reason, so that it is restarted."""
     program = (
-        "import threading, time; from weaveipam.routing.main import end_with_threads; "
-        "end_with_threads(); threading.Thread(target=lambda: 1 / 0).start(); time.sleep(60)"
+        "import threading, time; from weaveipam.routing.main import exit_on_thread_error; "
+        "exit_on_thread_error(); threading.Thread(target=lambda: 1 / 0).start(); time.sleep(60)"
     )
     ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
 

@@ -55,7 +55,7 @@ class Node:
 
     def keep(self, now: float = 0.0) -> dict[str, str]:
         """Does the work that the kernel's events ask for. Returns the device of each route to a pod."""
-        self.events.take(())
+        self.events.consume(())
         if now >= self.pods.due_at:
             within(self.namespace, lambda: self.pods.keep(self.netlink, now))
         rows = [line.split() for line in self.ip("route show table all type unicast").splitlines()]
@@ -113,7 +113,7 @@ def test_the_next_process_restores_without_the_daemon(node: Node) -> None:
     """A new process restores routes without the daemon, although it knows no pools yet."""
     node.keep()
     node.ip("route del 10.32.0.7", "route del fd00:32::7")
-    node.events.take(())
+    node.events.consume(())
     node.restart()
     node.pods.follow(())
 
@@ -129,7 +129,7 @@ def test_a_deleted_pod_gets_nothing_back(node: Node) -> None:
     node.keep()
     index = node.ip("link show veth1").partition(":")[0]
     node.ip("link del veth1", f"link add veth2 index {index} up type veth peer name other")
-    node.events.take(())
+    node.events.consume(())
     node.restart()
 
     assert {} == node.keep()
@@ -186,7 +186,7 @@ def test_a_device_that_stays_down_is_a_finding(node: Node) -> None:
 def test_a_route_that_was_never_seen_is_a_finding(node: Node) -> None:
     """A route that a pod lost before any process saw it is a finding. A damaged file counts as missing."""
     node.ip("route del fd00:32::7")
-    node.events.take(())
+    node.events.consume(())
     (node.directory / NAME).write_text("[[1")
     node.restart()
     node.keep()

@@ -8,7 +8,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from weaveipam.routing.prefixes import Stretch, aggregated, flattened, joined, laid_over
+from weaveipam.routing.prefixes import Stretch, aggregated, flattened, joined, overlay
 
 BITS = 5
 HOPS = "abc"
@@ -53,7 +53,7 @@ def test_flattened_prefixes_say_the_same(prefixes: list[Stretch[str]]) -> None:
 @given(_maps, _maps)
 def test_what_is_laid_over_wins(below: list[str | None], above: list[str | None]) -> None:
     """For addresses in both tables, the overlaid table wins. No address is added."""
-    laid = laid_over(joined(_stretches(below)), joined(_stretches(above)))
+    laid = overlay(joined(_stretches(below)), joined(_stretches(above)))
     expected = [upper or lower if lower else None for lower, upper in zip(below, above, strict=True)]
     assert expected == _mapped(laid)
 

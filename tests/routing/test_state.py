@@ -14,9 +14,9 @@ def test_a_state_counts_while_its_process_runs(tmp_path: Path) -> None:
 
     running, late = StateFile(socket), StateFile(socket)
     assert running.lock()
-    running.say(State(ready=False, detail="a rather long sentence"))
+    running.publish(State(ready=False, detail="a rather long sentence"))
     state = State(ready=True, detail="all", prefixes=("10.32.0.0/12",), unrouted={"hosts": "hosts have it"})
-    running.say(state)
+    running.publish(state)
 
     assert read_state(socket) == state
     assert not late.lock()

@@ -20,7 +20,7 @@ from weaveipam.routing.tunnel import (
     keep_device,
     tunnel_addresses,
 )
-from weaveipam.routing.tunnel_peers import Remotes, hop_through, mac_of
+from weaveipam.routing.tunnel_peers import TunnelPeers, hop_through, mac_of
 
 pytestmark = pytest.mark.root
 
@@ -77,10 +77,10 @@ def test_a_route_through_the_tunnel_is_read_as_it_was_set(host: str, text: str, 
             device, _ = keep_device(netlink, plan)
             keep_addresses(netlink, device, sources.values())
             assert tunnel_addresses(netlink, device) == set(sources.values())
-            remotes = Remotes(netlink, device, plan.node.version)
+            remotes = TunnelPeers(netlink, device, plan.node.version)
             assert remotes.keep({plan.node + 3}, others=False) > 0
             assert remotes.keep(nodes, others=False) > 0
-            remotes = Remotes(netlink, device, plan.node.version)
+            remotes = TunnelPeers(netlink, device, plan.node.version)
             assert remotes.keep(nodes, others=False) == 0
             for node in nodes:
                 hop = hop_through(device, node, prefix.version, sources[prefix.version])
@@ -108,8 +108,8 @@ def test_no_two_nodes_share_a_gateway(host: str) -> None:
     def change() -> None:
         with Netlink() as netlink:
             device, _ = keep_device(netlink, replace(PLANS[1], mtu=1200))
-            Remotes(netlink, device, 6, has_ipv6=False).keep(nodes, others=False)
-            remotes = Remotes(netlink, device, 6, has_ipv6=False)
+            TunnelPeers(netlink, device, 6, has_ipv6=False).keep(nodes, others=False)
+            remotes = TunnelPeers(netlink, device, 6, has_ipv6=False)
             assert remotes.keep(reversed(nodes), others=False) == 0
             assert [remotes.node_behind(remotes.ipv4_gateway(node)) for node in nodes] == nodes
 

@@ -36,7 +36,7 @@ def stage_of() -> Callable[..., SimulatedStage]:
         nodes: int = 3, pool: str = "10.0.0.0/27", seed: str = "1", pools: tuple[Pool, ...] = ()
     ) -> SimulatedStage:
         court = AllCheckers(all_checkers(cooldown_s=4.5))
-        world = World(seed, Layout(pools=pools or pools_of([("default", pool)])), court.hear)
+        world = World(seed, Layout(pools=pools or pools_of([("default", pool)])), court.on_fact)
         court.on_first = world.trace.freeze
         stage = SimulatedStage(world, court, Random(seed), 20.0, lambda _share: None)
         if nodes:

@@ -24,7 +24,7 @@ def test_an_address_that_was_returned_may_be_given_again() -> None:
     ledger.returned("one")
     ledger.given("two", ["10.0.0.1"])
 
-    assert (ledger.duplicates, ledger.held(), ledger.answers_count) == ([], {"two": ("10.0.0.1",)}, 2)
+    assert (ledger.duplicates, ledger.held(), ledger.assigned_count) == ([], {"two": ("10.0.0.1",)}, 2)
 
 
 def test_the_same_answer_again_is_no_duplicate() -> None:
@@ -33,7 +33,7 @@ def test_the_same_answer_again_is_no_duplicate() -> None:
     ledger.given("one", ["10.0.0.1"])
     ledger.given("one", ["10.0.0.1"])
 
-    assert (ledger.duplicates, ledger.answers_count) == ([], 1)
+    assert (ledger.duplicates, ledger.assigned_count) == ([], 1)
 
 
 def test_another_answer_for_the_same_container_is_reported() -> None:

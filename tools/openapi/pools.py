@@ -41,47 +41,56 @@ def _description(words: Words) -> str:
     return text[0].upper() + text[1:].replace("a object", "an object").removesuffix(".") + "."
 
 
-def _properties(settings: Iterable[Setting], words: Words, *, asked: bool) -> Schema:
+def _properties(settings: Iterable[Setting], words: Words, *, is_request: bool) -> Schema:
     """Returns the schema of each setting by its key, in the form that requests or responses use."""
     properties = {}
     for setting in settings:
-        schema = {**SCHEMAS, **(_REQUEST_SCHEMAS if asked else _RESPONSE_SCHEMAS)}[setting.type]
+        schema = {**SCHEMAS, **(_REQUEST_SCHEMAS if is_request else _RESPONSE_SCHEMAS)}[setting.type]
         if setting.type is Type.NUMBER:
             schema = {**schema, "minimum": setting.bounds[0], "maximum": setting.bounds[1]}
         if setting.choices:
-            schema = {**schema, "enum": [*setting.choices, *([""] if asked and not setting.default else [])]}
+            schema = {
+                **schema,
+                "enum": [*setting.choices, *([""] if is_request and not setting.default else [])],
+            }
         if setting.key == "ranges":
             entries = {
                 "type": "array",
-                "items": {"anyOf": [TEXT, ref("RangeSettings" if asked else "Range")]},
+                "items": {"anyOf": [TEXT, ref("RangeSettings" if is_request else "Range")]},
             }
-            schema = {"anyOf": [entries, TEXT]} if asked else entries
+            schema = {"anyOf": [entries, TEXT]} if is_request else entries
         schema = {"description": _description(words[setting.key]).replace("A object", "An object"), **schema}
-        properties[setting.key] = nullable(schema) if asked else schema
+        properties[setting.key] = nullable(schema) if is_request else schema
     return properties
 
 
-def _object(description: str, properties: Schema, *required: str, asked: bool) -> Schema:
+def _object(description: str, properties: Schema, *required: str, is_request: bool) -> Schema:
     schema = {"description": description, "type": "object", "required": [*required], "properties": properties}
-    return schema | ({"additionalProperties": False} if asked else {})
+    return schema | ({"additionalProperties": False} if is_request else {})
 
 
 def schemas() -> dict[str, Schema]:
     """Returns the schemas for pool settings in requests and responses, by name."""
     words = tomllib.loads((Path(__file__).parents[1] / "pool_settings.toml").read_text())
     found = {}
-    for asked, suffix in ((False, ""), (True, "Settings")):
-        dns = _properties(DNS_SETTINGS, words["dns"], asked=asked)
-        range_settings = _properties(RANGE_SETTINGS, words, asked=asked)
+    for is_request, suffix in ((False, ""), (True, "Settings")):
+        dns = _properties(DNS_SETTINGS, words["dns"], is_request=is_request)
+        range_settings = _properties(RANGE_SETTINGS, words, is_request=is_request)
         range_settings["range"] = {"description": "A CIDR, `FIRST-LAST`, or one address.", **TEXT}
         route: Schema = {**ROUTE}["properties"]  # type: ignore[assignment] # a schema
-        found[f"Dns{suffix}"] = _object("DNS settings, returned with each address.", dns, asked=asked)
-        found[f"Range{suffix}"] = _object(
-            "A range with its own settings.", range_settings, "range", asked=asked
+        found[f"Dns{suffix}"] = _object(
+            "DNS settings, returned with each address.", dns, is_request=is_request
         )
-        route = {**route, "gw": nullable(route["gw"])} if asked else route
-        found[f"Route{suffix}"] = _object("A route, returned with each address.", route, "dst", asked=asked)
-    in_response, in_request = (_properties(SETTINGS.values(), words, asked=asked) for asked in (False, True))
+        found[f"Range{suffix}"] = _object(
+            "A range with its own settings.", range_settings, "range", is_request=is_request
+        )
+        route = {**route, "gw": nullable(route["gw"])} if is_request else route
+        found[f"Route{suffix}"] = _object(
+            "A route, returned with each address.", route, "dst", is_request=is_request
+        )
+    in_response, in_request = (
+        _properties(SETTINGS.values(), words, is_request=is_request) for is_request in (False, True)
+    )
     in_request["hold"] = {
         "description": "Replaces the addresses that are held for a restore. Default: they stay held.",
         **nullable({"type": "array", "items": TEXT}),
@@ -94,12 +103,12 @@ def schemas() -> dict[str, Schema]:
         "parent": {"description": "The pool from which to take a free block.", **nullable(TEXT)},
         "selector": {"description": "Selects the parent pool by its labels.", **nullable(TEXT)},
     }
-    new = _object("The settings of a new pool.", in_request | sources, "name", "ranges", asked=True)
+    new = _object("The settings of a new pool.", in_request | sources, "name", "ranges", is_request=True)
     return found | {
         "PoolDefinition": _object(
-            "The settings of a pool, without defaults.", in_response, "name", "ranges", asked=False
+            "The settings of a pool, without defaults.", in_response, "name", "ranges", is_request=False
         ),
         "NewPool": {**new, "examples": [{"name": "vms", "ranges": ["10.40.0.0/24"]}]},
-        "PoolReplacement": _object("All settings of a pool.", in_request, "ranges", asked=True),
-        "PoolPatch": _object("The settings to change.", in_request, asked=True),
+        "PoolReplacement": _object("All settings of a pool.", in_request, "ranges", is_request=True),
+        "PoolPatch": _object("The settings to change.", in_request, is_request=True),
     }

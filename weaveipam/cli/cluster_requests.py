@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from weaveipam.cli.common import SECONDS, ask, ask_members, note
+from weaveipam.cli.common import SECONDS, ask, ask_with_consensus, note
 from weaveipam.client.silent_members import name_of
 from weaveipam.client.sync_transport import query_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -35,7 +35,7 @@ def ask_cluster(method: str, path: str, **parameters: str | None) -> Any:
 def require_current_pools(timeout_s: float) -> None:
     """Has a quorum confirm that the daemon's pools are up to date. Raises the same errors as `ask`."""
     # The default network always exists, so this request changes nothing.
-    ask_members("POST", "/v1/networks", timeout_s, {"name": DEFAULT_NETWORK})
+    ask_with_consensus("POST", "/v1/networks", timeout_s, {"name": DEFAULT_NETWORK})
 
 
 def names_of(unanswered: Sequence[Mapping[str, Any]]) -> str:

@@ -167,7 +167,9 @@ def offers_1_1(cni_version: str, network: str, option: str) -> bool:
     return cni_version == "1.1.0"
 
 
-def place_routed(conf_dir: Path, api: Path, mtu: int, network: str, *, with_1_1: bool) -> Path | None:
+def install_routed_conflist(
+    conf_dir: Path, api: Path, mtu: int, network: str, *, with_1_1: bool
+) -> Path | None:
     """
     Writes the example conflist for a routed pod network, unless the file was edited manually.
 
@@ -190,7 +192,7 @@ def place_routed(conf_dir: Path, api: Path, mtu: int, network: str, *, with_1_1:
     return install_conflist(conf_dir, Example(socket, (), NetworkKind(network), mtu, with_1_1))
 
 
-def why_unused(conf_dir: Path) -> str | None:
+def explain_unused_conflist(conf_dir: Path) -> str | None:
     """
     Explains why the container runtime ignores our conflist, and how to fix that.
 

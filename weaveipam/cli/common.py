@@ -90,7 +90,9 @@ class Unreachable(Failure):
     exit_code = EXIT_UNREACHABLE
 
 
-until_agreed = timeout_option(15.0, "Seconds to wait for consensus. On timeout, nothing is changed.")
+consensus_timeout_option = timeout_option(
+    15.0, "Seconds to wait for consensus. On timeout, nothing is changed."
+)
 
 
 def common(*examples: str, remote: bool = True) -> Callable[[C], C]:
@@ -267,7 +269,7 @@ def _ask_bundle(file: str, method: str, target: str) -> Any:
         return read_bundle(file).ask(method, target)
 
 
-def ask_members(
+def ask_with_consensus(
     method: str, path: str, timeout_s: float, body: object = None, **parameters: str | None
 ) -> Any:
     """

@@ -6,10 +6,10 @@ from typing import Any
 
 import click
 
-from weaveipam.cli.common import Failure, ask, ask_members, common, format_flag
+from weaveipam.cli.common import Failure, ask, ask_with_consensus, common, format_flag
 from weaveipam.cli.flags import timeout_option
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.pool import warn_of_pools
+from weaveipam.cli.pool import warn_about_pools
 
 OPTION_COLUMNS = "option value source where+"
 POOL_COLUMNS = "name outcome detail"
@@ -61,14 +61,14 @@ def reload(*, timeout: float, dry_run: bool) -> None:
     created or updated for the whole cluster. Pools that are not in the file are left unchanged, as are pool
     settings that the file has never specified.
     """
-    document = ask_members("POST", "/v1/reload", timeout, dry_run="true" if dry_run else None)
+    document = ask_with_consensus("POST", "/v1/reload", timeout, dry_run="true" if dry_run else None)
     facts = {"taken over": document["applied"], "after a restart": document["restart"]}
     tables = [Table(POOL_COLUMNS, document["pools"])]
     if dry_run:
         tables.append(Table(CHANGE_COLUMNS, _change_rows(document)))
     emit(document, *tables, facts=facts)
     if not dry_run and (names := {pool["name"] for pool in document["pools"]}):
-        warn_of_pools(lambda: (pool for pool in ask("GET", "/v1/pools") if pool["name"] in names))
+        warn_about_pools(lambda: (pool for pool in ask("GET", "/v1/pools") if pool["name"] in names))
     refused = [
         f"pool {pool['name']}: {pool['detail']}" for pool in document["pools"] if pool["outcome"] == "refused"
     ]

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.keys import CLAIM, KEPT
 from weaveipam.core.protocol.values import IDLE_LABEL
 
 COLUMNS = "name range node age pool network+ since+"
-TOLD_EVERY = 100
+PROGRESS_EVERY = 100
 """How many names are released between progress messages."""
 
 
@@ -102,7 +102,7 @@ def _release_names(names: Sequence[dict[str, Any]], silent: dict[str, Any]) -> I
             silent.update((member["name"], member) for member in response["unanswered"])
             if response["released"]:
                 yield entry
-        if count % TOLD_EVERY == 0:
+        if count % PROGRESS_EVERY == 0:
             note(f"{count} of {len(names)} names")
 
 

@@ -115,7 +115,7 @@ def _fill(elements: list[Element], document: Any) -> Iterator[str]:
             for value in _find_values(element.path, document):
                 yield from _fill(element.elements, value)
         else:
-            yield " ".join(map(_text, _find_values(element, document)))
+            yield " ".join(map(_format_value, _find_values(element, document)))
 
 
 def _find_values(path: Path, document: Any) -> list[Any]:
@@ -124,7 +124,7 @@ def _find_values(path: Path, document: Any) -> list[Any]:
     return [document] if str(path) == "$" else []  # the library would parse a string as JSON
 
 
-def _text(value: Any) -> str:
+def _format_value(value: Any) -> str:
     if value is None:
         return ""
     return value if isinstance(value, str) else json.dumps(value, sort_keys=True, separators=(",", ":"))

@@ -72,7 +72,7 @@ The commands that have their own version of a kubectl or plugin option, by optio
 
 After one of these commands, the option is passed to weaveipam.
 """
-WITH_VALUE = frozenset(
+OPTIONS_WITH_VALUE = frozenset(
     {"-o", "--output", "--socket", "--bundle", "--host", "--token-file", "--ca-file"}
     | {"--node", "--timeout", "--config", "--port", "--key"}
 )
@@ -172,7 +172,7 @@ def parse(arguments: list[str]) -> Invocation:
             if not value:
                 raise PluginError(f"{argument.rstrip('=')} needs a value", EXIT_USAGE)
             found.set_option(name, value)
-        elif argument in WITH_VALUE:
+        elif argument in OPTIONS_WITH_VALUE:
             found.arguments += [argument, next(rest, "")]
         elif argument == "--":
             start = len(found.arguments) + 1

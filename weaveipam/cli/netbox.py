@@ -16,7 +16,7 @@ from weaveipam.client.errors import UnreachableError
 from weaveipam.config.netbox import NETBOX, NetBoxConfig, load_netbox
 
 if TYPE_CHECKING:
-    from weaveipam.integrations.netbox.main import Synchroniser
+    from weaveipam.integrations.netbox.main import Synchronizer
 
 T = TypeVar("T")
 
@@ -64,7 +64,7 @@ def sync(*, once: bool, dry_run: bool, **flags: Any) -> None:
     elif once:
         _run(config, _sync_once, quiet=True)
     else:
-        _run(config, lambda synchroniser: _sync_continuously(synchroniser, config))
+        _run(config, lambda synchronizer: _sync_continuously(synchronizer, config))
 
 
 @common("weaveipam netbox diff --config /etc/weaveipam/config.toml -o json", remote=False)
@@ -89,28 +89,28 @@ def _show_differences(config: NetBoxConfig) -> bool:
     """Prints the differences between the cluster and NetBox. Returns whether there are any."""
     from weaveipam.cli.output import Table, emit  # noqa: PLC0415 - keeps --help fast
 
-    rows = [found._asdict() for found in _run(config, lambda synchroniser: synchroniser.differences())]
+    rows = [found._asdict() for found in _run(config, lambda synchronizer: synchronizer.differences())]
     tables = [Table(COLUMNS, rows)] if rows else []
     emit({"differences": rows}, *tables, facts={} if rows else {"differences": "none"})
     return bool(rows)
 
 
-async def _sync_once(synchroniser: Synchroniser) -> None:
+async def _sync_once(synchronizer: Synchronizer) -> None:
     """Synchronizes once and prints a summary. Raises `Failure` if there were problems."""
     from weaveipam.cli.output import emit, printable  # noqa: PLC0415 - slow to import
 
-    problems = await synchroniser.once()
-    mirror = synchroniser.mirror
-    document = {"added": synchroniser.added, **mirror.written, "backlog": len(mirror.backlog())}
-    document["reserved"] = synchroniser.reserved
+    problems = await synchronizer.once()
+    mirror = synchronizer.mirror
+    document = {"added": synchronizer.added, **mirror.written, "backlog": len(mirror.backlog())}
+    document["reserved"] = synchronizer.reserved
     emit(document, facts=document)
-    for advice in synchroniser.advice:
+    for advice in synchronizer.advice:
         note(f"warning: {printable(advice)}")
     if problems:
         raise Failure(*map(printable, problems))
 
 
-async def _sync_continuously(synchroniser: Synchroniser, config: NetBoxConfig) -> None:
+async def _sync_continuously(synchronizer: Synchronizer, config: NetBoxConfig) -> None:
     """Synchronizes until the process is stopped, and serves metrics if an HTTP address is configured."""
     from weaveipam.integrations.netbox.metrics import serving  # noqa: PLC0415 - slow to import
     from weaveipam.system.signals import until_stopped  # noqa: PLC0415 - slow to import
@@ -118,15 +118,15 @@ async def _sync_continuously(synchroniser: Synchroniser, config: NetBoxConfig) -
     async with AsyncExitStack() as stack:
         if config.http is not None:
             try:
-                await stack.enter_async_context(serving(synchroniser, *config.http))
+                await stack.enter_async_context(serving(synchronizer, *config.http))
             except OSError as error:
                 raise Failure(f"cannot listen at port {config.http[1]}: {error.strerror}") from None
-        await until_stopped(synchroniser.run())
+        await until_stopped(synchronizer.run())
 
 
-def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, quiet: bool = False) -> T:
+def _run(config: NetBoxConfig, work: Callable[[Synchronizer], Awaitable[T]], *, quiet: bool = False) -> T:
     """
-    Runs `work` with a new `Synchroniser`, and converts its errors to a `Failure`.
+    Runs `work` with a new `Synchronizer`, and converts its errors to a `Failure`.
 
     With `quiet`, only errors are logged.
     """
@@ -136,7 +136,7 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
     from weaveipam.client.internal_client import InternalClient  # noqa: PLC0415 - slow to import
     from weaveipam.core.protocol.reports import Level  # noqa: PLC0415 - slow to import
     from weaveipam.integrations.netbox.client import NetBox, token_reader  # noqa: PLC0415 - slow to import
-    from weaveipam.integrations.netbox.main import FAILURES, Synchroniser  # noqa: PLC0415 - slow to import
+    from weaveipam.integrations.netbox.main import FAILURES, Synchronizer  # noqa: PLC0415 - slow to import
     from weaveipam.system.log import PlainLog  # noqa: PLC0415 - slow to import
 
     token = token_reader(config.token_file, os.environ)
@@ -149,7 +149,7 @@ def _run(config: NetBoxConfig, work: Callable[[Synchroniser], Awaitable[T]], *, 
 
     async def main() -> T:
         async with aclosing(client), aclosing(InternalClient(config.socket)) as daemon:
-            return await work(Synchroniser(config, client, daemon, log))
+            return await work(Synchronizer(config, client, daemon, log))
 
     try:
         return asyncio.run(main())

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from weaveipam.cli.common import ask, ask_members, common, until_agreed
+from weaveipam.cli.common import ask, ask_with_consensus, common, consensus_timeout_option
 from weaveipam.cli.completion import complete_network
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.sync_transport import path_of
@@ -29,19 +29,19 @@ def network() -> None:
 @common("weaveipam network create red")
 @network.command()
 @click.argument("name", metavar="NAME")
-@until_agreed
+@consensus_timeout_option
 def create(*, name: str, timeout: float) -> None:
     """Create a network. The command succeeds even if the network already exists."""
-    _show(ask_members("POST", "/v1/networks", timeout, {"name": name}))
+    _show(ask_with_consensus("POST", "/v1/networks", timeout, {"name": name}))
 
 
 @common("weaveipam network delete red")
 @network.command()
 @click.argument("name", metavar="NAME", shell_complete=complete_network)
-@until_agreed
+@consensus_timeout_option
 def delete(*, name: str, timeout: float) -> None:
     """Delete a network that has no pools. The command succeeds even if the network does not exist."""
-    _show(ask_members("DELETE", path_of("v1", "networks", name), timeout))
+    _show(ask_with_consensus("DELETE", path_of("v1", "networks", name), timeout))
 
 
 @common("weaveipam network list", "weaveipam network list -o json")

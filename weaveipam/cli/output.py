@@ -132,19 +132,19 @@ def _print(document: object, tables: Sequence[Table], facts: Mapping[str, Any]) 
 def _print_names(tables: Sequence[Table], facts: Mapping[str, Any]) -> None:
     """Prints the `name` format for use in scripts: the names, or else the keys or the first column."""
     if "name" in facts:
-        print(_cell(facts["name"]))
+        print(_format_cell(facts["name"]))
         return
     for table in tables[:1]:
         columns = [column.rstrip("+?") for column in table.columns.split()]
         named = next((column for column in ("name", "key") if column in columns), columns[0])
-        for name in dict.fromkeys(_cell(row[named]) for row in table.rows if row.get(named)):
+        for name in dict.fromkeys(_format_cell(row[named]) for row in table.rows if row.get(named)):
             print(name)
 
 
 def _print_facts(facts: Mapping[str, Any]) -> None:
     width = max((len(name) for name in facts), default=0)
     for name, value in facts.items():
-        print(f"{name:{width}}  {_cell(value)}")
+        print(f"{name:{width}}  {_format_cell(value)}")
 
 
 def _print_table(table: Table, *, wide: bool) -> None:
@@ -152,7 +152,7 @@ def _print_table(table: Table, *, wide: bool) -> None:
         column.rstrip("+?") for column in table.columns.split() if wide or _is_shown(column, table.rows)
     ]
     headers = [field.upper() for field in fields]
-    write = _cell if wide else _format_short_cell
+    write = _format_cell if wide else _format_short_cell
     rows = [[write(row.get(field)) for field in fields] for row in table.rows]
     numeric = [
         bool(table.rows) and all(type(row.get(field)) in {int, float} for row in table.rows)
@@ -246,11 +246,11 @@ def _one_address_per_line(cell: str) -> str:
 
 
 def _format_short_cell(value: object) -> str:
-    """Formats a value like `_cell`, but abbreviates large counts."""
-    return short_count(value) if type(value) is int else _cell(value)
+    """Formats a value like `_format_cell`, but abbreviates large counts."""
+    return short_count(value) if type(value) is int else _format_cell(value)
 
 
-def _cell(value: object) -> str:
+def _format_cell(value: object) -> str:
     """Formats a value as the text of a table cell."""
     match value:
         case None | "" | [] | ():
@@ -262,7 +262,7 @@ def _cell(value: object) -> str:
         case float():
             return f"{value:.1f}"
         case list() | tuple():
-            return ",".join(_cell(item) for item in value)
+            return ",".join(_format_cell(item) for item in value)
         case dict():
-            return ",".join(f"{name}={_cell(item)}" for name, item in sorted(value.items()))
+            return ",".join(f"{name}={_format_cell(item)}" for name, item in sorted(value.items()))
     return printable(str(value))

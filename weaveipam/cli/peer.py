@@ -128,7 +128,7 @@ def remove(
                     _handle_durable(view["removed"], release=release_durable, had_survivors=bool(survivors))
                     return
                 identities = names  # a newer identity has just stopped too, so remove it once it is dead
-            last = _report(view, names, identities, last, is_late=time.monotonic() >= deadline)
+            last = _report(view, names, identities, last, timed_out=time.monotonic() >= deadline)
         time.sleep(POLL_S)
 
 
@@ -144,13 +144,13 @@ def _handle_durable(removed: Sequence[Mapping[str, Any]], *, release: bool, had_
 
 
 def _report(
-    view: Mapping[str, Any], names: Sequence[str], identities: Sequence[str], last: str, *, is_late: bool
+    view: Mapping[str, Any], names: Sequence[str], identities: Sequence[str], last: str, *, timed_out: bool
 ) -> str:
     """
     Prints the progress and the daemon's advice unless the text equals `last`, and returns the text.
 
     Raises:
-        Failure: `is_late` is set, which means that the timeout has expired.
+        Failure: `timed_out` is set, which means that the timeout has expired.
     """
     advice = [view["advice"]] if view.get("advice") else []
     if _is_closed(view, identities):
@@ -158,7 +158,7 @@ def _report(
     else:
         progress = _progress(view)
         final = f"{progress}; {_next_step(view, names)}"
-    if is_late:
+    if timed_out:
         raise Failure(f"not removed yet: {final}", *advice)
     return print_progress("\n".join(f"weaveipam: {line}" for line in (progress, *advice)), last)
 

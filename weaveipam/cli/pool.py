@@ -8,7 +8,15 @@ from typing import Any
 
 import click
 
-from weaveipam.cli.common import Failure, Refused, ask, ask_members, common, note, until_agreed
+from weaveipam.cli.common import (
+    Failure,
+    Refused,
+    ask,
+    ask_with_consensus,
+    common,
+    consensus_timeout_option,
+    note,
+)
 from weaveipam.cli.completion import complete_network, complete_pool
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.pool_flags import CLEARABLE, pool_options, table_of_options
@@ -70,7 +78,7 @@ pool.add_command(pools, "list")
     help="The network of the pool. Default: default.",
 )
 @click.option("--disabled", is_flag=True, help="Create the pool in the disabled state.")
-@until_agreed
+@consensus_timeout_option
 def create(
     *,
     name: str,
@@ -108,7 +116,7 @@ def create(
     help="Reset a setting to its default. KEY is one of " + ", ".join(CLEARABLE) + ".",
 )
 @_drain
-@until_agreed
+@consensus_timeout_option
 def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **options: Any) -> None:
     """
     Change the settings of a pool.
@@ -129,7 +137,7 @@ def change(*, name: str, clear: tuple[str, ...], drain: bool, timeout: float, **
 @pool.command()
 @click.argument("name", metavar="NAME", shell_complete=complete_pool)
 @_drain
-@until_agreed
+@consensus_timeout_option
 def delete(*, name: str, drain: bool, timeout: float) -> None:
     """Delete a pool that is not in use. The command succeeds even if the pool does not exist."""
     _change("DELETE", path_of("v1", "pools", name), timeout, drain=drain)
@@ -138,7 +146,7 @@ def delete(*, name: str, drain: bool, timeout: float) -> None:
 @common("weaveipam pool disable blue")
 @pool.command()
 @click.argument("name", metavar="NAME", shell_complete=complete_pool)
-@until_agreed
+@consensus_timeout_option
 def disable(*, name: str, timeout: float) -> None:
     """Stop allocating from a pool. Existing allocations are kept."""
     _change("POST", path_of("v1", "pools", name, "disable"), timeout)
@@ -147,7 +155,7 @@ def disable(*, name: str, timeout: float) -> None:
 @common("weaveipam pool enable blue")
 @pool.command()
 @click.argument("name", metavar="NAME", shell_complete=complete_pool)
-@until_agreed
+@consensus_timeout_option
 def enable(*, name: str, timeout: float) -> None:
     """Resume allocating from a disabled pool."""
     _change("POST", path_of("v1", "pools", name, "enable"), timeout)
@@ -176,14 +184,14 @@ def show(*, name: str) -> None:
 
 def _change(method: str, path: str, timeout: float, body: object = None, *, drain: bool = False) -> None:
     """Sends a pool change, waits for the decision, and prints the resulting pool."""
-    document = ask_members(method, path, timeout, body, drain="true" if drain else None)
+    document = ask_with_consensus(method, path, timeout, body, drain="true" if drain else None)
     pool = document["pool"]
     emit(document, Table(COLUMNS, [] if pool is None else [pool]))
     if pool is not None:
-        warn_of_pools(lambda: [pool])
+        warn_about_pools(lambda: [pool])
 
 
-def warn_of_pools(changed: Callable[[], Iterable[Mapping[str, Any]]]) -> None:
+def warn_about_pools(changed: Callable[[], Iterable[Mapping[str, Any]]]) -> None:
     """
     Warns if a pool that was just changed contains the address of a node.
 

@@ -16,18 +16,18 @@ from pathlib import Path
 
 import click
 
-from weaveipam.cli.cni import conf_dir_option, offers_1_1, place_routed, why_unused
+from weaveipam.cli.cni import conf_dir_option, explain_unused_conflist, install_routed_conflist, offers_1_1
 from weaveipam.cli.common import Failure, common, configured, socket_flag
 from weaveipam.cli.flags import config_option, flags_of, log_format_of
 from weaveipam.config.routes import ROUTES, RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
 from weaveipam.system.log import PlainLog
 
-Place = Callable[[int], Path | None]
+ConflistInstaller = Callable[[int], Path | None]
 """
 A function that writes the CNI configuration for a given MTU.
 
-It is `place_routed`, with all other arguments bound.
+It is `install_routed_conflist`, with all other arguments bound.
 """
 
 
@@ -91,7 +91,7 @@ def routes(
     if migration_labels and not install_cni:
         raise click.UsageError("--migration-labels needs --install-cni")
     values = {**flags, "socket": socket_flag()}
-    loaded = configured(lambda: load_routes(values, os.environ, config, may_be_none=remove or check))
+    loaded = configured(lambda: load_routes(values, os.environ, config, allow_no_pools=remove or check))
     if check:
         _check(loaded)
     elif remove:
@@ -100,7 +100,9 @@ def routes(
         if not loaded.pod_network:
             raise Failure("--install-cni installs a pod network, but routes.pod_network is off. Remove one")
         with_1_1 = offers_1_1(loaded.cni_version, cni_network, "--cni-network")
-        place = partial(place_routed, conf_dir, Path(loaded.socket), network=cni_network, with_1_1=with_1_1)
+        place = partial(
+            install_routed_conflist, conf_dir, Path(loaded.socket), network=cni_network, with_1_1=with_1_1
+        )
         _run_routes(loaded, conf_dir, place, migration_labels)
     else:
         _run_routes(loaded, conf_dir, None)
@@ -133,7 +135,7 @@ def _remove(config: RoutesConfig) -> None:
 
 
 def _run_routes(
-    config: RoutesConfig, conf_dir: Path, place: Place | None, labels: Path | None = None
+    config: RoutesConfig, conf_dir: Path, place: ConflistInstaller | None, labels: Path | None = None
 ) -> None:
     """
     Runs the routing loop until SIGTERM or SIGINT.
@@ -144,10 +146,10 @@ def _run_routes(
     from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - must be imported first
 
     import_messages_only()
-    from weaveipam.routing.main import RoutesLoop, end_with_threads  # noqa: PLC0415 - slow to import
+    from weaveipam.routing.main import RoutesLoop, exit_on_thread_error  # noqa: PLC0415 - slow to import
 
     log = PlainLog(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
-    end_with_threads()
+    exit_on_thread_error()
     ready: Callable[[int], None] | None = partial(_install, place, conf_dir, log) if place else None
     checks: list[Callable[[], list[Report]]] = [partial(_cni_findings, config, conf_dir)]
     if ready and labels:
@@ -168,11 +170,11 @@ def _run_routes(
 
 def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Report]:
     """Returns a warning if weaveipam provides the pod network, but the runtime uses another configuration."""
-    why = why_unused(conf_dir) if config.pod_network else None
+    why = explain_unused_conflist(conf_dir) if config.pod_network else None
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
 
 
-def _install(place: Place, conf_dir: Path, log: PlainLog, mtu: int) -> None:
+def _install(place: ConflistInstaller, conf_dir: Path, log: PlainLog, mtu: int) -> None:
     """Writes the CNI configuration unless it was edited manually, and logs the outcome."""
     try:
         path = place(mtu)

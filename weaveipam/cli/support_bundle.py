@@ -33,7 +33,7 @@ from weaveipam.client.bundle import NOTES
 from weaveipam.client.errors import DaemonError, UnreachableError
 from weaveipam.errors import WeaveipamError
 
-ANSWERS: Mapping[str, str] = {
+RECORDED_PATHS: Mapping[str, str] = {
     "/v1/status": "the state of this daemon",
     "/v1/members": "the members of the cluster",
     "/v1/ring": "the owners of all addresses",
@@ -70,13 +70,13 @@ class _Contents:
     """The files of a bundle."""
 
     files: dict[str, bytes] = field(default_factory=dict)
-    meanings: dict[str, str] = field(default_factory=dict)
+    descriptions: dict[str, str] = field(default_factory=dict)
     """A description of each file, by file name."""
     missing: dict[str, str] = field(default_factory=dict)
     """The API paths whose responses could not be recorded, each with the reason."""
 
     def add(self, name: str, content: bytes, description: str) -> None:
-        self.files[name], self.meanings[name] = content, description
+        self.files[name], self.descriptions[name] = content, description
 
     def document(self, path: str) -> Any:
         """Returns the decoded response for an API path, or None if it was not recorded."""
@@ -128,7 +128,7 @@ def support_bundle(*, file: str | None, config: Path | None) -> None:
 def _ask_daemon(contents: _Contents) -> str:
     """Records the daemon's responses. Returns why its status is unavailable, or "" if it is available."""
     daemon = client()
-    for path, description in ANSWERS.items():
+    for path, description in RECORDED_PATHS.items():
         try:
             contents.add(_file_of(path), daemon.fetch(path), description)
         except DaemonError as error:
@@ -145,21 +145,21 @@ def _read_disk(contents: _Contents, file: Path | None, status_error: str) -> Non
     Such a daemon is either not running, or rejects requests because its disk is full.
     """
     from weaveipam.config.config import load  # noqa: PLC0415 - slow to import
-    from weaveipam.daemon.offline import stored_answers  # noqa: PLC0415 - slow to import
+    from weaveipam.daemon.offline import stored_responses  # noqa: PLC0415 - slow to import
 
     why = status_error
     try:
         if file is not None:
             contents.add(f"config{file.suffix}", file.read_bytes(), f"the file {file}")
         config = load({}, os.environ, file, host_name=socket.gethostname())
-        for path, document in stored_answers(config, status_error).items():
+        for path, document in stored_responses(config, status_error).items():
             if _file_of(path) not in contents.files:
-                contents.add(_file_of(path), _json(document), f"{ANSWERS[path]}, as on the disk")
+                contents.add(_file_of(path), _json(document), f"{RECORDED_PATHS[path]}, as on the disk")
         if contents.document("/v1/status") is None:
             why = f"{status_error}; {config.data_dir} contains no daemon data. Specify the daemon's --config"
     except (OSError, WeaveipamError) as error:
         why = f"{status_error}; {error}"
-    contents.missing = {path: why for path in ANSWERS if _file_of(path) not in contents.files}
+    contents.missing = {path: why for path in RECORDED_PATHS if _file_of(path) not in contents.files}
 
 
 def _read_log(contents: _Contents) -> None:
@@ -211,7 +211,7 @@ def _write(path: str, directory: str, files: Mapping[str, bytes]) -> None:
 def _list_files(path: str, contents: _Contents, status_error: str) -> None:
     """Prints the path of the archive, and the files that it contains."""
     rows = [
-        {"file": name, "contents": description} for name, description in sorted(contents.meanings.items())
+        {"file": name, "contents": description} for name, description in sorted(contents.descriptions.items())
     ]
     facts = {"archive": path} | ({"the daemon did not answer": status_error} if status_error else {})
     if LOG not in contents.files:

@@ -18,7 +18,7 @@ from weaveipam.client.sync_transport import Transport
 from weaveipam.config.options import CNI_SOCKET_NAME, DEFAULT_SOCKET
 from weaveipam.config.routes import RoutesConfig
 
-PLACES = (
+CNI_DIRECTORIES = (
     ("opt/cni/bin", "etc/cni/net.d"),
     ("var/lib/cni/bin", "run/multus/cni/net.d"),
     ("var/snap/microk8s/current/opt/cni/bin", "var/snap/microk8s/current/args/cni-network"),
@@ -64,7 +64,7 @@ def uninstall(*, root: Path, wait: bool, force: bool, bin_dir: str, conf_dir: st
     """
     if bool(bin_dir) != bool(conf_dir):
         raise click.UsageError("--bin-dir and --conf-dir must be used together")
-    places = [(bin_dir.strip("/"), conf_dir.strip("/"))] if bin_dir else PLACES
+    places = [(bin_dir.strip("/"), conf_dir.strip("/"))] if bin_dir else CNI_DIRECTORIES
     last = ""
     with failing_on(OSError):
         while (
@@ -126,7 +126,7 @@ def _restore_cni_config(root: Path, places: Sequence[tuple[str, str]]) -> None:
         return
     socket = Path(DEFAULT_SOCKET).with_name(CNI_SOCKET_NAME)
     for plugin_dir, config_dir in places:
-        if install.put_back_conflist(root / plugin_dir, root / config_dir, socket):
+        if install.restore_conflist(root / plugin_dir, root / config_dir, socket):
             print(
                 f"put a network configuration into /{config_dir}: runtimes need it to delete pods", flush=True
             )

@@ -18,7 +18,7 @@ from weaveipam.client.async_transport import AsyncTransport
 from weaveipam.client.errors import DaemonError, NotFoundError
 from weaveipam.client.operations import Call, Listing
 from weaveipam.client.results import Allocation, Change
-from weaveipam.client.runner import RETRY_S, Retries, check_times, described, endpoint_of
+from weaveipam.client.runner import RETRY_S, Retries, check_timeouts, copy_signature, endpoint_of
 from weaveipam.client.sync_transport import TIMEOUT_S
 from weaveipam.client.watch import Watch, watch
 
@@ -33,7 +33,7 @@ def _make_method(
     def method(self: AsyncClient, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         return run(self, operation(*arguments, **keywords))
 
-    return described(method, operation, "AsyncClient", result)
+    return copy_signature(method, operation, "AsyncClient", result)
 
 
 def method_of(
@@ -44,7 +44,7 @@ def method_of(
     async def method(self: AsyncClient, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         return await self._run(operation(*arguments, **keywords))
 
-    return described(method, operation, "AsyncClient")
+    return copy_signature(method, operation, "AsyncClient")
 
 
 class AsyncClient:
@@ -66,7 +66,7 @@ class AsyncClient:
         timeout: float = TIMEOUT_S,
         retry_for: float = RETRY_S,
     ) -> None:
-        check_times(timeout, retry_for)
+        check_timeouts(timeout, retry_for)
         self._transport = AsyncTransport(endpoint_of(socket, host, token, ca_file), timeout)
         self._retry_s = retry_for
 
@@ -90,13 +90,13 @@ class AsyncClient:
     async def _run(self, call: Call[T]) -> T:
         """Executes a call and returns its parsed result."""
         try:
-            return call.read(await self._answer(call))
+            return call.read(await self._send_call(call))
         except NotFoundError:
             if call.not_found is None:
                 raise
             return call.not_found
 
-    async def _answer(self, call: Call[T]) -> Any:
+    async def _send_call(self, call: Call[T]) -> Any:
         """Sends one request, retrying after temporary errors, and returns the decoded response."""
         retries = Retries(self._retry_s, call.wait_s)
         while True:

@@ -54,7 +54,7 @@ class Endpoint(NamedTuple):
         if ca_file == "":  # `ssl` would fall back to the system's CAs
             raise ValueError(f"{_ca_file_setting(setting)} is empty. Specify a file, or omit it")
         try:
-            return cls(host, token, setting, trusting(ca_file) if has_tls else None)
+            return cls(host, token, setting, client_tls_context(ca_file) if has_tls else None)
         except OSError as error:
             why = f"cannot read certificates in {ca_file}: {error.strerror}"
             raise ValueError(f"{why}. Specify a PEM file with {_ca_file_setting(setting)}") from None
@@ -106,7 +106,7 @@ class Endpoint(NamedTuple):
         return UnreachableError(self.path, why)
 
 
-def trusting(ca_file: str | None) -> ssl.SSLContext:
+def client_tls_context(ca_file: str | None) -> ssl.SSLContext:
     """
     Creates a client TLS context that trusts the CAs in `ca_file`, or the system's CAs if it is None.
 

@@ -153,15 +153,15 @@ class InternalClient(AsyncClient):
 
     async def document(self, call: Call[Any]) -> Any:
         """Returns an operation's raw response, for callers that forward it or need more fields."""
-        return await self._answer(call)
+        return await self._send_call(call)
 
-    async def _answer(self, call: Call[Any]) -> Any:
+    async def _send_call(self, call: Call[Any]) -> Any:
         return await self.ask(call.method, call.target, call.body, waits_s=call.waits_s)
 
     async def _call(
         self, method: str, *path: str, body: object = None, wait_s: float | None = None, **query: object
     ) -> Any:
-        return await self._answer(operations.call(dict, method, *path, body=body, wait=wait_s, **query))
+        return await self._send_call(operations.call(dict, method, *path, body=body, wait=wait_s, **query))
 
     async def ask(self, method: str, target: str, body: object = None, *, waits_s: float = 0.0) -> Any:
         """

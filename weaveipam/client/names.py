@@ -20,7 +20,7 @@ NAMED_RANGE = format_range(Family.V6, NAMES)
 """The range of all name addresses. As the HTTP API's `range` filter, it selects the named allocations."""
 
 
-def place_of(name: str) -> tuple[Family, int]:
+def name_address_of(name: str) -> tuple[Family, int]:
     """
     Returns the name address of `name`, for use as the `address` of a lookup request to a node.
 
@@ -43,7 +43,7 @@ async def ask_owner(daemon: InternalClient, name: str, **filters: Any) -> Listed
     `filters` are passed to `InternalClient.listing`. Two names can hash to the same address, so the caller
     must check the name or key of each result.
     """
-    return await daemon.listing(within=format_address(*place_of(name)), **filters)
+    return await daemon.listing(within=format_address(*name_address_of(name)), **filters)
 
 
 async def list_named_everywhere(daemon: InternalClient, name: str | None = None) -> Listed:
@@ -52,7 +52,7 @@ async def list_named_everywhere(daemon: InternalClient, name: str | None = None)
 
     If `name` is given, the list is limited to that name's address, as in `ask_owner`.
     """
-    within = NAMED_RANGE if name is None else format_address(*place_of(name))
+    within = NAMED_RANGE if name is None else format_address(*name_address_of(name))
     listed = await daemon.listing(within=within)
     for network in await daemon.networks():
         if network["name"] != DEFAULT_NETWORK and network["pools"]:

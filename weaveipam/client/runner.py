@@ -45,7 +45,7 @@ def endpoint_of(
     return Endpoint.at(host, token, ARGUMENT, None if ca_file is None else os.fspath(ca_file))
 
 
-def check_times(timeout: float, retry_for: float) -> None:
+def check_timeouts(timeout: float, retry_for: float) -> None:
     """Raises ValueError if a client's `timeout` or `retry_for` is out of range."""
     if not 0 < timeout < float("inf"):
         raise ValueError(f"timeout must be a number of seconds above 0, not {timeout}")
@@ -86,7 +86,7 @@ class Retries:
         return min(self._pause_s, until - now)
 
 
-def described(method: F, operation: Callable[..., object], owner: str, result: str = "") -> F:
+def copy_signature(method: F, operation: Callable[..., object], owner: str, result: str = "") -> F:
     """
     Copies an operation's name, docstring and signature to a method, for `help` and editors.
 

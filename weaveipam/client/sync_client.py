@@ -17,7 +17,7 @@ from weaveipam.client import operations
 from weaveipam.client.errors import DaemonError, NotFoundError
 from weaveipam.client.operations import Call, Listing
 from weaveipam.client.results import Allocation, Change
-from weaveipam.client.runner import RETRY_S, Retries, check_times, described, endpoint_of
+from weaveipam.client.runner import RETRY_S, Retries, check_timeouts, copy_signature, endpoint_of
 from weaveipam.client.sync_transport import TIMEOUT_S, Transport
 from weaveipam.client.watch import Watch, watch
 
@@ -32,7 +32,7 @@ def _make_method(
     def method(self: Client, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         return run(self, operation(*arguments, **keywords))
 
-    return described(method, operation, "Client", result)
+    return copy_signature(method, operation, "Client", result)
 
 
 def method_of(operation: Callable[P, Call[T]]) -> Callable[Concatenate[Client, P], T]:
@@ -72,7 +72,7 @@ class Client:
         timeout: float = TIMEOUT_S,
         retry_for: float = RETRY_S,
     ) -> None:
-        check_times(timeout, retry_for)
+        check_timeouts(timeout, retry_for)
         self._transport = Transport(endpoint_of(socket, host, token, ca_file), timeout)
         self._retry_s = retry_for
 
@@ -96,13 +96,13 @@ class Client:
     def _run(self, call: Call[T]) -> T:
         """Executes a call and returns its parsed result."""
         try:
-            return call.read(self._answer(call))
+            return call.read(self._send_call(call))
         except NotFoundError:
             if call.not_found is None:
                 raise
             return call.not_found
 
-    def _answer(self, call: Call[T]) -> Any:
+    def _send_call(self, call: Call[T]) -> Any:
         """Sends one request, retrying after temporary errors, and returns the decoded response."""
         retries = Retries(self._retry_s, call.wait_s)
         while True:

@@ -51,7 +51,7 @@ WILDCARDS = ("0.0.0.0", "::")  # noqa: S104 - only a constant; nothing binds her
 """The wildcard addresses. A daemon can bind to them, but peers cannot send to them."""
 HOST_LABEL = "kubernetes.io/hostname"
 """The Kubernetes label that holds a node's name. Pools can use it to select nodes."""
-FIRST_WAIT = "asking the API server whether there is a cluster"
+INITIAL_WAIT_REASON = "asking the API server whether there is a cluster"
 """The initial reason that a daemon on Kubernetes reports for not being ready."""
 NODE_ADDRESS = "NODE_ADDRESS"
 """The environment variable through which the manifests pass the node's IP address to the pod."""
@@ -139,14 +139,14 @@ def _parse_advertise(text: str) -> Endpoint:
     return endpoint
 
 
-def _path(text: str) -> Path:
+def _parse_path(text: str) -> Path:
     if not text or "\0" in text:
         raise ValueError("expected a path")
     return Path(text)
 
 
 def _parse_socket_path(text: str) -> Path:
-    path = _path(text)
+    path = _parse_path(text)
     cni_socket = path.with_name(CNI_SOCKET_NAME)
     if path == cni_socket:
         raise ValueError(f"{path} is the CNI socket. Choose another name")
@@ -166,7 +166,7 @@ class Config:
     name: str = option(
         "", _parse_node_name, "NAME", "The daemon's name, unique in the cluster. Default: the hostname."
     )
-    data_dir: Path = option(Path("/var/lib/weaveipam"), _path, "DIR", "Data directory. Default: {}.")
+    data_dir: Path = option(Path("/var/lib/weaveipam"), _parse_path, "DIR", "Data directory. Default: {}.")
     socket: Path = option(Path(DEFAULT_SOCKET), _parse_socket_path)
     """The API socket. The CNI socket is in the same directory. `--socket` is a flag of every command."""
     bind: Endpoint = option(
@@ -223,7 +223,7 @@ class Config:
     )
     keyring: Path | None = option(
         None,
-        _path,
+        _parse_path,
         "FILE",
         "File with the keys that encrypt gossip. Default: none, so gossip is not encrypted.",
     )
@@ -238,11 +238,11 @@ class Config:
     )
     http_public: bool = switch("Serve health and metrics on --http without a token.")
     http_cert: Path | None = option(
-        None, _path, "FILE", "TLS certificate for --http, in PEM format. Default: no TLS."
+        None, _parse_path, "FILE", "TLS certificate for --http, in PEM format. Default: no TLS."
     )
     http_key: Path | None = option(
         None,
-        _path,
+        _parse_path,
         "FILE",
         "Private key for --http-cert, in PEM format. Both files are reloaded when they change.",
     )
@@ -292,7 +292,9 @@ class Config:
             pools=self.pools,
             gossip=GossipSettings.preset(self.preset),
             allocation=allocation,
-            waits_for=FIRST_WAIT if self.kubernetes and self.options["init"].source == "default" else "",
+            waits_for=INITIAL_WAIT_REASON
+            if self.kubernetes and self.options["init"].source == "default"
+            else "",
             stays_out=self.kubernetes,
             on_kubernetes=self.kubernetes,
             common_options=(("preset", self.preset),),

@@ -37,7 +37,7 @@ def read_table(content: bytes) -> dict[str, Any]:
     load: Callable[[str], object]
     name, load = "TOML", tomllib.loads
     if _JSON_START.match(start):
-        name, load = "JSON", partial(json.loads, object_pairs_hook=no_doubles)
+        name, load = "JSON", partial(json.loads, object_pairs_hook=reject_duplicate_keys)
     elif _YAML_START.match(start):
         name, load = "YAML", _load_yaml
     try:
@@ -67,7 +67,9 @@ def parse_body(body: bytes) -> dict[str, Any]:
             field, or is nested too deeply.
     """
     try:
-        document = json.loads(body.decode(), object_pairs_hook=no_doubles, parse_constant=_reject_constant)
+        document = json.loads(
+            body.decode(), object_pairs_hook=reject_duplicate_keys, parse_constant=_reject_constant
+        )
     except RecursionError:
         raise RequestError("the body is nested too deeply") from None
     except ValueError as error:  # includes invalid UTF-8, and integers with thousands of digits
@@ -81,7 +83,7 @@ def _reject_constant(name: str) -> object:
     raise ValueError(f"{name} is not a JSON number")
 
 
-def no_doubles(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Builds a JSON object as an `object_pairs_hook`. Raises ValueError for a duplicate key."""
     table: dict[str, Any] = {}
     for key, value in pairs:

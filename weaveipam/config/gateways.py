@@ -53,24 +53,28 @@ def set_gateways(
     """
     explicit = gateways_in(table)
     if explicit is not None:
-        _assign_explicit(table, explicit, [draft for draft in drafts if draft.silent])
+        _assign_explicit(table, explicit, [draft for draft in drafts if draft.omits_gateway])
     existing = _ExistingGateways(current, subnets=subnets)
     for link, members in _group_by_link(drafts).items():
-        gateway, is_named = _gateway_of(link, members, subnets=subnets)
+        gateway, is_explicit = _gateway_of(link, members, subnets=subnets)
         first = link[2] + 1  # the link's first usable address
         if gateway is None and existing.keeps(members, first):
             gateway = first
         if gateway is None:
             continue
-        if is_named and gateway == first and existing.stays_default(members, gateway):
-            is_named = False
+        if is_explicit and gateway == first and existing.stays_default(members, gateway):
+            is_explicit = False
             for member in members:
-                member.by_default = member.gateway == gateway
+                member.has_default_gateway = member.gateway == gateway
         for member in members:
             already_has = existing.has(member, gateway)
             is_free = (link[0], gateway) not in kept or already_has
-            if member.silent and is_free and (already_has or existing.may_get(member, is_named=is_named)):
-                member.gateway, member.by_default = gateway, not is_named
+            if (
+                member.omits_gateway
+                and is_free
+                and (already_has or existing.may_get(member, is_explicit=is_explicit))
+            ):
+                member.gateway, member.has_default_gateway = gateway, not is_explicit
     for lost, draft_range in existing.lost(drafts):
         table.wrong(
             "gateway", f"{lost} is the gateway of this pool. Name the gateway of {draft_range}, or write none"
@@ -89,7 +93,7 @@ def _assign_explicit(table: Table, gateways: Sequence[Address], drafts: Sequence
             table.wrong("gateway", f"{format_address(*on_link[1])} is a second gateway for {draft}")
         if on_link or not gateways:
             draft.gateway = on_link[0][1] if on_link else None
-            draft.silent = False
+            draft.omits_gateway = False
     for gateway in gateways:
         if gateway not in used:
             table.wrong("gateway", f"{format_address(*gateway)} is not on the link of any range of the pool")
@@ -170,7 +174,7 @@ class _ExistingGateways:
         """Returns whether an existing range that overlaps `draft` already has this gateway."""
         return any(part.gateway == gateway for part in overlapping(self._ranges, draft.family, draft.range))
 
-    def may_get(self, draft: Draft, *, is_named: bool) -> bool:
+    def may_get(self, draft: Draft, *, is_explicit: bool) -> bool:
         """
         Returns whether a range with no gateway setting may get a gateway that it did not have before.
 
@@ -180,7 +184,7 @@ class _ExistingGateways:
         if self._is_new:
             return True
         is_new_range = not overlapping(self._ranges, draft.family, draft.range)
-        return is_new_range and (is_named or bool(self._defaults))
+        return is_new_range and (is_explicit or bool(self._defaults))
 
     def lost(self, drafts: Sequence[Draft]) -> Iterator[tuple[str, Draft]]:
         """
@@ -200,7 +204,7 @@ class _ExistingGateways:
             for draft in dict.fromkeys(
                 (*containing, *(draft for draft in unchanged if draft.gateway is None))
             ):
-                if draft.silent and draft.gateway != part.gateway:
+                if draft.omits_gateway and draft.gateway != part.gateway:
                     yield format_address(part.family, part.gateway), draft
 
 
@@ -238,7 +242,7 @@ def gateway_entries(
     return {}, entries
 
 
-def for_people(table: Mapping[str, Any]) -> dict[str, Any]:
+def for_display(table: Mapping[str, Any]) -> dict[str, Any]:
     """Returns a pool's or range's table for display, with `none` instead of an empty gateway list."""
     return {key: NO_GATEWAY if key == "gateway" and not value else value for key, value in table.items()}
 

@@ -31,11 +31,11 @@ The names are validated here, because NetBox would silently ignore a misspelt fi
 """
 
 
-def _text(value: object) -> str:
+def _parse_text(value: object) -> str:
     return str(normal("text", value)).strip()
 
 
-def _name(value: object) -> str:
+def _parse_name(value: object) -> str:
     from weaveipam.config.pool_settings import name_problem  # noqa: PLC0415 - keeps --help fast
 
     if problem := name_problem(value):
@@ -43,16 +43,16 @@ def _name(value: object) -> str:
     return str(value)
 
 
-def _path(value: object) -> Path:
-    return Path(_text(value))
+def _parse_path(value: object) -> Path:
+    return Path(_parse_text(value))
 
 
 def _parse_prefix(value: object) -> Network:
-    return ip_network(_text(value))
+    return ip_network(_parse_text(value))
 
 
 def _parse_gateway(value: object) -> str:
-    return "none" if value == "none" else str(ip_address(_text(value)))
+    return "none" if value == "none" else str(ip_address(_parse_text(value)))
 
 
 def _parse_seconds(value: object) -> float:
@@ -70,7 +70,7 @@ def _parse_count(value: object) -> int:
 
 
 def _parse_endpoint(value: object) -> tuple[str, int]:
-    found = re.fullmatch(r"\[?(.*?)\]?:([0-9]{1,5})", _text(value))
+    found = re.fullmatch(r"\[?(.*?)\]?:([0-9]{1,5})", _parse_text(value))
     if found is None or int(found[2]) >= 1 << 16:
         raise ValueError(f"expected HOST:PORT, such as 127.0.0.1:6789, not {value!r}")
     return found[1], int(found[2])
@@ -90,14 +90,14 @@ def _parse_vrfs(value: object) -> dict[str, str]:
     if not isinstance(value, dict):
         texts = value.split(",") if isinstance(value, str) else normal("texts", value)
         value = _parse_pairs(texts, "NETWORK=VRF")
-    return {_name(network): _text(vrf) for network, vrf in value.items()}
+    return {_parse_name(network): _parse_text(vrf) for network, vrf in value.items()}
 
 
 def _parse_names(value: object) -> tuple[str, ...]:
     return tuple(normal("texts", ",".join(normal("texts", value))))
 
 
-def _fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
+def _parse_fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
     expected = """expected a table such as {"custom_fields": {"team": "platform"}}, not """ + repr(value)
     try:
         # Convert TOML's date values to strings, which is how NetBox expects them.
@@ -115,7 +115,7 @@ def _fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
 class Source:
     """A NetBox prefix from which a pool gets blocks of addresses."""
 
-    pool: str = option(REQUIRED, _name)
+    pool: str = option(REQUIRED, _parse_name)
     prefix: Network = option(REQUIRED, _parse_prefix)
     block: int = option(REQUIRED, _parse_count)
     """The prefix length of each block."""
@@ -125,25 +125,25 @@ class Source:
     """Which subnet an address belongs to: its `block`, the whole `prefix`, or `none`."""
     gateway: str | None = option(None, _parse_gateway)
     """The gateway for the whole prefix. None selects the first usable address of the prefix."""
-    network: str = option(REQUIRED, _name)
+    network: str = option(REQUIRED, _parse_name)
     """The pool's network. Like `manual`, it applies only if the pool does not exist yet."""
     manual: bool = switch()
 
 
 def _parse_sources(value: object) -> tuple[Source, ...]:
     entries = re.sub(r",\s+", ",", value).split() if isinstance(value, str) else value
-    sources = tuple(map(_source, entries if isinstance(entries, list | tuple) else [entries]))
+    sources = tuple(map(_parse_source, entries if isinstance(entries, list | tuple) else [entries]))
     for index, source in enumerate(sources):
         if any((other.pool, other.prefix) == (source.pool, source.prefix) for other in sources[:index]):
             raise ValueError(f"pool {source.pool} has the prefix {source.prefix} twice")
     return sources
 
 
-def _source(entry: object) -> Source:
+def _parse_source(entry: object) -> Source:
     from weaveipam.core.protocol.values import DEFAULT_NETWORK  # noqa: PLC0415 - keeps --help fast
 
     example = "pool=NAME,prefix=CIDR"
-    table = entry if isinstance(entry, dict) else _parse_pairs(_text(entry).split(","), example)
+    table = entry if isinstance(entry, dict) else _parse_pairs(_parse_text(entry).split(","), example)
     problems = check_keys(table, tuple(_SOURCE_OPTIONS))
     problems += [f"{key} is missing, as in {example}" for key in ("pool", "prefix") if key not in table]
     settings = [(key, key, value) for key, value in table.items() if key in _SOURCE_OPTIONS]
@@ -170,28 +170,30 @@ def _source(entry: object) -> Source:
 class NetBoxConfig(SharedConfig):
     """The configuration of the `weaveipam netbox` process."""
 
-    url: str = option(REQUIRED, _text, "URL", "Base URL of NetBox.")
+    url: str = option(REQUIRED, _parse_text, "URL", "Base URL of NetBox.")
     token_file: Path | None = option(
         None,
-        _path,
+        _parse_path,
         "FILE",
         "Read the NetBox API token from this file. Default: the token in $NETBOX_TOKEN.",
         flag="--netbox-token-file",
     )
-    ca_file: Path | None = option(None, _path, "FILE", "CA certificates to trust. Default: the system's CAs.")
-    cluster: str | None = option(
-        None, _name, "NAME", "The name that marks this cluster's records. Default: the cluster ID."
+    ca_file: Path | None = option(
+        None, _parse_path, "FILE", "CA certificates to trust. Default: the system's CAs."
     )
-    tenant: str | None = option(None, _text, "SLUG", "The tenant of new records.")
+    cluster: str | None = option(
+        None, _parse_name, "NAME", "The name that marks this cluster's records. Default: the cluster ID."
+    )
+    tenant: str | None = option(None, _parse_text, "SLUG", "The tenant of new records.")
     tags: tuple[str, ...] = option((), _parse_names, "SLUG", "A tag for new records. Can be repeated.")
     address_fields: Mapping[str, Any] = option(
         {},
-        partial(_fields, _ADDRESS_FIELDS),
+        partial(_parse_fields, _ADDRESS_FIELDS),
         "JSON",
         "Additional fields for new IP addresses, such as custom_fields.",
     )
     prefix_fields: Mapping[str, Any] = option(
-        {}, partial(_fields, _PREFIX_FIELDS), "JSON", "Additional fields for new prefixes."
+        {}, partial(_parse_fields, _PREFIX_FIELDS), "JSON", "Additional fields for new prefixes."
     )
     source: tuple[Source, ...] = option(
         (),

@@ -17,7 +17,7 @@ from weaveipam.config.pool_patch import MERGED_KEYS
 from weaveipam.config.pool_printer import attributes_table, pool_table
 from weaveipam.config.pools import has_subnets, parse_pool
 from weaveipam.config.range_drafts import cidr_length, overlapping, range_tables, written_of
-from weaveipam.config.ranges import LINK_KEYS
+from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.core.protocol.values import Pool, PoolRange
 
 _Values: TypeAlias = Mapping[str, Any]
@@ -44,9 +44,9 @@ def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Poo
             removed = {name for table in formerly for name in table.get(key, {})}
             kept = {name: entry for name, entry in value.items() if name not in removed}
             wanted[key] = {**kept, **settings.get(key, {})}
-        elif key not in ("ranges", *LINK_KEYS) and not any(key in table for table in tables):
+        elif key not in ("ranges", *RANGE_SETTING_KEYS) and not any(key in table for table in tables):
             wanted[key] = value
-    unspecified_keys = [key for key in LINK_KEYS if not any(key in table for table in tables)]
+    unspecified_keys = [key for key in RANGE_SETTING_KEYS if not any(key in table for table in tables)]
     existing, former = _ExistingSettings(current), _FormerSettings(formerly)
     wanted["ranges"] = [
         {

@@ -6,9 +6,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from weaveipam.config.pool_printer import pool_table
-from weaveipam.config.pools import WHOLE_KINDS, parse_pool
+from weaveipam.config.pools import NON_SUBNET_KINDS, parse_pool
 from weaveipam.config.range_drafts import range_tables
-from weaveipam.config.ranges import LINK_KEYS
+from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.core.protocol.values import Pool
 
 MERGED_KEYS = ("labels", "preallocate")
@@ -44,7 +44,7 @@ def patched(current: Pool, settings: Mapping[str, Any]) -> Pool:
             old ranges had.
     """
     # Changing `services` changes the defaults, so the table must then state the old defaults explicitly.
-    subnets = current.kind not in WHOLE_KINDS and not settings.get("services", current.services)
+    subnets = current.kind not in NON_SUBNET_KINDS and not settings.get("services", current.services)
     table = pool_table(current, subnets=subnets)
     ranges = range_tables(table["ranges"])
     settings = {**settings, "name": current.name}
@@ -59,7 +59,7 @@ def patched(current: Pool, settings: Mapping[str, Any]) -> Pool:
         if isinstance(settings.get("dns"), dict):
             dns = settings.pop("dns")
             ranges = [{**entry, "dns": without_unset({**entry.get("dns", {}), **dns})} for entry in ranges]
-        kept = [key for key in ("range", *LINK_KEYS) if key not in settings]
+        kept = [key for key in ("range", *RANGE_SETTING_KEYS) if key not in settings]
         table["ranges"] = [{key: entry[key] for key in kept if key in entry} for entry in ranges]
     return parse_pool(without_unset({**table, **settings}), current)
 
@@ -68,7 +68,7 @@ def _reject_lost_settings(ranges: Sequence[Mapping[str, Any]], settings: Mapping
     """Raises ValueError if the old ranges had a setting that neither the new ranges nor the pool specify."""
     new = settings["ranges"] if isinstance(settings["ranges"], list) else [settings["ranges"]]
     given = {*settings, *(key for entry in new if isinstance(entry, dict) for key in entry)}
-    lost = [key for key in LINK_KEYS if key not in given and any(key in entry for entry in ranges)]
+    lost = [key for key in RANGE_SETTING_KEYS if key not in given and any(key in entry for entry in ranges)]
     if lost:
         raise ValueError(
             f"ranges: add {', '.join(lost)} too, as the old ranges had them, or set them to null"

@@ -38,7 +38,7 @@ from weaveipam.core.protocol.values import (
 )
 
 KEYS = tuple(SETTINGS)
-WHOLE_KINDS = (PrefixKind.AGGREGATE, PrefixKind.POOL, PrefixKind.LOOPBACK)
+NON_SUBNET_KINDS = (PrefixKind.AGGREGATE, PrefixKind.POOL, PrefixKind.LOOPBACK)
 """The pool kinds that are not subnets. By default, they have no gateway and `set_aside` is off."""
 _NO_SERVICES = "the pool serves no Services. Add services, for example local"
 
@@ -123,7 +123,7 @@ def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
     preallocated = _preallocated(table)
     labels = _labels(table)
     for_services = SERVICES_LABEL in dict(labels)
-    subnets = kind not in WHOLE_KINDS and not for_services
+    subnets = kind not in NON_SUBNET_KINDS and not for_services
     ranges = read_ranges(table, subnets=subnets, current=current, kept=preallocated.keys(), limit=limit)
     fields = {
         "limit": limit,
@@ -202,7 +202,7 @@ def _workload_selector(table: Table, *, for_services: bool) -> str:
 
 def has_subnets(pool: Pool) -> bool:
     """Returns whether a pool's CIDRs are subnets, which by default have a gateway and `set_aside` on."""
-    return pool.kind not in WHOLE_KINDS and not pool.services
+    return pool.kind not in NON_SUBNET_KINDS and not pool.services
 
 
 def _preallocated(table: Table) -> dict[Address, str]:

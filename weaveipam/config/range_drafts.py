@@ -33,12 +33,12 @@ class Draft:
     """Whether the range was written as a CIDR."""
     aside: bool
     """Whether the edges of the link are excluded (`set_aside`)."""
-    unusual_aside: bool = False
+    overrides_set_aside: bool = False
     """Whether the configuration sets `set_aside` to a non-default value."""
     gateway: int | None = None
-    silent: bool = True
+    omits_gateway: bool = True
     """Whether neither the range nor its pool specifies a gateway."""
-    by_default: bool = False
+    has_default_gateway: bool = False
     """Whether the gateway is the default gateway, which is reserved rather than excluded."""
     excluded: list[Range] = field(default_factory=list)
     reserved: list[Range] = field(default_factory=list)
@@ -62,13 +62,13 @@ class Draft:
         own_edges = self._clip(edges(self.family, self.length, self.link))
         gateway = () if self.gateway is None else self._clip([Range(self.gateway, self.gateway + 1)])
         written = Written(
-            self.aside if own_edges or self.unusual_aside else None,
+            self.aside if own_edges or self.overrides_set_aside else None,
             self._clip(self.excluded),
             self._clip(self.reserved),
-            self.by_default and (bool(gateway) or not gateway_in_pool),
+            self.has_default_gateway and (bool(gateway) or not gateway_in_pool),
         )
         holes, kept = [*written.exclude, *(own_edges if self.aside else ())], [*written.reserve]
-        if self.by_default:
+        if self.has_default_gateway:
             kept.extend(gateway)
         else:
             holes.extend(gateway)

@@ -27,9 +27,9 @@ from weaveipam.config.range_drafts import Draft, cidr_length, compact, draft_of,
 from weaveipam.config.tables import Table
 from weaveipam.core.protocol.values import NO_ATTRIBUTES, Attributes, Pool, PoolRange, Route, is_default
 
-LINK_KEYS = tuple(setting.key for setting in RANGE_SETTINGS)
+RANGE_SETTING_KEYS = tuple(setting.key for setting in RANGE_SETTINGS)
 """The keys of the settings that can be set on a pool or on a single range."""
-_RANGE_KEYS = ("range", *LINK_KEYS)
+_RANGE_KEYS = ("range", *RANGE_SETTING_KEYS)
 _DNS_KEYS = tuple(setting.key for setting in DNS_SETTINGS)
 
 
@@ -54,7 +54,7 @@ def read_ranges(
     attributes = _parse_attributes(table, NO_ATTRIBUTES)
     drafts: list[Draft] = []
     for entry in _range_tables(table):
-        draft = _read(entry, length, attributes, aside=set_aside, subnets=subnets)
+        draft = _parse_range_entry(entry, length, attributes, aside=set_aside, subnets=subnets)
         if draft is not None:
             drafts.append(draft)
     drafts.sort(key=lambda part: (part.family, part.range.start, part.range.stop))
@@ -127,7 +127,7 @@ def _range_tables(table: Table) -> list[Table]:
     ]
 
 
-def _read(
+def _parse_range_entry(
     entry: Table, length: int | None, attributes: Attributes, *, aside: bool | None, subnets: bool
 ) -> Draft | None:
     """Parses one range, with the pool-level settings as defaults. Returns None if the range is malformed."""
@@ -143,10 +143,10 @@ def _read(
         entry.problems.append(str(error))  # the message already identifies the range
         return None
     default_aside = subnets and cidr_length(draft.family, draft.range) is not None
-    draft.unusual_aside = aside not in (None, default_aside)
+    draft.overrides_set_aside = aside not in (None, default_aside)
     explicit = gateways_in(entry)
     gateways = explicit or ()
-    draft.silent = explicit is None
+    draft.omits_gateway = explicit is None
     for family, gateway in gateways[:1]:
         if family is not draft.family or (draft.length < family.bits and gateway not in draft.link):
             entry.wrong("gateway", f"{format_address(family, gateway)} is not on the link of {draft}")

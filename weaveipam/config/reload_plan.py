@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from weaveipam.config.config import HOST_LABEL, OPTIONS, Config
-from weaveipam.config.gateways import for_people
+from weaveipam.config.gateways import for_display
 from weaveipam.config.pool_change_order import PoolStep, in_order
 from weaveipam.config.pool_holds import why_hold_is_lost
 from weaveipam.config.pool_merge import merged
@@ -19,7 +19,7 @@ from weaveipam.config.pool_printer import pool_table
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Endpoint, Pool, is_identical
 
-AT_RUN_TIME = ("join", "http_public", "log_level")
+RELOADABLE = ("join", "http_public", "log_level")
 """The options that can change without a restart. Pools and the contents of the key file can change too."""
 UNTIL_FORMED = ("init",)
 """The options that can change until the daemon belongs to a cluster, and that have no effect afterwards."""
@@ -92,7 +92,7 @@ def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) ->
     before, after = option_values(running), option_values(read)
     changed_keys = [key for key in before if before[key] != after[key]]
     not_reported = () if cluster_pools is None else (*UNTIL_FORMED, "pool")
-    immediate = AT_RUN_TIME if cluster_pools is not None else (*AT_RUN_TIME, *UNTIL_FORMED)
+    immediate = RELOADABLE if cluster_pools is not None else (*RELOADABLE, *UNTIL_FORMED)
     applied = tuple(key for key in changed_keys if key in immediate)
     restart = tuple(key for key in changed_keys if key not in (*immediate, *not_reported))
     if cluster_pools is None:
@@ -174,7 +174,7 @@ def edited_pools(running: Config, read: Config) -> set[str]:
     return {name for name, tables in _pool_tables(read).items() if tables[:1] != before.get(name, [])[:1]}
 
 
-def with_former(config: Config, before: Config, names: Collection[str]) -> Config:
+def with_former_tables(config: Config, before: Config, names: Collection[str]) -> Config:
     """
     Returns `config` with the tables that the pools `names` had in `before` appended to its raw pools.
 
@@ -246,7 +246,7 @@ def pool_differences(before: Pool | None, after: Pool) -> tuple[Difference, ...]
 
 
 def _display_settings(pool: Pool) -> dict[str, Any]:
-    table = for_people(pool_table(pool))
+    table = for_display(pool_table(pool))
     del table["name"]
-    ranges = [part if isinstance(part, str) else for_people(part) for part in table["ranges"]]
+    ranges = [part if isinstance(part, str) else for_display(part) for part in table["ranges"]]
     return {**table, "ranges": ranges}

@@ -18,7 +18,7 @@ from weaveipam.config.sections import Section, SharedConfig
 from weaveipam.errors import ConfigError
 
 
-def _whole(least: int, greatest: int) -> Callable[[object], int]:
+def _integer_parser(least: int, greatest: int) -> Callable[[object], int]:
     """Returns a parser for integers in this inclusive range."""
 
     def parse(value: object) -> int:
@@ -90,11 +90,11 @@ class RoutesConfig(SharedConfig):
         "ADDRESS",
         "This node's IP address. Default: the address that its daemon advertises.",
     )
-    vni: int = option(87, _whole(1, 2**24 - 1), "N", "VNI of the VXLAN tunnel. Default: {}.")
-    port: int = option(6785, _whole(1, 65535), "N", "UDP port of the tunnel. Default: {}.")
+    vni: int = option(87, _integer_parser(1, 2**24 - 1), "N", "VNI of the VXLAN tunnel. Default: {}.")
+    port: int = option(6785, _integer_parser(1, 65535), "N", "UDP port of the tunnel. Default: {}.")
     mtu: int | None = option(
         None,
-        _whole(576, 65535),
+        _integer_parser(576, 65535),
         "BYTES",
         "MTU of the tunnel and of pod interfaces. Default: the largest that fits.",
     )
@@ -107,11 +107,11 @@ class RoutesConfig(SharedConfig):
     )
     forward_accept: bool = switch("Accept pod traffic in the firewall's FORWARD chain.", default=True)
     close_ports: bool = switch("Block pods from reaching the gossip and tunnel ports.", default=True)
-    protocol: int = option(87, _whole(5, 255), "N", "Protocol number of the routes. Default: {}.")
-    metric: int = option(2087, _whole(1, 2**32 - 1), "N", "Metric of the routes. Default: {}.")
+    protocol: int = option(87, _integer_parser(5, 255), "N", "Protocol number of the routes. Default: {}.")
+    metric: int = option(2087, _integer_parser(1, 2**32 - 1), "N", "Metric of the routes. Default: {}.")
     export_table: int | None = option(
         None,
-        _whole(1, 2**32 - 1),
+        _integer_parser(1, 2**32 - 1),
         "N",
         "Export this node's ranges to this routing table, for a BGP daemon. Default: none.",
     )
@@ -148,19 +148,23 @@ class RoutesConfig(SharedConfig):
 
 
 def load_routes(
-    flags: Mapping[str, object], environ: Mapping[str, str], file: Path | None, *, may_be_none: bool = False
+    flags: Mapping[str, object],
+    environ: Mapping[str, str],
+    file: Path | None,
+    *,
+    allow_no_pools: bool = False,
 ) -> RoutesConfig:
     """
     Loads the configuration from flags, environment variables and a file, in that order of precedence.
 
-    At least one pool is required, unless `may_be_none` is true or the pod network is disabled.
+    At least one pool is required, unless `allow_no_pools` is true or the pod network is disabled.
 
     Raises:
         ConfigError: the configuration is invalid. The message has one line for each problem.
     """
     problems: list[str] = []
     values = ROUTES.read(flags, environ, file, problems)
-    needs_pools = values.get("pod_network", True) and not may_be_none
+    needs_pools = values.get("pod_network", True) and not allow_no_pools
     if not problems and needs_pools and not values.get("pools"):
         problems.append(
             "no pool is to be routed: name one with --pool, $WEAVEIPAM_ROUTES_POOLS, or pools in the table "

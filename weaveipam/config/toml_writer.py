@@ -7,7 +7,7 @@ from typing import Any
 
 import tomlkit
 
-from weaveipam.config.gateways import for_people
+from weaveipam.config.gateways import for_display
 
 _LEADING_KEYS = ("name", "network", "range", "ranges")
 
@@ -44,7 +44,7 @@ def _sort_keys(value: Any) -> Any:
                     key,
                 ),
             )
-            written = for_people(value)
+            written = for_display(value)
             return {key: _sort_keys(written[key]) for key in keys}
         case list():
             return [_sort_keys(item) for item in value]

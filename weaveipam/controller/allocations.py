@@ -38,9 +38,9 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 
 RESYNC_S = 300.0
 """Seconds between two resyncs, which compare all objects with all allocations."""
-ANSWER_S = 8.0
+RESPONSE_TIMEOUT_S = 8.0
 """Seconds to wait for the members to respond."""
-AWAY_S = 5.0
+UNAVAILABLE_RETRY_S = 5.0
 """Seconds before the addresses of an unreachable daemon are tried again."""
 KEY_S = 0.5
 """Seconds to wait for the daemon that may hold a key, before the key is allocated locally instead."""
@@ -92,7 +92,7 @@ class DaemonAllocations:
         name: The controller's name, such as `claims`. It labels the allocations, and is also the name of the
             pool for addresses that no other pool contains.
         wanted: Returns all addresses that the controller may assign, by network.
-        keys_name_addresses: Whether each key is only ever used for one address. If so, there is no need to
+        one_address_per_key: Whether each key is only ever used for one address. If so, there is no need to
             ask other daemons whether they hold the key.
     """
 
@@ -102,7 +102,7 @@ class DaemonAllocations:
         name: str,
         wanted: Callable[[], Mapping[str, AddressSet]],
         *,
-        keys_name_addresses: bool = False,
+        one_address_per_key: bool = False,
     ) -> None:
         self.by_key: dict[str, list[KeyAllocation]] = {}
         """
@@ -113,7 +113,7 @@ class DaemonAllocations:
         self._daemon, self._pools, self._clock = manager.daemon, manager.pools, manager.clock
         self._name = name
         self._wanted = wanted
-        self._keys_name_addresses = keys_name_addresses
+        self._keys_name_addresses = one_address_per_key
         self._is_complete = False
         """Whether `by_key` includes all allocations made by earlier leaders."""
         self._changed: set[str] = set()
@@ -141,7 +141,9 @@ class DaemonAllocations:
     async def refresh(self) -> bool:
         """Reloads all of the controller's allocations. Returns whether every member responded."""
         self._changed.clear()
-        listing = await self._daemon.listing(label=f"{MANAGED_BY_LABEL}={self._name}", wait=ANSWER_S)
+        listing = await self._daemon.listing(
+            label=f"{MANAGED_BY_LABEL}={self._name}", wait=RESPONSE_TIMEOUT_S
+        )
         unresponsive = {member.name for member in listing.unanswered}
         self._is_complete |= not unresponsive
         found: dict[str, list[KeyAllocation]] = {}
@@ -157,7 +159,7 @@ class DaemonAllocations:
 
     async def find(self, key: str) -> None:
         """Asks all members for the allocations of one key, and caches any that they report."""
-        allocations = (await self._daemon.lookup(key, partial=True, wait=ANSWER_S)).allocations
+        allocations = (await self._daemon.lookup(key, partial=True, wait=RESPONSE_TIMEOUT_S)).allocations
         if found := [_parse_allocation(allocation) for allocation in allocations if allocation.key == key]:
             self.by_key[key] = found
 
@@ -237,7 +239,7 @@ class DaemonAllocations:
         current = self.away(network)
         ranges = address_set([*texts, *texts_of(current.ranges)])
         self._unavailable[network] = UnavailableAddresses(
-            ranges, why, current.until or self._clock.now() + AWAY_S
+            ranges, why, current.until or self._clock.now() + UNAVAILABLE_RETRY_S
         )
 
     async def keep(self, key: str, ip: AddressRange, network: str = DEFAULT_NETWORK) -> None:
@@ -270,7 +272,7 @@ class DaemonAllocations:
     async def _release(self, key: str, allocations: Iterable[KeyAllocation]) -> None:
         for held in allocations:
             try:
-                await self._daemon.release(key, network=held.network, node=held.node, wait=ANSWER_S)
+                await self._daemon.release(key, network=held.network, node=held.node, wait=RESPONSE_TIMEOUT_S)
             except IncompleteError:
                 raise RefusedError(Reason.NOT_READY, f"{held.node} does not answer") from None
             if remaining := [

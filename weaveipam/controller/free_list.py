@@ -93,7 +93,7 @@ class FreeList:
         *,
         block: int = 1,
         kept: Iterable[AddressRange] = (),
-        chance: random.Random | None = None,
+        rng: random.Random | None = None,
     ) -> None:
         """
         Creates a list in which no address is held.
@@ -103,11 +103,11 @@ class FreeList:
                 spans belongs to the first.
             block: The number of addresses that each holder gets, a power of two.
             kept: Reserved addresses. `next` never returns them, but they can be held.
-            chance: If given, `next` picks a random address from the first span that has a free one. Otherwise
+            rng: If given, `next` picks a random address from the first span that has a free one. Otherwise
                 it picks the lowest.
         """
         self._block = block
-        self._rng = chance
+        self._rng = rng
         self._reserved = {family: union(self._blocks_of(family, kept)) for family in Family}
         self._holders: Counter[AddressRange] = Counter()
         self._unaligned_count = 0

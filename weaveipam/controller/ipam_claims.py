@@ -19,7 +19,7 @@ from weaveipam.core.protocol.keys import claim_name, claim_of_name, kept_key
 from weaveipam.kube.client import IPAM_CLAIMS, Client, NotFoundError
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source
-from weaveipam.kube.objects import definition_of, only_identity
+from weaveipam.kube.objects import get_crd, only_identity
 from weaveipam.kube.workqueue import DONE, Result
 
 RESYNC_S = 300.0
@@ -34,7 +34,7 @@ def register(manager: Manager) -> None:
 
 
 async def _read_crd_uid(client: Client) -> str:
-    crd = await definition_of(client, IPAM_CLAIMS)
+    crd = await get_crd(client, IPAM_CLAIMS)
     return str(crd["metadata"]["uid"]) if crd else ""
 
 

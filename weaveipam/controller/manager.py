@@ -40,16 +40,16 @@ RESTART_S = (1.0, 60.0)
 """The initial and the maximum delay before a failed controller is restarted, in seconds."""
 STABLE_S = 10.0
 """Seconds for which a restarted controller must run before it no longer counts as failing."""
-FIRST_LOOK_S = 2.0
+FIRST_POLL_S = 2.0
 """The initial interval at which `Manager.add_while` checks what is installed, in seconds."""
-LOOK_S = 60.0
+POLL_MAX_S = 60.0
 """
 The maximum interval at which `Manager.add_while` checks what is installed, in seconds.
 
 The first checks are more frequent, because the controller and the CRDs are often installed together.
 """
 RETRY_S = (0.5, 5.0)
-"""The initial and the maximum delay between the attempts of `Controller.insist`, in seconds."""
+"""The initial and the maximum delay between the attempts of `Controller.retry_until_success`, in seconds."""
 
 T = TypeVar("T")
 
@@ -102,7 +102,7 @@ class Manager:
         name: str,
         find: Callable[[], Awaitable[T | None]],
         setup: Callable[[Controller, T], Awaitable[None]],
-        look_s: float = LOOK_S,
+        poll_max_s: float = POLL_MAX_S,
     ) -> None:
         """
         Adds a controller that only runs while a prerequisite, such as a CRD, is installed.
@@ -113,12 +113,12 @@ class Manager:
                 remains in effect.
             setup: Receives the result of `find` as its second argument. The controller is restarted whenever
                 that result changes.
-            look_s: The maximum interval between two calls of `find`, in seconds.
+            poll_max_s: The maximum interval between two calls of `find`, in seconds.
         """
 
         async def supervise() -> None:
             async with AsyncExitStack() as running:
-                backoff, previous = Backoff(FIRST_LOOK_S, look_s), None
+                backoff, previous = Backoff(FIRST_POLL_S, poll_max_s), None
                 while True:
                     try:
                         found = await find()
@@ -331,7 +331,7 @@ class Controller:
         queue.add_after(None, 0 if at_start else interval_s)
         return partial(queue.add, None)
 
-    async def insist(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def retry_until_success(self, work: Callable[[], Awaitable[T]]) -> T:
         """Runs a setup step, and retries it with backoff while the daemon or the API server fails."""
         backoff = Backoff(*RETRY_S)
         while True:

@@ -34,11 +34,11 @@ from weaveipam.system.clock import Clock
 
 AGREE_S = 8.0
 """Seconds to wait for the members to agree to a change. After that, it is rejected and can be retried."""
-AWAY_S = 2.0
+UNREACHABLE_TIMEOUT_S = 2.0
 """A shorter timeout for a change that may need a node that is down, so that other work is delayed less."""
 EVENT_S = 60.0
 """The timeout of one long poll for an event, in seconds."""
-GATHER_S = 0.2
+MIN_INTERVAL_S = 0.2
 """The minimum interval between two long polls, and between two refreshes, in seconds."""
 RESYNC_S = 60.0
 """The maximum interval between two refreshes, in seconds. It catches changes that cause no event."""
@@ -46,7 +46,7 @@ RETRY_S = 2.0
 """The maximum delay before a failed request to the daemon is retried, in seconds."""
 PAUSE_FACTOR, PAUSE_MAX_S = 5, 5.0
 """The pause after a refresh, as a multiple of its duration, and the limit of that pause in seconds."""
-WAITS = "NotReady"
+NOT_READY_REASON = "NotReady"
 """The reason for a rejection that resolves itself once enough members respond."""
 
 _Job = Literal["events", "pools"]
@@ -136,7 +136,7 @@ class PoolCache:
             self.refresh,
             self._clock,
             RESYNC_S,
-            pause_s=GATHER_S,
+            pause_s=MIN_INTERVAL_S,
             pause_factor=PAUSE_FACTOR,
             pause_max_s=PAUSE_MAX_S,
         )
@@ -160,7 +160,7 @@ class PoolCache:
             raise
         if self._last_event_id != before:
             self._refresh_soon()
-        return Result(GATHER_S)
+        return Result(MIN_INTERVAL_S)
 
     def _refresh_soon(self) -> None:
         if self._jobs is not None:
@@ -243,7 +243,7 @@ class PoolCache:
 
     def _removal_timeout_s(self, name: str) -> float:
         """Returns the timeout for a change that removes addresses from a pool, and so needs their owners."""
-        return AWAY_S if name in self._unreachable else AGREE_S
+        return UNREACHABLE_TIMEOUT_S if name in self._unreachable else AGREE_S
 
     def _cache_write_result(self, name: str, pool: Pool | None) -> None:
         """Caches the result of a write, which a concurrent refresh may already have seen."""

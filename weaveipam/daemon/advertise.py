@@ -19,12 +19,12 @@ from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.settings import SetEndpoint
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.host_addresses import is_here, of_interfaces, of_pod_network
+from weaveipam.daemon.host_addresses import is_local_address, pod_network_addresses, reachable_addresses
 from weaveipam.daemon.sockets import reachable
 from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 """Seconds between two checks of the host's addresses. A check takes about 0.02 ms."""
 
 
@@ -60,13 +60,13 @@ class AdvertisedEndpoint:
         """Whether the address came from `NODE_ADDRESS` or the routing table, so none is better."""
         self.join = join
         """The peers to join. A configuration reload can replace them."""
-        self.is_of_service: Callable[[str], bool] = lambda _: False
+        self.is_service_address: Callable[[str], bool] = lambda _: False
         """Returns whether an address is a Service address, which can move away and is never advertised."""
         self.alone = not self._is_configured
         """Whether the host has only had loopback addresses so far, so that no other host can reach it."""
         loopback = "127.0.0.1" if isinstance(host, ipaddress.IPv4Address) else "::1"
         self.endpoint = advertise or (bound._replace(host=loopback) if self.alone else bound)
-        self.look()
+        self.refresh()
 
     @property
     def missing(self) -> bool:
@@ -75,12 +75,14 @@ class AdvertisedEndpoint:
 
         An address from `--advertise` never counts as missing, because it may belong to a NAT router.
         """
-        return self.alone or (self._can_be_missing and not is_here(self.endpoint.host))
+        return self.alone or (self._can_be_missing and not is_local_address(self.endpoint.host))
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Updates `endpoint` and `alone` from the host's current addresses."""
         host = self.endpoint.host
-        if self._is_configured or (self._is_routed and is_here(host) and not self.is_of_service(host)):
+        if self._is_configured or (
+            self._is_routed and is_local_address(host) and not self.is_service_address(host)
+        ):
             return
         if (found := self._choose_endpoint()) is not None:
             self.endpoint, self.alone = found, False
@@ -93,22 +95,26 @@ class AdvertisedEndpoint:
         address, and any address that the host's neighbours can reach.
         """
         family = socket.AF_INET6 if ":" in self._bound.host else socket.AF_INET
-        pod_network = of_pod_network(family)
+        pod_network = pod_network_addresses(family)
 
         def is_own(host: str) -> bool:
-            return host not in pod_network and not self.is_of_service(host)
+            return host not in pod_network and not self.is_service_address(host)
 
         self._is_routed = True
         # Virtual machines often have a first interface with the same address on every host.
-        if self._node_address and is_here(self._node_address) and is_own(self._node_address):
+        if self._node_address and is_local_address(self._node_address) and is_own(self._node_address):
             return self._bound._replace(host=self._node_address)
         with contextlib.suppress(ConfigError):
             if is_own((routed := reachable(self._bound, self.join)).host):
                 return routed
         self._is_routed = False
-        if not self.alone and is_here(self.endpoint.host) and not self.is_of_service(self.endpoint.host):
+        if (
+            not self.alone
+            and is_local_address(self.endpoint.host)
+            and not self.is_service_address(self.endpoint.host)
+        ):
             return self.endpoint
-        hosts = filter(is_own, of_interfaces(family))
+        hosts = filter(is_own, reachable_addresses(family))
         return next((self._bound._replace(host=host) for host in hosts), None)
 
 
@@ -131,7 +137,7 @@ async def follow(
     last, missing = advertised.endpoint, False
     while True:
         with contextlib.suppress(OSError):  # such as running out of file descriptors; the next check retries
-            advertised.look()
+            advertised.refresh()
             if missing is not advertised.missing:
                 missing = not missing
                 report(_no_address_report(advertised.endpoint) if missing else Report.info("has-address"))
@@ -141,7 +147,7 @@ async def follow(
             # Update the transport after the node, so that no packet advertises a loopback address to another
             # host.
             transport.readdress(alone=advertised.alone)
-        await asyncio.sleep(LOOK_S)
+        await asyncio.sleep(CHECK_INTERVAL_S)
 
 
 def _canonical_address(text: str, version: int) -> str:

@@ -82,7 +82,7 @@ def _is_small(config: ClusterConfig) -> bool:
     return ranges + len(config.networks) <= WHOLE_MAX
 
 
-def joined(stored: Sequence[Record]) -> tuple[tuple[Record, ...], StoredConfig]:
+def merge_parts(stored: Sequence[Record]) -> tuple[tuple[Record, ...], StoredConfig]:
     """
     Merges the stored parts into a single `ConfigRecord`, which is the form that the node expects.
 

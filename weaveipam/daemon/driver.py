@@ -244,7 +244,7 @@ class Driver:
                 self._signal_input()
             raise
 
-    async def turned(self) -> None:
+    async def wait_for_batch(self) -> None:
         """
         Waits until the node has processed its next batch, or until the driver has stopped.
 

@@ -35,11 +35,11 @@ within two seconds.
 """
 FLOOD_DATAGRAMS = 1000
 """The number of datagrams in one window at which a host is blocked in the kernel."""
-SHUT_S = 1.0
+BLOCK_S = 1.0
 """Seconds for which a host stays blocked. Afterwards its datagrams are counted again."""
 HOSTS_MAX = 4096
 """The most hosts that are counted individually. All further hosts share one limit."""
-SHUT_HOSTS_MAX = 64
+BLOCKED_HOSTS_MAX = 64
 """The most hosts that the kernel blocks at a time. The daemon itself drops the excess from other hosts."""
 
 _SO_ATTACH_FILTER = 26  # asm-generic/socket.h; the socket module does not define these options
@@ -98,7 +98,7 @@ class FloodFilter:
             host = ""
         before = self._counts.get(host, 0)
         count = self._counts[host] = before + weight
-        if before < self._block_threshold <= count and host and len(self._blocked) < SHUT_HOSTS_MAX:
+        if before < self._block_threshold <= count and host and len(self._blocked) < BLOCKED_HOSTS_MAX:
             self._block(host)
         return count <= self._admitted_max
 
@@ -110,7 +110,7 @@ class FloodFilter:
 
     def _block(self, host: str) -> None:
         if host not in self._blocked and not self._stopped:
-            self._blocked[host] = self._timers.call_later(SHUT_S, self._unblock, host)
+            self._blocked[host] = self._timers.call_later(BLOCK_S, self._unblock, host)
             self._set_blocked(tuple(self._blocked))
 
     def _unblock(self, host: str) -> None:
@@ -118,7 +118,7 @@ class FloodFilter:
         self._set_blocked(tuple(self._blocked))
 
 
-def shut_out(sock: socket.socket | TransportSocket, hosts: Sequence[str]) -> None:
+def block_hosts(sock: socket.socket | TransportSocket, hosts: Sequence[str]) -> None:
     """
     Makes the kernel drop packets from exactly these IP addresses before they are queued on the socket.
 

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.requests.history import (
     Transition,
     user_names,
 )
-from weaveipam.core.requests.explain import text_of
+from weaveipam.core.requests.explain import format_allocation
 from weaveipam.daemon.history_file import HistoryFile
 from weaveipam.daemon.log import Reporter
 from weaveipam.errors import StorageError
@@ -34,7 +34,7 @@ T = TypeVar("T")
 FILE_NAME = "history.db"
 WRITE_AFTER_S = 0.1
 """Seconds for which entries are buffered before a write. They are lost if the daemon is killed."""
-TIDY_S = 3600.0
+CLEANUP_S = 3600.0
 """Seconds between deletions of old entries while the daemon is idle."""
 DAY_S = 86_400
 
@@ -99,7 +99,7 @@ class Historian:
         entries, self._unwritten, now = self._unwritten, [], int(time.time())
         work = (lambda: self._file.add(entries, now)) if self._is_enabled else self._file.delete
         self._loop.run_in_executor(self._thread, self._try_io, work)
-        self._schedule_write(TIDY_S)
+        self._schedule_write(CLEANUP_S)
 
     # The following methods run in the history thread.
 
@@ -120,7 +120,11 @@ class Historian:
 
 def _line(transition: Transition) -> Report:
     allocation, ending = transition
-    fields = {"addresses": text_of(allocation), "network": allocation.network, "key": allocation.key}
+    fields = {
+        "addresses": format_allocation(allocation),
+        "network": allocation.network,
+        "key": allocation.key,
+    }
     if users := user_names(allocation) - {allocation.key}:
         fields["user"] = ",".join(sorted(users))
     if ending is None:

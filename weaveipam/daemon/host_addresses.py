@@ -30,11 +30,11 @@ class _Address(NamedTuple):
     host: str
     is_usable: bool
     """Whether other hosts on the link can be expected to reach the address."""
-    is_of_probe: bool = False
+    is_probe_address: bool = False
     """Whether it looks like a probe address of `check --network`. IPv4 never uses those as a source."""
 
 
-def is_here(host: str) -> bool:
+def is_local_address(host: str) -> bool:
     """Returns whether an IP address is assigned to an interface of this host that is up."""
     wanted = ipaddress.ip_address(host)
     if wanted.is_loopback:
@@ -50,7 +50,7 @@ def is_here(host: str) -> bool:
         return ipaddress.ip_address(sock.getsockname()[0].partition("%")[0]) == wanted
 
 
-def of_interfaces(family: socket.AddressFamily) -> list[str]:
+def reachable_addresses(family: socket.AddressFamily) -> list[str]:
     """
     Returns this host's addresses that other hosts on the link can be expected to reach.
 
@@ -60,7 +60,7 @@ def of_interfaces(family: socket.AddressFamily) -> list[str]:
     return [address.host for address in sorted(usable, key=lambda address: _is_bridge(address.interface))]
 
 
-def of_pod_network(family: socket.AddressFamily) -> set[str]:
+def pod_network_addresses(family: socket.AddressFamily) -> set[str]:
     """
     Returns the addresses that this host uses only for the tunnel, pod gateways, Services or probes.
 
@@ -71,7 +71,7 @@ def of_pod_network(family: socket.AddressFamily) -> set[str]:
     external: set[str] = set()
     for address in _addresses(family):
         is_internal = (
-            address.is_of_probe
+            address.is_probe_address
             or address.interface in _CLUSTER_INTERFACES
             or _leads_to_pods(address.interface)
         )
@@ -114,8 +114,8 @@ def _ipv6_addresses() -> Iterator[_Address]:
         digits, _, _, scope, flags, name = line.split()
         if scope == "00":
             host, bits = str(ipaddress.IPv6Address(int(digits, 16))), int(flags, 16)
-            is_of_probe = name == "lo" and bits & (_DEPRECATED | _PERMANENT) == _DEPRECATED
-            yield _Address(name, host, not bits & _UNUSABLE, is_of_probe)
+            is_probe_address = name == "lo" and bits & (_DEPRECATED | _PERMANENT) == _DEPRECATED
+            yield _Address(name, host, not bits & _UNUSABLE, is_probe_address)
 
 
 def _is_bridge(name: str) -> bool:

@@ -26,7 +26,7 @@ from weaveipam.daemon.store import Opened
 from weaveipam.errors import ConfigError, DiskFullError
 
 
-def name_in_force(config: Config, records: Sequence[Record], machine: str | None) -> str:
+def effective_name(config: Config, records: Sequence[Record], machine: str | None) -> str:
     """
     Returns the daemon's effective name. The stored name is kept even if the host has been renamed.
 
@@ -61,7 +61,7 @@ def identity_of(config: Config, opened: Opened, machine: str | None, reporter: R
     Returns the stored identity. If the store is new, creates an identity and durably writes it first.
 
     Args:
-        config: The configuration, with the name that `name_in_force` returned.
+        config: The configuration, with the name that `effective_name` returned.
         opened: The open store.
         machine: The hash of the machine ID, which is written to the store, or None if the host has none.
         reporter: Receives warnings about the store.
@@ -87,7 +87,7 @@ def identity_record(records: Sequence[Record]) -> Identity | None:
     return next((record for record in records if isinstance(record, Identity)), None)
 
 
-def warn_of_host_name(name: str, host_name: str, reporter: Reporter) -> None:
+def warn_of_renamed_host(name: str, host_name: str, reporter: Reporter) -> None:
     """Logs a warning that the host was renamed and that the daemon keeps its stored name."""
     detail = f"the host is called {host_name} now. The daemon keeps its name, {name}"
     reporter(Report.warning("host-renamed", host=host_name, detail=detail))

@@ -27,7 +27,7 @@ def lean_imports() -> Iterator[None]:
         sys.modules["rich"] = None  # type: ignore[assignment] # tells importlib that there is no such package
     os.environ.update(_NO_CA_CERTIFICATES)
     try:
-        with lasting():
+        with long_lived_objects():
             yield
     finally:
         for name, value in before.items():
@@ -39,7 +39,7 @@ def lean_imports() -> Iterator[None]:
 
 
 @contextmanager
-def lasting() -> Iterator[None]:
+def long_lived_objects() -> Iterator[None]:
     """
     Disables the garbage collector while long-lived objects are created, and then freezes all objects.
 

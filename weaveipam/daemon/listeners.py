@@ -11,7 +11,7 @@ from typing import NamedTuple
 from aiohttp import web
 
 from cni.lastroutes import LastRoutes
-from cni.pods import plugin_of_host
+from cni.pods import create_plugin
 from cni.server import CniServer
 from cni.spool import Spool
 from weaveipam.core.protocol.effects import Report
@@ -19,7 +19,7 @@ from weaveipam.core.protocol.text import decode_text
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.changes import RecentChanges, RecentPools
 from weaveipam.daemon.findings import Audit, Find
-from weaveipam.daemon.host_addresses import is_here
+from weaveipam.daemon.host_addresses import is_local_address
 from weaveipam.daemon.http.announcements import ANNOUNCEMENTS, PollAnnouncements
 from weaveipam.daemon.http.application import application, serve
 from weaveipam.daemon.http.changes import CHANGES, POOL_CHANGES
@@ -28,7 +28,7 @@ from weaveipam.daemon.http.controller_report import routes as controller_routes
 from weaveipam.daemon.http.events import EVENTS
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.http.netbox_report import routes as netbox_routes
-from weaveipam.daemon.http.routes import TURNED, Turned
+from weaveipam.daemon.http.routes import WAIT_FOR_BATCH, WaitForBatch
 from weaveipam.daemon.http.tls import Certificate
 from weaveipam.daemon.http.tokens import Tokens
 from weaveipam.daemon.keyring import KeyringEditor
@@ -53,7 +53,7 @@ TOKENS_NAME = "http-tokens.json"
 class LongPolls(NamedTuple):
     """The data sources for the HTTP API's long-polling routes and for its checks."""
 
-    turned: Turned
+    wait_for_batch: WaitForBatch
     announcements: PollAnnouncements
     changes: RecentChanges
     pool_changes: RecentPools
@@ -63,7 +63,7 @@ class LongPolls(NamedTuple):
 
     def attach(self, app: web.Application) -> None:
         """Makes the sources available to the routes of an application."""
-        app[TURNED], app[ANNOUNCEMENTS] = self.turned, self.announcements
+        app[WAIT_FOR_BATCH], app[ANNOUNCEMENTS] = self.wait_for_batch, self.announcements
         app[CHANGES], app[POOL_CHANGES] = self.changes, self.pool_changes
         app[FIND], app[AUDIT] = self.find, self.audit
 
@@ -88,7 +88,7 @@ async def open_listeners(
         certificate = Certificate(config.http_cert, config.http_key, reporter)
     spool = Spool(config.socket.with_name(SPOOL_NAME), config.data_dir / SPOOL_NAME, reporter)
     test_timings = {"settled_s": 1.0, "interval_s": 1.0} if config.preset == "test" else {}
-    plugin = plugin_of_host(
+    plugin = create_plugin(
         stack,
         metrics.ask,
         reporter,
@@ -112,7 +112,7 @@ async def open_listeners(
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
     if config.http is not None:
-        token = read_or_make(config.data_dir / TOKEN_NAME)
+        token = read_or_create_token(config.data_dir / TOKEN_NAME)
         remote = application(
             metrics.ask,
             metrics.exposition,
@@ -131,13 +131,13 @@ async def open_listeners(
 
 
 def _warn_if_address_missing(bound: str, http: Endpoint, reporter: Reporter) -> None:
-    if ipaddress.ip_address(bound).is_unspecified or is_here(bound):
+    if ipaddress.ip_address(bound).is_unspecified or is_local_address(bound):
         return
     detail = "the host does not have this address yet. Correct --http, or add the address"
     reporter(Report.warning("no-http-address", endpoint=str(http), detail=detail))
 
 
-def read_or_make(path: Path) -> str:
+def read_or_create_token(path: Path) -> str:
     """
     Returns the token in a file. If the file is missing or empty, generates a token and stores it durably.
 

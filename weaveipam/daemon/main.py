@@ -50,11 +50,11 @@ from weaveipam.daemon.garbage_collector import short_collections
 from weaveipam.daemon.history import Historian
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.identity import (
+    effective_name,
     identity_of,
     identity_record,
     machine_hash,
-    name_in_force,
-    warn_of_host_name,
+    warn_of_renamed_host,
 )
 from weaveipam.daemon.idle_dates import with_idle_dates
 from weaveipam.daemon.inbox import Inbox
@@ -63,7 +63,7 @@ from weaveipam.daemon.kubernetes.leftover import LeftoverCheck
 from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.startup import KubernetesParts, start_kubernetes
-from weaveipam.daemon.lazy_imports import lasting
+from weaveipam.daemon.lazy_imports import long_lived_objects
 from weaveipam.daemon.listeners import LongPolls, open_listeners
 from weaveipam.daemon.lock import DaemonLock
 from weaveipam.daemon.log import Reporter
@@ -74,9 +74,9 @@ from weaveipam.daemon.paging import ask_in_pages
 from weaveipam.daemon.previous_cluster.export import export_allocations
 from weaveipam.daemon.previous_cluster.guard import Guard
 from weaveipam.daemon.reload import Reloader, report_warnings
-from weaveipam.daemon.restored import renewed
+from weaveipam.daemon.restored import renew_if_restored
 from weaveipam.daemon.store import STORE_NAME, Opened, Store
-from weaveipam.daemon.tasks import Work, run_beside, start_task
+from weaveipam.daemon.tasks import Work, run_in_background, start_task
 from weaveipam.daemon.transport import Transport
 from weaveipam.errors import ConfigError, WeaveipamError
 from weaveipam.kube.access import from_pod
@@ -223,7 +223,7 @@ async def _open_store(
     """
     if config.kubernetes and set_aside.is_requested(config.data_dir):
         _set_state_aside(config, set_aside.REQUESTED, reporter)
-    with lasting():
+    with long_lived_objects():
         opened = Store.open(config.data_dir / STORE_NAME)
     stack.callback(opened.store.close)
     # Record the loss now, because writing to the store or closing it destroys the evidence.
@@ -234,7 +234,7 @@ async def _open_store(
     if not config.kubernetes:
         return opened
     with contextlib.suppress(ConfigError):  # without --name, a renamed host can keep the stored name
-        config = replace(config, name=name_in_force(config, opened.records, machine_hash()))
+        config = replace(config, name=effective_name(config, opened.records, machine_hash()))
     check = LeftoverCheck(config, opened.records, from_pod(os.environ), reporter)
     checking = asyncio.get_running_loop().create_task(check.before_serving(), name="leftover state")
     await _run_until_stopped(checking, stop_signal, {})
@@ -247,7 +247,7 @@ async def _open_store(
         export_allocations(config, opened.records)
         _set_state_aside(config, reason, reporter)
         return await _open_store(stack, config, findings, reporter, stop_signal)
-    run_beside(stack, check.while_serving(stop_signal.set), "leftover state")
+    run_in_background(stack, check.while_serving(stop_signal.set), "leftover state")
     return opened
 
 
@@ -266,21 +266,21 @@ def _resolve_identity(
     the updated configuration, its reader and the store, followed by the identity.
     """
     machine = machine_hash()
-    name = name_in_force(config, opened.records, machine)
+    name = effective_name(config, opened.records, machine)
     reporter.bind(node=name)
     if name != config.name:
-        warn_of_host_name(name, config.name, reporter)
+        warn_of_renamed_host(name, config.name, reporter)
         read = partial(read, host_name=name)
         config = read(at_start=True)
     _check_pools(config, opened.records, reporter)
     lock.hold_name(name)
-    opened = with_idle_dates(renewed(config, opened, reporter))
+    opened = with_idle_dates(renew_if_restored(config, opened, reporter))
     return config, read, opened, identity_of(config, opened, machine, reporter)
 
 
 def _long_polls(driver: Driver, kubernetes: KubernetesParts) -> LongPolls:
     return LongPolls(
-        driver.turned,
+        driver.wait_for_batch,
         kubernetes.announcements,
         driver.changes,
         driver.pool_changes,
@@ -337,7 +337,7 @@ def _node(
     settings = replace(
         settings, allocation=allocation, keyring=ring, session=secrets.token_bytes(SESSION_BYTES)
     )
-    with lasting():
+    with long_lived_objects():
         return restore(me, settings, Random(secrets.randbits(256)), records, now)
 
 

@@ -39,7 +39,7 @@ CONTENT_TYPE = CONTENT_TYPE_LATEST
 
 ALLOCATE_BUCKETS_S = (0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
 """Latency buckets, from faster than a local allocation to slower than one that waits for another daemon."""
-POOLS_AT_ONCE = 50
+POOLS_PER_CHUNK = 50
 """The number of pools whose metrics are formatted before yielding to other clients."""
 RESULTS = ("ok", *sorted(Reason))
 """The values of the `result` label."""
@@ -113,7 +113,7 @@ class Metrics:
         response = await self.allocate(request)
         self._allocate_seconds.observe(time.perf_counter() - started)
         self._allocations.labels(response.reason if isinstance(response, Refusal) else "ok").inc()
-        self.refusals.note_answer(request, response)
+        self.refusals.note_response(request, response)
         return response
 
     async def exposition(self) -> bytes:
@@ -147,11 +147,11 @@ async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> l
             help_line, type_line, samples = generate_latest(_SingleFamily(family)).split(b"\n", 2)
             lines.setdefault(family.name, [help_line, b"\n", type_line, b"\n"]).append(samples)
 
-    async for chunk in pieces(uses, POOLS_AT_ONCE):
+    async for chunk in pieces(uses, POOLS_PER_CHUNK):
         shown = [use for use in chunk if not is_for_names(use.pool)]
         networks.update((use.pool.name, use.pool.network) for use in shown)
         add(_pool_metrics(shown))
-    async for count_chunk in pieces(counts, POOLS_AT_ONCE):
+    async for count_chunk in pieces(counts, POOLS_PER_CHUNK):
         add(_pool_family_metrics(networks, count_chunk))
     return [text for family in lines.values() for text in family]
 

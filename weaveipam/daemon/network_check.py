@@ -39,7 +39,7 @@ from weaveipam.daemon.probe_targets import choose, targets_of
 
 INTERVAL_S = 10.0
 """Seconds between polls for the cached findings, which cost the routes process almost nothing."""
-ANSWER_S = 12.0
+RESPONSE_TIMEOUT_S = 12.0
 """Seconds to wait for a response from the routes process."""
 RESTART_S = 3.0
 """Seconds to wait for the routes process to accept a connection, in case it is still starting."""
@@ -67,7 +67,7 @@ def new_inspection(depth: Depth) -> Inspection:
     return Inspection(depth, secrets.randbits(63))
 
 
-async def inspect_here(ask: Ask) -> None:
+async def inspect_local_host(ask: Ask) -> None:
     """Makes this node inspect its host again, and waits for up to `PATIENCE_S` until it has finished."""
     request = GetReport(inspection=new_inspection(Depth.HOST))
     with suppress(TimeoutError):
@@ -184,13 +184,13 @@ class Inspector:
         if not self._path.is_socket():
             return NodeNetwork()
         try:
-            async with asyncio.timeout(ANSWER_S):
+            async with asyncio.timeout(RESPONSE_TIMEOUT_S):
                 reader, writer = await self._connect()
                 with closing(writer):
                     writer.write(json.dumps(request).encode() + b"\n")
                     return _parse_network(json.loads(await reader.readline()))
         except TimeoutError:
-            what = f"does not answer within {ANSWER_S:g} s"
+            what = f"does not answer within {RESPONSE_TIMEOUT_S:g} s"
         except (ConnectionError, FileNotFoundError):
             what = "has ended"
         except (OSError, ValueError, KeyError, TypeError) as error:

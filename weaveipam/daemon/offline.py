@@ -27,7 +27,7 @@ from weaveipam.core.protocol.requests.allocation import GetAllocations
 from weaveipam.core.protocol.requests.pools import PoolList
 from weaveipam.core.protocol.requests.status import GetRing
 from weaveipam.core.protocol.values import RingId
-from weaveipam.daemon.http.application import QUESTIONS
+from weaveipam.daemon.http.application import QUERIES_BY_PATH
 from weaveipam.daemon.http.config import config_document
 from weaveipam.daemon.http.documents import Document, response_document
 from weaveipam.daemon.identity import identity_record
@@ -36,7 +36,7 @@ from weaveipam.daemon.store import STORE_NAME, Store
 from weaveipam.errors import ConfigError
 
 
-def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
+def stored_responses(config: Config, why: str) -> Mapping[str, Any]:
     """
     Returns the JSON documents that the daemon would serve, by URL path. Only some routes are covered.
 
@@ -56,7 +56,7 @@ def stored_answers(config: Config, why: str) -> Mapping[str, Any]:
     settings = config.settings(endpoint._replace(port=endpoint.port or 6783))
     settings = replace(settings, keyring=_read_keyring(config), session=bytes(SESSION_BYTES))
     node = restore(identity.peer, settings, Random(0), records, now=0.0)
-    responses = {path: _ask(node, request) for path, request in QUESTIONS.items()}
+    responses = {path: _ask(node, request) for path, request in QUERIES_BY_PATH.items()}
     responses["/v1/allocations"] = _ask(node, GetAllocations())
     documents = {
         path: response_document(response)

@@ -35,7 +35,7 @@ TURNS = 8
 """Enough event loop iterations to accept a new connection, read its request, and respond to it."""
 
 
-async def give_way() -> None:
+async def yield_to_clients() -> None:
     """Yields to the event loop for long enough to serve clients that have connected in the meantime."""
     for _ in range(TURNS):
         await asyncio.sleep(0)
@@ -45,7 +45,7 @@ async def pieces(items: Sequence[T], size: int) -> AsyncIterator[Sequence[T]]:
     """Yields `items` in chunks of `size`, and lets other clients be served between chunks."""
     for start in range(0, len(items), size):
         if start:
-            await give_way()
+            await yield_to_clients()
         yield items[start : start + size]
 
 
@@ -74,7 +74,7 @@ async def _fetch_pools(ask: Ask, request: GetStatus | GetPools) -> Response:
         return first
     pages = [first.pools]
     while len(pages[-1]) == POOLS:
-        await give_way()
+        await yield_to_clients()
         page = await ask(GetPools(page=PoolPage(pages[-1][-1].pool.name, POOLS)))
         if not isinstance(page, PoolList):
             return page
@@ -95,7 +95,7 @@ async def _fetch_allocations(ask: Ask, request: GetAllocations) -> Response:
             )
             return replace(page, allocations=tuple(allocations), expires_in_s=tuple(left_s))
         request = replace(request, after=(page.allocations[-1].network, page.allocations[-1].key))
-        await give_way()
+        await yield_to_clients()
     return page
 
 
@@ -107,7 +107,7 @@ async def _fetch_report(ask: Ask, query: GetReport) -> Response:
         if not page.last_pool:
             return _joined(pages)
         after = page.last_pool
-        await give_way()
+        await yield_to_clients()
     return page
 
 
@@ -134,7 +134,7 @@ async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
                 due.setdefault(page.last_pool, []).append(peer.name)
             else:
                 done.append(MemberResponse(peer, _joined([*pages.pop(peer, ()), page])))
-        await give_way()
+        await yield_to_clients()
     done.sort(key=lambda response: response.peer)
     return MemberResponses(tuple(done), tuple(silent[peer] for peer in sorted(silent)))
 

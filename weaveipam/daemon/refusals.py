@@ -106,7 +106,7 @@ class RefusalTracker:
         """Whether no client is tracked, so that callers can skip `note_success`."""
         return not self._groups
 
-    def note_answer(self, request: Allocate, response: Response) -> None:
+    def note_response(self, request: Allocate, response: Response) -> None:
         """Records the result of an allocation request."""
         if self.is_empty and not isinstance(response, Refusal):
             return

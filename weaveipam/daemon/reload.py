@@ -23,7 +23,7 @@ from weaveipam.config.reload_plan import (
     option_differences,
     plan,
     pool_differences,
-    with_former,
+    with_former_tables,
 )
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.core.protocol.name_pools import is_automatic
@@ -88,7 +88,7 @@ class Reloader:
         self._edited: set[str] = set()
         """The pools that were edited in the file, and that no reload has applied or confirmed yet."""
 
-    async def pools_in_force(self) -> tuple[Pool, ...] | None:
+    async def current_pools(self) -> tuple[Pool, ...] | None:
         """Returns the cluster's non-automatic pools, sorted by name, or None if there is no cluster yet."""
         status, response = await self._ask(GetStatus()), await self._ask(GetPools())
         if not isinstance(status, Status) or not isinstance(response, PoolList) or not status.cluster_id:
@@ -134,7 +134,7 @@ class Reloader:
         """
         new_config = await asyncio.to_thread(self._read)
         running = self.running
-        reload_plan = await asyncio.to_thread(plan, running, new_config, await self.pools_in_force())
+        reload_plan = await asyncio.to_thread(plan, running, new_config, await self.current_pools())
         options = option_differences(running, new_config, (*reload_plan.applied, *reload_plan.restart))
         applied = reload_plan.applied
         if running.keyring is not None and "keyring" not in reload_plan.restart:
@@ -148,7 +148,7 @@ class Reloader:
     async def _apply(self, wait_s: float) -> Reloaded:
         new_config = await asyncio.to_thread(self._read)
         report_warnings(new_config, self._report)
-        cluster_pools = await self.pools_in_force()
+        cluster_pools = await self.current_pools()
         reload_plan = await asyncio.to_thread(plan, self.running, new_config, cluster_pools)
         applied = reload_plan.applied + await self._reload_keys(reload_plan)
         accepted = reload_plan.applied if cluster_pools is None else (*reload_plan.applied, "pool")
@@ -163,7 +163,7 @@ class Reloader:
             self._edited |= edited_pools(before, new_config)
         # Remember the previous pool definitions now, so that a pool that was removed from the file is still
         # recognized as removed if this reload is cancelled or rejected.
-        self.running = with_former(after, before, [pool.name for pool in new_config.pools])
+        self.running = with_former_tables(after, before, [pool.name for pool in new_config.pools])
         self.restart = reload_plan.restart
         self.on_change(self.running)
         result = Reloaded(
@@ -171,7 +171,7 @@ class Reloader:
         )
         refused = [pool.name for pool in result.pools if pool.outcome == "refused"]
         self._edited.intersection_update(refused)
-        self.running = with_former(after, before, refused)
+        self.running = with_former_tables(after, before, refused)
         self._log_result(result)
         return result
 

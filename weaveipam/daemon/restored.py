@@ -33,7 +33,7 @@ RESTORED_NAME = "restored"
 _WHY = "its data directory is marked as restored"
 
 
-def renewed(config: Config, opened: Opened, reporter: Reporter) -> Opened:
+def renew_if_restored(config: Config, opened: Opened, reporter: Reporter) -> Opened:
     """
     Gives the store a new identity if it is marked as restored, and returns it with its current records.
 

@@ -26,7 +26,7 @@ from pathlib import Path
 from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record, encode_record
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import ConfigRecord, Leased, Record, RecordKey
-from weaveipam.daemon.config_parts import CONFIG_KEY, PART_KINDS, ConfigWrite, StoredConfig, joined
+from weaveipam.daemon.config_parts import CONFIG_KEY, PART_KINDS, ConfigWrite, StoredConfig, merge_parts
 from weaveipam.daemon.damage import ASIDE, SUMMARY_SUFFIX, Damage, read_summary, write_summary
 from weaveipam.daemon.recovery import identity_text, recover
 from weaveipam.daemon.salvage import salvage
@@ -177,7 +177,7 @@ class Store:
                 _sync_wal(path)
                 try:
                     connection, stored = _load(path, optional)
-                    records, config = joined(stored)
+                    records, config = merge_parts(stored)
                     store = cls(path, connection, optional, identity_text(records), config)
                     return Opened(store, records, None, cut_commits=_count_cut_commits(path, connection))
                 except _DamagedError as error:
@@ -188,7 +188,7 @@ class Store:
             raise OtherReleaseError(f"cannot open the store {path} ({error}): {_ADVICE_RELEASE}") from error
         except (OSError, sqlite3.Error, _DamagedError) as error:
             raise _storage_error("open", path, error) from error
-        records, config = joined(stored)
+        records, config = merge_parts(stored)
         store = cls(path, connection, optional, identity_text(records), config)
         return Opened(store, records, set_aside, read_summary(set_aside) if set_aside else None)
 
@@ -243,7 +243,7 @@ class Store:
             StorageError: the store is unreadable or damaged.
         """
         try:
-            records, self._config = joined(_read(self._connection, self._optional))
+            records, self._config = merge_parts(_read(self._connection, self._optional))
         except (sqlite3.Error, _DamagedError) as error:
             raise _storage_error("read", self._path, error) from error
         return records

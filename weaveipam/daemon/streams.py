@@ -21,7 +21,7 @@ from typing import TypeVar
 
 from weaveipam.core.protocol.effects import STREAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.flood_filter import FloodFilter, shut_out
+from weaveipam.daemon.flood_filter import FloodFilter, block_hosts
 
 T = TypeVar("T")
 
@@ -316,7 +316,7 @@ class Streams:
             local_host: The IP address to bind outgoing connections to, or None to let the kernel choose.
         """
         burst = limits.incoming_host_burst
-        flood_filter = FloodFilter(partial(shut_out, sock), asyncio.get_running_loop(), burst, burst + 1)
+        flood_filter = FloodFilter(partial(block_hosts, sock), asyncio.get_running_loop(), burst, burst + 1)
         streams = cls(deliver, counters, limits, local_host, flood_filter)
         streams._server = await asyncio.start_server(
             streams._serve, sock=sock, limit=READ_AHEAD_BYTES, backlog=limits.incoming_max

@@ -21,7 +21,7 @@ def start_task(work: Work, name: str) -> asyncio.Task[None]:
     return task
 
 
-def run_beside(stack: AsyncExitStack, work: Work, name: str) -> None:
+def run_in_background(stack: AsyncExitStack, work: Work, name: str) -> None:
     """Starts a task like `start_task`, and cancels and awaits it when `stack` exits."""
     task = start_task(work, name)
     stack.push_async_callback(asyncio.wait, (task,))

@@ -21,7 +21,7 @@ from asyncio_dgram.aio import DatagramServer
 
 from weaveipam.core.protocol.effects import DATAGRAM_BYTES_MAX
 from weaveipam.core.protocol.values import Endpoint
-from weaveipam.daemon.flood_filter import FloodFilter, shut_out
+from weaveipam.daemon.flood_filter import FloodFilter, block_hosts
 from weaveipam.daemon.tasks import start_task
 
 COUNTERS = (
@@ -96,7 +96,9 @@ class Datagrams:
         self._counters = counters
         self._outbound: asyncio.Queue[tuple[bytes, tuple[str, int]]] = asyncio.Queue(OUTBOUND_MAX)
         self._closing = False
-        self._filter = FloodFilter(lambda hosts: shut_out(stream.socket, hosts), asyncio.get_running_loop())
+        self._filter = FloodFilter(
+            lambda hosts: block_hosts(stream.socket, hosts), asyncio.get_running_loop()
+        )
         self._receiver = start_task(self._receive(), "udp-receiver")
         self._sender = start_task(self._transmit(), "udp-sender")
 

@@ -26,12 +26,12 @@ class FullError(ManagerError):
     """The address manager currently has no free address."""
 
 
-class AbsentError(ManagerError):
+class ManagerUnavailableError(ManagerError):
     """The address manager did not respond or had an internal error. It may have executed the request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wanted:
+class AddressRequest:
     """A Service's request for addresses."""
 
     service: str
@@ -64,7 +64,7 @@ class Manager(ABC):
     """Whether `holders` is supported, which lets the controller catch up on missed releases."""
 
     @abstractmethod
-    async def allocate(self, wanted: Wanted) -> Sequence[str]:
+    async def allocate(self, wanted: AddressRequest) -> Sequence[str]:
         """
         Allocates all requested addresses or none, and returns them without prefix lengths.
 

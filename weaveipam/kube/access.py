@@ -81,7 +81,7 @@ class Access:
     """The URL of an HTTP proxy. It is omitted from `repr` because it may contain a password."""
     program: login.Login | None = None
     """The exec credential plugin, if any, from which `log_in` gets `token`, `certificate` and `key`."""
-    more_headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
+    extra_headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
     """Additional headers, for basic authentication and impersonation."""
     _tls: tuple[tuple[str, ...], ssl.SSLContext] | None = field(default=None, repr=False)
 
@@ -103,7 +103,7 @@ class Access:
             ConfigError: the token cannot be read.
         """
         bearer = [] if self.token is None else [("Authorization", f"Bearer {_read_text(self.token).strip()}")]
-        return [*bearer, *self.more_headers]
+        return [*bearer, *self.extra_headers]
 
     def tls(self) -> ssl.SSLContext:
         """
@@ -195,7 +195,7 @@ def from_kubeconfig(paths: Iterable[Path]) -> Access:
         verifies=cluster.get("insecure-skip-tls-verify") not in (True, "true"),
         server_name=str(cluster.get("tls-server-name") or "") or None,
         proxy=proxy or None,
-        more_headers=tuple(_more_headers(user)),
+        extra_headers=tuple(_extra_headers(user)),
     )
     if "://" not in access.server:  # kubectl then uses plain HTTP, and sends no credentials
         return Access(f"http://{access.server}", namespace=access.namespace, proxy=access.proxy)
@@ -222,7 +222,7 @@ def _token(user: Mapping[str, Any], folder: Path, where: str) -> Path | str | No
     return str(token) if token else None
 
 
-def _more_headers(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+def _extra_headers(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yields the headers for a kubeconfig user's basic authentication and impersonation settings."""
     if user.get("username") and not user.get("token"):
         secret = f"{user['username']}:{user.get('password') or ''}"

@@ -26,7 +26,7 @@ def key_of(item: Object) -> Key:
     return item["metadata"].get("namespace", ""), item["metadata"]["name"]
 
 
-def without_managers(item: Object) -> Object:
+def without_managed_fields(item: Object) -> Object:
     """Returns an object without its `managedFields`, which are often larger than the rest of it."""
     return {**item, "metadata": {**item["metadata"], "managedFields": None}}
 
@@ -35,7 +35,7 @@ class Source(NamedTuple):
     """Specifies which objects an informer caches."""
 
     kind: Kind
-    keep: Keep = without_managers
+    keep: Keep = without_managed_fields
     """Strips each object to save memory. It must keep the namespace, name and `resourceVersion`."""
     namespace: str | None = None
     """The namespace to watch, or None for all namespaces."""

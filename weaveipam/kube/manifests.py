@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from weaveipam.config.file_formats import no_doubles
+from weaveipam.config.file_formats import reject_duplicate_keys
 from weaveipam.config.yaml import TextError, documents
 from weaveipam.core.protocol.text import decode_text
 from weaveipam.kube.client import Object
@@ -55,7 +55,7 @@ def _objects(document: Any, inherited: Object) -> Iterator[Object]:
 
 
 def _json_documents(text: str) -> Iterator[Any]:
-    decoder, offset = json.JSONDecoder(object_pairs_hook=no_doubles), _skip_whitespace(text, 0)
+    decoder, offset = json.JSONDecoder(object_pairs_hook=reject_duplicate_keys), _skip_whitespace(text, 0)
     while offset < len(text):
         try:
             document, end = decoder.raw_decode(text, offset)

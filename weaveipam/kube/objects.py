@@ -70,7 +70,7 @@ def with_conditions(item: Object, *conditions: Condition) -> list[dict[str, Any]
     return list(by_type.values())
 
 
-async def definition_of(client: Client, kind: Kind) -> Object | None:
+async def get_crd(client: Client, kind: Kind) -> Object | None:
     """Returns the CRD of a resource type, or None if it is missing or being deleted."""
     try:
         definition = await client.get(DEFINITIONS, f"{kind.plural}.{kind.group}")
@@ -92,7 +92,7 @@ async def installed_kinds(client: Client, wanted: Mapping[Kind, Sequence[str]]) 
     found = {}
     for kind, versions in wanted.items():
         with suppress(ForbiddenError):
-            definition = await definition_of(client, kind)
+            definition = await get_crd(client, kind)
             served = (
                 {entry["name"] for entry in definition["spec"]["versions"] if entry["served"]}
                 if definition
@@ -110,7 +110,7 @@ async def is_uninstall(client: Client, kind: Kind, item: Object) -> bool:
     In that case, the user did not intend to delete whatever the object describes. A CRD that is newer than
     the object has been deleted and installed again.
     """
-    definition = await definition_of(client, kind)
+    definition = await get_crd(client, kind)
     if definition is None:
         return True
     return bool(definition["metadata"]["creationTimestamp"] > item["metadata"]["creationTimestamp"])

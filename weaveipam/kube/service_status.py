@@ -74,7 +74,7 @@ def ports_of(service: Object) -> tuple[str, ...]:
     return tuple(f"{port['port']}/{port.get('protocol', 'TCP')}" for port in ports)
 
 
-def unproxied_by(service: Object) -> str:
+def kube_proxy_skip_label(service: Object) -> str:
     """
     Returns the label that makes kube-proxy ignore a Service, or an empty string if it has none.
 

@@ -14,7 +14,7 @@ from weaveipam.routing.iptables import IptablesError
 from weaveipam.routing.netlink import Netlink
 from weaveipam.routing.route_table import RouteMark, delete_route, marked_tables, read_routes
 from weaveipam.routing.services.addresses import remove_all
-from weaveipam.routing.state import say_removed
+from weaveipam.routing.state import mark_removed
 from weaveipam.routing.tunnel import delete_device
 from weaveipam.routing.tunnel_addresses import key_of
 
@@ -28,7 +28,7 @@ def undo(config: RoutesConfig) -> Iterator[str]:
     """
     yield from undo_kernel(config)
     Path(config.socket).with_name(pod_routes.NAME).unlink(missing_ok=True)
-    say_removed(config.socket)
+    mark_removed(config.socket)
     yield from _release_tunnel_addresses(RoutesClient(config.socket))
 
 

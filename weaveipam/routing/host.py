@@ -38,7 +38,7 @@ from weaveipam.routing.tunnel import (
     tunnel_addresses,
 )
 from weaveipam.routing.tunnel_choice import NextHops
-from weaveipam.routing.tunnel_peers import Remotes
+from weaveipam.routing.tunnel_peers import TunnelPeers
 from weaveipam.routing.underlay import Underlay, api_service, contains, read_underlay, why_unroutable
 from weaveipam.routing.uplinks import read_uplinks
 from weaveipam.system.log import PlainLog
@@ -47,7 +47,7 @@ _DEFAULT_MTU = 1500
 """The MTU that is assumed for the underlay until its device is known."""
 
 
-class Comparison(NamedTuple):
+class ReconcileResult(NamedTuple):
     """The result of one reconciliation of the kernel with the routing view."""
 
     prefixes: tuple[Prefix, ...]
@@ -95,7 +95,7 @@ class Host:
         present = tunnel_addresses(self._netlink, find_device(self._netlink))
         return {address.version: address for address in present}
 
-    def follow(self, view: View, sources: Mapping[int, Address], why: str) -> Comparison:
+    def follow(self, view: View, sources: Mapping[int, Address], why: str) -> ReconcileResult:
         """
         Reconciles the tunnel, the routes and IP forwarding with a routing view.
 
@@ -110,7 +110,7 @@ class Host:
         own = self._config.node_address or view.nodes.get(view.name)
         if not self._config.pod_network:
             self._export(replace(view, owned=()), why)
-            return Comparison((), {}, {}, _DEFAULT_MTU, 0, Pods(), own)
+            return ReconcileResult((), {}, {}, _DEFAULT_MTU, 0, Pods(), own)
         tunnel = find_device(self._netlink)
         underlay = read_underlay(self._netlink, own, tunnel)
         optional = {pool.name for pool in view.pools if self._may_lack_routes(pool)}
@@ -138,7 +138,7 @@ class Host:
         prefixes = tuple(prefix for pool in view.pools for prefix in pool.prefixes)
         keep_forwarding({prefix.version for prefix in prefixes}, uplinks, self._log)
         if hops.tunnel and own is not None:
-            hops.remotes = Remotes(self._netlink, hops.tunnel, own.version, has_ipv6=not no_ipv6)
+            hops.remotes = TunnelPeers(self._netlink, hops.tunnel, own.version, has_ipv6=not no_ipv6)
         refused = self._sync_routes(view, hops, far, why)
         if tunnel and not hops.tunnel and delete_device(self._netlink):
             self._log(Report.info("tunnel-deleted", why="no node needs it any more"))
@@ -147,9 +147,9 @@ class Host:
         self.devices = frozenset(
             {hops.tunnel, *uplinks, *(assigned.device for assigned in underlay.assigned)}
         )
-        pods = _pods(prefixes, {own, *others}, uplinks)
+        pods = _pod_criteria(prefixes, {own, *others}, uplinks)
         source_pools = self._needed_sources(view, far, hops)
-        return Comparison(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
+        return ReconcileResult(prefixes, view.unrouted, source_pools, mtu, refused, pods, own)
 
     def _sync_routes(self, view: View, hops: NextHops, far: frozenset[Address], why: str) -> int:
         """Updates the routes and the tunnel's peers and addresses. Returns the number of rejected routes."""
@@ -171,11 +171,11 @@ class Host:
         return refused
 
     def _plan_routes(
-        self, view: View, present: Sequence[KernelRoute], remotes: Remotes | None
+        self, view: View, present: Sequence[KernelRoute], remotes: TunnelPeers | None
     ) -> Collection[NodeRoute]:
         """Returns the routes that the host needs, and reuses the last plan if its inputs have not changed."""
         if self._cached_plan is None or self._cached_plan[:2] != (view, present):
-            nodes = [_node(installed.hop, remotes) for installed in present]
+            nodes = [_node_of(installed.hop, remotes) for installed in present]
             before = [
                 NodeRoute(installed.prefix, node) for installed, node in zip(present, nodes, strict=True)
             ]
@@ -354,7 +354,9 @@ def _without_ipv6(view: View, why: str) -> View:
     return replace(view, pools=tuple(pools), unrouted=unrouted)
 
 
-def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplinks: Collection[int]) -> Pods:
+def _pod_criteria(
+    prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplinks: Collection[int]
+) -> Pods:
     """Returns criteria that match packets from pods but not from nodes, which arrive on `uplinks`."""
     pod_only = [
         prefix for prefix in prefixes if not any(node is not None and node in prefix for node in nodes)
@@ -364,6 +366,6 @@ def _pods(prefixes: Sequence[Prefix], nodes: Collection[Address | None], uplinks
     )
 
 
-def _node(hop: Hop, remotes: Remotes | None) -> Address | None:
+def _node_of(hop: Hop, remotes: TunnelPeers | None) -> Address | None:
     """Returns the address of the node that a next hop leads to, or None for an unreachable route."""
     return hop.gateway if hop.gateway is None or remotes is None else remotes.node_behind(hop.gateway)

@@ -22,7 +22,7 @@ from pyroute2.netlink.rtnl import (
 
 from weaveipam.routing.netlink import HOST_LENGTHS, Entry, parsed
 from weaveipam.routing.pod_links import may_be_gateway, may_be_route
-from weaveipam.routing.underlay import is_of_service
+from weaveipam.routing.underlay import is_service_address
 
 _LINK_GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
 _INDEX = struct.Struct("=4xi")
@@ -59,7 +59,7 @@ class LinkEvents(_Subscription):
     def __init__(self) -> None:
         super().__init__(_LINK_GROUPS)
 
-    def take(self, devices: Collection[int]) -> bool:
+    def consume(self, devices: Collection[int]) -> bool:
         """
         Consumes the pending notifications, and returns whether any of them may affect `devices`.
 
@@ -70,7 +70,7 @@ class LinkEvents(_Subscription):
             if change is None:
                 is_changed = True
             elif _INDEX.unpack_from(change[-1])[0] in devices:
-                is_changed |= change[0] != RTM_NEWADDR or not is_of_service(change[-1])
+                is_changed |= change[0] != RTM_NEWADDR or not is_service_address(change[-1])
         return is_changed
 
 
@@ -93,7 +93,7 @@ class RouteEvents(_Subscription):
         self._own_port = own_port
         super().__init__(_LINK_GROUPS | RTMGRP_IPV4_ROUTE | RTMGRP_IPV6_ROUTE)
 
-    def take(self, devices: Collection[int]) -> str:
+    def consume(self, devices: Collection[int]) -> str:
         """
         Consumes the pending notifications.
 
@@ -126,7 +126,7 @@ class RouteEvents(_Subscription):
         index = _INDEX.unpack_from(entry)[0]
         if kind in {RTM_NEWLINK, RTM_DELLINK}:
             return "a network device has changed" if index in devices else ""
-        if kind in {RTM_NEWADDR, RTM_DELADDR} and not is_of_service(entry):
+        if kind in {RTM_NEWADDR, RTM_DELADDR} and not is_service_address(entry):
             has_neighbours = entry[1] < HOST_LENGTHS.get(entry[0], 0)
             return "an address of this host has changed" if has_neighbours or index in devices else ""
         return ""

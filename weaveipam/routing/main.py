@@ -26,7 +26,7 @@ from weaveipam.routing.check.inspection import HostInspector, Routed
 from weaveipam.routing.check.rounds import Rounds
 from weaveipam.routing.check.server import remove_socket, serve
 from weaveipam.routing.firewall import Firewall, Needs
-from weaveipam.routing.host import Comparison, Host
+from weaveipam.routing.host import Host, ReconcileResult
 from weaveipam.routing.kernel_events import RouteEvents
 from weaveipam.routing.model import View
 from weaveipam.routing.netlink import Netlink
@@ -49,7 +49,7 @@ _LEAVING = frozenset({"leaving", "left"})
 """The states in which the daemon is giving up all its addresses, so the tunnel addresses are released."""
 
 
-def end_with_threads() -> None:
+def exit_on_thread_error() -> None:
     """Makes an unhandled exception in any thread exit the process, since nothing else would do its work."""
 
     def end(failed: threading.ExceptHookArgs) -> None:
@@ -144,11 +144,11 @@ class RoutesLoop:
                 with self._route_rounds.one():
                     view = self._owners.view
                     if view is not None and view.known:
-                        self._compare(host, view, why if view == seen else "the daemon reported a change")
+                        self._reconcile(host, view, why if view == seen else "the daemon reported a change")
                         seen = view
                     else:
                         why = "the daemon has not answered yet" if view is None else self._why_unknown(view)
-                        self._state.say(State(ready=False, detail=self._owners.trouble or why))
+                        self._state.publish(State(ready=False, detail=self._owners.trouble or why))
                 why = self._wait(netlink, events, host.devices)
         if not self._config.pod_network:
             # There are no routes that could become stale, so the daemon must not report this exit as a
@@ -158,7 +158,7 @@ class RoutesLoop:
     def _serve(self) -> None:
         """Opens the socket on which the daemon requests findings. Routing works even if this fails."""
         try:
-            serve(self._config.socket, self._inspector.answer)
+            serve(self._config.socket, self._inspector.handle_request)
         except OSError as error:
             why = f"cannot create a socket beside {self._config.socket}: {error.strerror or error}"
             self._log(Report.warning("findings-not-served", why=why))
@@ -184,7 +184,7 @@ class RoutesLoop:
             why = self._client.status()["why_not_ready"]
         return why or f"the daemon does not know yet who owns which addresses; it is {view.state}"
 
-    def _compare(self, host: Host, view: View, why: str) -> None:
+    def _reconcile(self, host: Host, view: View, why: str) -> None:
         """Reconciles the kernel with `view`, and passes the result to other threads and the state file."""
         host.services = self._announcer.exported
         try:
@@ -193,7 +193,7 @@ class RoutesLoop:
             advice = ". The process needs the capability NET_ADMIN" if error.errno == errno.EPERM else ""
             message = f"the kernel refuses: {error.strerror}{advice}"
             self._log.update("kernel", Report.error("kernel-refused", why=message))
-            self._state.say(State(ready=False, detail=message))
+            self._state.publish(State(ready=False, detail=message))
             return
         self._log.update("kernel", None)
         self._pods.follow(outcome.prefixes)
@@ -220,21 +220,21 @@ class RoutesLoop:
         gossip = (Port(protocol, port) for protocol in ("tcp", "udp") for port in self._owners.gossip_ports)
         return frozenset({*gossip, Port("udp", self._config.port)})
 
-    def _publish_state(self, view: View, outcome: Comparison) -> None:
+    def _publish_state(self, view: View, outcome: ReconcileResult) -> None:
         """Writes the state file, and calls the `ready` callback if pods can start."""
         if outcome.refused:
-            self._state.say(State(ready=False, detail=f"the kernel refused {outcome.refused} routes"))
+            self._state.publish(State(ready=False, detail=f"the kernel refused {outcome.refused} routes"))
         elif not outcome.prefixes and (outcome.unrouted or self._ready):
             reasons = [f"{pool}: {why}" for pool, why in outcome.unrouted.items()] or ["there are none"]
-            self._state.say(
+            self._state.publish(
                 State(ready=False, detail=f"none of the pools can be routed. {'. '.join(reasons)}")
             )
         elif self._applied_needs != self._needs:
-            self._state.say(State(ready=False, detail="the rules of iptables are not set yet"))
+            self._state.publish(State(ready=False, detail="the rules of iptables are not set yet"))
         else:
             prefixes = tuple(map(str, outcome.prefixes))
             detail = "all routes are set" if prefixes else "no pool needs routes"
-            self._state.say(
+            self._state.publish(
                 State(
                     ready=True,
                     detail=detail,
@@ -259,7 +259,7 @@ class RoutesLoop:
             with self._rule_rounds.one():
                 needs, services, moved = self._needs, self._announcer.ports, self._announcer.moved
                 firewall.keep(needs._replace(services=services, moved=moved))
-            self._announcer.ruled, self._announcer.passed = services or {}, moved
+            self._announcer.applied_ports, self._announcer.applied_moved = services or {}, moved
             if needs != self._applied_needs:
                 self._applied_needs = needs
                 self.wake()
@@ -278,6 +278,6 @@ class RoutesLoop:
                 return "this node's addresses or rules have changed"
             if events.fileno() in ready:
                 time.sleep(_DEBOUNCE_S)
-                if reason := events.take(devices):
+                if reason := events.consume(devices):
                     return reason
         return "something was missing"

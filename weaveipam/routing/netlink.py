@@ -110,7 +110,7 @@ class Netlink(socket.socket):
             self.send(self._encode(request, NLM_F_DUMP))
             entries: list[bytes] = []
             is_consistent = True
-            for kind, flags, payload in self._answers():
+            for kind, flags, payload in self._responses():
                 is_consistent = is_consistent and not flags & _NLM_F_DUMP_INTR
                 if kind == NLMSG_DONE:
                     break
@@ -136,7 +136,7 @@ class Netlink(socket.socket):
             OSError: the kernel rejects the request for any other reason.
         """
         self.send(self._encode(request, 0))
-        for kind, _, payload in self._answers():
+        for kind, _, payload in self._responses():
             if kind != NLMSG_ERROR:
                 return self.decoded(kind, payload)
             error = _parse_error(payload)
@@ -192,7 +192,7 @@ class Netlink(socket.socket):
         encoded = bytes(message.data)
         return encoded + bytes(-len(encoded) % 4)
 
-    def _answers(self) -> Iterator[tuple[int, int, bytes]]:
+    def _responses(self) -> Iterator[tuple[int, int, bytes]]:
         """Yields the type, flags and payload of each response to the latest request, and skips older ones."""
         while True:
             for kind, flags, number, _, payload in self._receive():

@@ -123,7 +123,7 @@ def rest_s(worked_s: float) -> float:
     return min(_IDLE_RATIO * worked_s, _IDLE_S_MAX)
 
 
-def resolve(hosts: Collection[str], known: dict[str, Address | None], most_s: float) -> None:
+def resolve(hosts: Collection[str], known: dict[str, Address | None], timeout_s: float) -> None:
     """
     Resolves hostnames, at least one per call, starting with those that have waited longest.
 
@@ -131,10 +131,10 @@ def resolve(hosts: Collection[str], known: dict[str, Address | None], most_s: fl
         hosts: The hostnames.
         known: The address of each hostname from earlier calls, which is updated in place. A hostname that
             fails to resolve keeps its previous address.
-        most_s: The time budget in seconds, after which the remaining hostnames wait for the next call. An
+        timeout_s: The time budget in seconds, after which the remaining hostnames wait for the next call. An
             unresponsive name server costs seconds per name, and must not hold up route updates.
     """
-    until_s = time.monotonic() + most_s
+    until_s = time.monotonic() + timeout_s
     unseen = [host for host in hosts if host not in known]
     for host in [*unseen, *(host for host in known if host in hosts)]:
         before = known.pop(host, None)
@@ -173,7 +173,7 @@ def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVE
 def names(document: Any) -> frozenset[str]:
     """Returns the members' hosts that are hostnames rather than IP addresses, and so need resolving."""
     hosts = (member["host"] for member in document["members"])
-    return frozenset(host for host in hosts if host is not None and _address(host) is None)
+    return frozenset(host for host in hosts if host is not None and _parse_address(host) is None)
 
 
 def _parse_view(document: Any, resolved: Mapping[str, Address | None]) -> View:
@@ -204,20 +204,20 @@ def _parse_pool(document: Any) -> RoutedPool:
 
 
 def _parse_prefixes(texts: Iterable[str]) -> tuple[Prefix, ...]:
-    ranges = sorted(map(_range, texts))
+    ranges = sorted(map(_parse_range, texts))
     return tuple(prefix_of(family, block) for family, addresses in ranges for block in blocks(addresses))
 
 
 def _parse_pieces(members: Iterable[Any], field: str) -> tuple[Piece, ...]:
-    found = [Piece(*_range(text), member["name"]) for member in members for text in member[field]]
+    found = [Piece(*_parse_range(text), member["name"]) for member in members for text in member[field]]
     return tuple(sorted(found, key=lambda piece: (piece.family, piece.range.start, piece.member)))
 
 
 def _node_address(host: str | None, resolved: Mapping[str, Address | None]) -> Address | None:
-    return None if host is None else _address(host) or resolved.get(host)
+    return None if host is None else _parse_address(host) or resolved.get(host)
 
 
-def _address(host: str) -> Address | None:
+def _parse_address(host: str) -> Address | None:
     """Parses `host` as an IP address. Returns None if it is a hostname."""
     try:
         return ip_address(host)
@@ -225,7 +225,7 @@ def _address(host: str) -> Address | None:
         return None
 
 
-def _range(text: str) -> tuple[Family, Range]:
+def _parse_range(text: str) -> tuple[Family, Range]:
     """Parses an address, a CIDR or `FIRST-LAST`. This is about ten times as fast as `parse_range`."""
     first, slash, length = text.partition("/")
     first, _, last = first.partition("-")

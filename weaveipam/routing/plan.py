@@ -8,7 +8,7 @@ from typing import Final, Literal, TypeAlias
 
 from ring.address import Family, Range, union
 from weaveipam.routing.model import Address, NodeRoute, Piece, RouteChange, View
-from weaveipam.routing.prefixes import Stretch, aggregated, flattened, laid_over, prefix_of, range_of
+from weaveipam.routing.prefixes import Stretch, aggregated, flattened, overlay, prefix_of, range_of
 
 
 class _Unknown(Enum):
@@ -50,11 +50,11 @@ def _plan_family(view: View, before: Iterable[NodeRoute], family: Family) -> Ite
     )
     hops = _member_hops(view)
     stretches: list[Stretch[_Hop]] = [Stretch(span.start, span.stop, None) for span in pool_ranges]
-    stretches = laid_over(stretches, _stretches(view.owned, hops, family))
-    stretches = laid_over(stretches, _stretches(view.lent, hops, family))
+    stretches = overlay(stretches, _stretches(view.owned, hops, family))
+    stretches = overlay(stretches, _stretches(view.lent, hops, family))
     unknown = [stretch for stretch in stretches if stretch.hop is _UNKNOWN]
     if unknown:
-        stretches = laid_over(stretches, _previous_hops(unknown, before, family))
+        stretches = overlay(stretches, _previous_hops(unknown, before, family))
     for start, stop, hop in aggregated(
         stretches, sorted({stretch.hop for stretch in stretches}, key=_hop_sort_key)
     ):
@@ -97,7 +97,7 @@ def _previous_hops(
         if route.prefix.version == family
         for addresses in (range_of(route.prefix),)
     ]
-    return laid_over([stretch._replace(hop=None) for stretch in unknown], flattened(current))
+    return overlay([stretch._replace(hop=None) for stretch in unknown], flattened(current))
 
 
 def _hop_sort_key(hop: _Hop) -> tuple[int, int]:

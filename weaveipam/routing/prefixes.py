@@ -38,11 +38,11 @@ def prefix_of(family: Family, block: Range) -> Prefix:
     return network((block.start, length))
 
 
-def laid_over(below: Iterable[Stretch[Hop]], above: Sequence[Stretch[Hop]]) -> list[Stretch[Hop]]:
+def overlay(below: Iterable[Stretch[Hop]], above: Sequence[Stretch[Hop]]) -> list[Stretch[Hop]]:
     """
     Returns `below` with the hops of `above` wherever the two overlap. Both must be sorted and disjoint.
 
-    >>> [tuple(part) for part in laid_over([Stretch(0, 9, "a")], [Stretch(2, 4, "b"), Stretch(8, 12, "c")])]
+    >>> [tuple(part) for part in overlay([Stretch(0, 9, "a")], [Stretch(2, 4, "b"), Stretch(8, 12, "c")])]
     [(0, 2, 'a'), (2, 4, 'b'), (4, 8, 'a'), (8, 9, 'c')]
     """
     found: list[Stretch[Hop]] = []

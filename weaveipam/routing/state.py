@@ -60,7 +60,7 @@ class StateFile:
         self._file.truncate(0)  # discard the state of an earlier process, which may have been ready
         return True
 
-    def say(self, state: State) -> None:
+    def publish(self, state: State) -> None:
         """Writes the state if it has changed."""
         if self._file is None or state == self._written:
             return
@@ -77,14 +77,14 @@ class StateFile:
             self._file = None
 
 
-def say_removed(socket: str) -> None:
+def mark_removed(socket: str) -> None:
     """Records that the routes were removed deliberately. The record lasts until the file is locked again."""
     with suppress(FileNotFoundError):
         Path(socket).with_name(NAME).write_bytes(_REMOVED)
 
 
 def was_removed(socket: str) -> bool:
-    """Returns whether the state file contains the record that `say_removed` writes."""
+    """Returns whether the state file contains the record that `mark_removed` writes."""
     try:
         return Path(socket).with_name(NAME).read_bytes() == _REMOVED
     except OSError:

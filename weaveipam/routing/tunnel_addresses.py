@@ -73,10 +73,10 @@ class TunnelAddresses:
             self._node, self._wanted, self._routed = node, dict(pools), routed
             self._changed.set()
 
-    def retry(self, most_s: float) -> None:
-        """Retries immediately if the last attempt failed, and waits up to `most_s` seconds for the result."""
+    def retry(self, timeout_s: float) -> None:
+        """Retries immediately if the last attempt failed, and waits up to `timeout_s` for the result."""
         if not self._complete:
-            self._rounds.await_next(most_s)
+            self._rounds.await_next(timeout_s)
 
     def _run(self) -> None:
         while True:

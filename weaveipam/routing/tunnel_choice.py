@@ -8,7 +8,7 @@ from ipaddress import IPv6Address
 
 from weaveipam.routing.model import Address, NodeRoute
 from weaveipam.routing.route_table import Hop
-from weaveipam.routing.tunnel_peers import Remotes, hop_through
+from weaveipam.routing.tunnel_peers import TunnelPeers, hop_through
 from weaveipam.routing.underlay import Underlay
 
 
@@ -25,7 +25,7 @@ class NextHops:
     """This node's tunnel addresses, by IP version."""
     tunnel: int = 0
     """The index of the tunnel, or 0 if there is none."""
-    remotes: Remotes | None = None
+    remotes: TunnelPeers | None = None
     """The tunnel's neighbour and forwarding entries, or None if there is no tunnel."""
     _direct: dict[tuple[Address, int], bool] = field(default_factory=dict)
 

@@ -61,7 +61,7 @@ def hop_through(device: int, node: Address, version: int, source: Address | None
     return Hop(node if is_all_ipv4 else IPv6Address(_link_local(node)), device, source)
 
 
-class Remotes:
+class TunnelPeers:
     """The neighbour and forwarding entries of a tunnel."""
 
     def __init__(self, netlink: Netlink, device: int, version: int, *, has_ipv6: bool = True) -> None:

@@ -92,7 +92,7 @@ class Underlay:
         return next((assigned.device for assigned in self.assigned if assigned.interface.ip == node), None)
 
 
-def is_of_service(entry: bytes) -> bool:
+def is_service_address(entry: bytes) -> bool:
     """Returns whether a raw address entry is a Service address, rather than one of the host's own."""
     return attributes(entry, IFADDR.size).get(_METRIC) == struct.pack("=I", SERVICE_METRIC)
 
@@ -144,7 +144,7 @@ def read_underlay(netlink: Netlink, own: Address | None, tunnel: int) -> Underla
         family, length, _, scope, device = IFADDR.unpack_from(entry)
         has_neighbours = length < HOST_LENGTHS.get(family, 0) and scope < _LINK_SCOPE
         is_own = packed is not None and packed in entry
-        return device != tunnel and (has_neighbours or is_own) and not is_of_service(entry)
+        return device != tunnel and (has_neighbours or is_own) and not is_service_address(entry)
 
     assigned = tuple(
         address

@@ -44,7 +44,7 @@ class PlainLog:
         """Writes a report, unless it is below the minimum level."""
         if report.level < self._level:
             return
-        line = self._format_json(report) if self._style == "json" else self._text(report)
+        line = self._format_json(report) if self._style == "json" else self._format_text(report)
         with self._lock, suppress(OSError, ValueError):  # ValueError: the stream is closed
             self._stream.write(line + "\n")
             self._stream.flush()
@@ -78,7 +78,7 @@ class PlainLog:
         line = {"ts": self._timestamp(), "level": report.level.name.lower(), "event": report.event}
         return json.dumps({**line, **dict(report.fields)}, ensure_ascii=False)
 
-    def _text(self, report: Report) -> str:
+    def _format_text(self, report: Report) -> str:
         fields = " ".join(f"{name}={value!r}" for name, value in report.fields)
         return f"{self._timestamp()} [{report.level.name.lower():<7}] {report.event:<24} {fields}".rstrip()
 

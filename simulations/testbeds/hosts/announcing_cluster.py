@@ -267,7 +267,7 @@ class AnnouncingCluster(Closable):
         """Returns the names of the nodes on which an address is configured."""
         return [name for name in self._hosts if any(self.ip(name, "address", "show", "to", address))]
 
-    def wait(self, look: Callable[[], T | None], what: str) -> T:
+    def wait(self, condition: Callable[[], T | None], what: str) -> T:
         """
         Polls a function until it returns a truthy value, and returns that value.
 
@@ -275,7 +275,7 @@ class AnnouncingCluster(Closable):
             TimeoutError: time ran out. The message includes `what` and the logs of the routes processes.
         """
         deadline = time.monotonic() + PATIENCE_S
-        while not (found := look()):
+        while not (found := condition()):
             if time.monotonic() > deadline:
                 logs = [f"{name}:\n{routes.log.read_text()[-1500:]}" for name, routes in self.routes.items()]
                 raise TimeoutError("\n".join([f"waited in vain until {what}", *logs]))

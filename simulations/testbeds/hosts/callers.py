@@ -41,7 +41,7 @@ class Callers(Closable):
         for thread in self._threads:
             thread.start()
 
-    def are_answered(self, server: str, count: int = OPEN) -> bool:
+    def has_served(self, server: str, count: int = OPEN) -> bool:
         """Returns whether a server has responded to at least `count` new connections at every address."""
         return all(responses[server] >= count for responses in self.responses.values())
 

@@ -31,7 +31,7 @@ class ResponseLog:
 
     duplicates: list[str] = field(default_factory=list)
     """A message for each duplicate IP, and each container whose addresses changed. Must stay empty."""
-    answers_count: int = 0
+    assigned_count: int = 0
     """The total number of addresses assigned so far, not counting repeated responses."""
     _held: dict[str, tuple[str, ...]] = field(default_factory=dict)
     _holders: dict[str, str] = field(default_factory=dict)
@@ -45,7 +45,7 @@ class ResponseLog:
                 if holder != container:
                     self.duplicates.append(f"{address} was given to {container}, but {holder} has it")
             if container not in self._held:
-                self.answers_count += len(addresses)
+                self.assigned_count += len(addresses)
             elif self._held[container] != tuple(addresses):
                 self.duplicates.append(f"{container} had {self._held[container]}, was told {addresses}")
             self._held[container] = tuple(addresses)
@@ -157,13 +157,13 @@ class Cluster(Closable):
         Raises `DaemonError` if a daemon has exited, because the others might wait for it forever.
         """
         for daemon in self.daemons.values():
-            daemon.demand_running()
+            daemon.assert_running()
         return all(daemon.ask("GET", "/readyz") is not None for daemon in self.daemons.values())
 
     def close(self) -> None:
         """Stops every daemon. Safe to call more than once."""
         for daemon in self.daemons.values():
-            daemon.ask_to_end()
+            daemon.send_sigterm()
         for daemon in self.daemons.values():
             daemon.close()
 

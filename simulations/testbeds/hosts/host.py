@@ -86,7 +86,7 @@ class Host:
         """Whether the daemon should be running, because it was started and not stopped deliberately."""
         self.lost: list[Pod] = []
         """Pods that died in a power failure. The runtime deletes them when the host is back up."""
-        self.powers_count = 0
+        self.power_failure_count = 0
         """The number of power failures that the host has had."""
         programs = plan.directory / "bin"
         programs.mkdir(parents=True)
@@ -202,7 +202,7 @@ class Host:
         """
         self.daemon.wait(lambda: self.daemon.ask("POST", "/v1/leave") is not None, "about to leave", LEAVE_S)
         self.expected = False
-        self.daemon.wait_end(LEAVE_S)
+        self.daemon.wait_for_exit(LEAVE_S)
 
     def kill(self) -> None:
         """Kills the daemon with SIGKILL, if it is running."""
@@ -220,7 +220,7 @@ class Host:
             with suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         self.kill()
-        self.powers_count += 1
+        self.power_failure_count += 1
 
     def save(self, target: Path) -> None:
         """

@@ -15,7 +15,7 @@ from functools import partial
 from pyroute2 import IPRoute
 from pyroute2.netlink.exceptions import NetlinkError
 
-from simulations.simulator.stage import CannotError
+from simulations.simulator.stage import UnsupportedError
 from simulations.testbeds.hosts.closable import Closable
 from simulations.testbeds.hosts.namespaces import UPLINK, Lab, port_of
 from simulations.testbeds.hosts.place import within
@@ -70,7 +70,7 @@ class Segment(Closable):
         Blocks all traffic from the first host of each pair to the second, but not in the other direction.
 
         Raises:
-            CannotError: nftables is not installed.
+            UnsupportedError: nftables is not installed.
         """
         self._require_nft()
         self.cuts |= set(pairs)
@@ -81,7 +81,8 @@ class Segment(Closable):
         Applies a delay, a loss probability and a bandwidth limit to each direction of the hosts' links.
 
         Raises:
-            CannotError: loss was requested, but nftables is not installed. The other impairments still apply.
+            UnsupportedError: loss was requested, but nftables is not installed. The other impairments still
+                apply.
         """
         for host in hosts:
             self._shape_link(host, delay_s, bytes_per_s)
@@ -100,7 +101,7 @@ class Segment(Closable):
 
     def _require_nft(self) -> None:
         if not self._has_nft:
-            raise CannotError("cuts and loss need the program nft (apt-get install nftables)")
+            raise UnsupportedError("cuts and loss need the program nft (apt-get install nftables)")
 
     def _apply_ruleset(self) -> None:
         if self._has_nft:

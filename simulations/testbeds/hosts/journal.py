@@ -65,9 +65,9 @@ class Journal:
             if not isinstance(fact, Observed):
                 self._recent_facts.append(fact)
             self.given_count += isinstance(fact, Given)
-            self.checkers.hear(fact)
+            self.checkers.on_fact(fact)
 
-    def accuse(self, checker: str, text: str) -> None:
+    def report_violation(self, checker: str, text: str) -> None:
         """Records a violation that was detected outside the checkers, under the given checker's name."""
         with self.lock:
             self.checkers.report(checker, self.now, text)

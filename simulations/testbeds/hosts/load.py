@@ -93,7 +93,7 @@ class Clients:
         self._next_add_at = 0.0
         self._pods: dict[str, tuple[Host, Pod]] = {}
         """The pods that hold addresses, each with its host, keyed by container ID."""
-        self._due: list[tuple[float, str]] = []
+        self._deletions: list[tuple[float, str]] = []
         """A heap of scheduled deletions, as (time, container ID) pairs."""
         self._numbers = count(1)
         self._plugged_count = 0
@@ -152,14 +152,14 @@ class Clients:
         """Schedules DELs for the pods that the host lost. Call it after restarting the host's daemon."""
         lost, host.lost = host.lost, []
         for pod in lost:
-            self._submit(self._end, host, pod)
+            self._submit(self._run_del, host, pod)
 
     def pods_of(self, host: Host) -> list[Pod]:
         """Returns the pods that currently hold addresses on a host."""
         with self._changed:
             return [pod for other, pod in self._pods.values() if other is host]
 
-    def misled(self) -> list[str]:
+    def mismatched_pods(self) -> list[str]:
         """Returns a message for each pod whose interface has different addresses than its ADD result."""
         with self._changed:
             pods = [(pod, pod.namespace) for _, pod in self._pods.values() if pod.namespace is not None]
@@ -195,20 +195,20 @@ class Clients:
                     self._changed.wait(min(self._wait_s(), threading.TIMEOUT_MAX))
                 if self._closing:
                     return
-                self._begin()
+                self._start_due_calls()
 
     def _wait_s(self) -> float:
         """Returns the seconds until the next call is due, or infinity if none is scheduled."""
-        due = [self._due[0][0]] if self._due else []
+        due = [self._deletions[0][0]] if self._deletions else []
         if self._demand.adds_per_s:
             due.append(self._next_add_at)
         return min(due, default=float("inf")) - self._journal.now
 
-    def _begin(self) -> None:
+    def _start_due_calls(self) -> None:
         """Starts every call that is due."""
         now = self._journal.now
-        while self._due and self._due[0][0] <= now:
-            self._submit(self._delete, heappop(self._due)[1])
+        while self._deletions and self._deletions[0][0] <= now:
+            self._submit(self._delete, heappop(self._deletions)[1])
         if self._demand.adds_per_s and self._next_add_at <= now:
             self._schedule_next_add()
             names = self._demand.hosts or tuple(self._hosts)
@@ -233,7 +233,7 @@ class Clients:
             self._busy_count -= 1
         error = None if job.cancelled() else job.exception()
         if error is not None and not self._closing:
-            self._journal.accuse("claim", f"the CNI program answers: {error!r}")
+            self._journal.report_violation("claim", f"the CNI program answers: {error!r}")
 
     # CNI calls
 
@@ -243,20 +243,20 @@ class Clients:
 
         The pod is deleted after `hold_s` seconds. If `hold_s` is None, it stays until `release`.
         """
-        pod, power_failures = self._make_pod(may_plug=hold_s is not None), host.powers_count
+        pod, power_failures = self._make_pod(may_plug=hold_s is not None), host.power_failure_count
         if not self._run_add(host, pod, power_failures):
             return False
         if pod.namespace is None and self._rng.random() < REPEATED:
             self._run_add(host, pod, power_failures)
         with self._changed:
-            is_alive = host.powers_count == power_failures
+            is_alive = host.power_failure_count == power_failures
             if is_alive:
                 self._pods[pod.container] = host, pod
                 if hold_s is not None:
-                    heappush(self._due, (self._journal.now + hold_s, pod.container))
+                    heappush(self._deletions, (self._journal.now + hold_s, pod.container))
                     self._changed.notify()
         if not is_alive:
-            self._end(host, pod)
+            self._run_del(host, pod)
         return is_alive
 
     def _make_pod(self, *, may_plug: bool) -> Pod:
@@ -284,7 +284,8 @@ class Clients:
         """
         Runs ADD for a pod, records the outcome, and returns whether the pod now holds addresses.
 
-        The result is discarded if the host has lost power since its `powers_count` was `power_failures`.
+        The result is discarded if the host has lost power since its `power_failure_count` was
+        `power_failures`.
         """
         number = self._record_request(host, pod, give=True)
         try:
@@ -295,13 +296,13 @@ class Clients:
             return False
         addresses = _parse_addresses(pod.addresses)
         with self._changed:
-            is_alive = host.powers_count == power_failures
+            is_alive = host.power_failure_count == power_failures
             if is_alive:
                 self._journal.state(partial(Given, request=number, addresses=addresses, immediate=False))
             else:  # the host lost power during the call, so the pod is gone
                 self._journal.state(partial(Vanished, request=number))
         if not is_alive:
-            self._end(host, pod)
+            self._run_del(host, pod)
         return is_alive
 
     def _handle_failed_add(
@@ -314,7 +315,7 @@ class Clients:
             else:
                 self._journal.state(partial(Refused, request=number, reason=str(reason), detail=detail))
         if reason is None:  # the ADD may have allocated something, so a runtime must send a DEL
-            self._end(host, pod)
+            self._run_del(host, pod)
         else:
             self._unplug(pod)
 
@@ -324,9 +325,9 @@ class Clients:
         if found is None:  # another call has deleted the pod, or it died with its host
             return
         host, pod = found
-        self._end(host, pod, checked=True)
+        self._run_del(host, pod, checked=True)
 
-    def _end(self, host: Host, pod: Pod, *, checked: bool = False) -> None:
+    def _run_del(self, host: Host, pod: Pod, *, checked: bool = False) -> None:
         """Runs DEL for a pod. If `checked` is true, first asks whether the allocation still exists."""
         confirmed = self._run_check(host, pod) if checked else None
         for _ in range(DELETIONS_MAX):

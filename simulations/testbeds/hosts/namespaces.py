@@ -105,14 +105,14 @@ def routes_via(namespace: str | None, protocol: int) -> list[tuple[str, str]]:
     return within(namespace, list_here)
 
 
-def veth(here: str, name: str, there: str, peer: str) -> None:
+def veth(namespace: str, name: str, peer_namespace: str, peer: str) -> None:
     """Connects two namespaces with a veth pair. This is the default `Cable`."""
 
     def add() -> None:
         with IPRoute() as route:
-            route.link("add", ifname=name, kind="veth", peer={"ifname": peer, "net_ns_fd": there})
+            route.link("add", ifname=name, kind="veth", peer={"ifname": peer, "net_ns_fd": peer_namespace})
 
-    within(here, add)
+    within(namespace, add)
 
 
 def port_of(host: str) -> str:

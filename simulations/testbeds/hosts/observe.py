@@ -1,8 +1,8 @@
 """
 Polls real daemons over HTTP, and converts their state into the `View` objects that the checkers use.
 
-The daemons are polled one after another, so their responses may reflect different moments. `look` detects
-this by reading the rings a second time.
+The daemons are polled one after another, so their responses may reflect different moments. `poll_views`
+detects this by reading the rings a second time.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from simulations.testbeds.hosts.host import Host
 from simulations.testbeds.hosts.processes import HttpError, http_request
 from weaveipam.core.protocol.values import RingId
 
-ANSWER_S = 3.0
+REQUEST_TIMEOUT_S = 3.0
 """The timeout for one HTTP request, in seconds. A daemon that takes longer is left out."""
 
 _ATTEMPTS = 4
@@ -25,7 +25,7 @@ _ATTEMPTS = 4
 Rings = Mapping[RingId, tuple[Run, ...]]
 
 
-def look(hosts: Iterable[Host], rings: Sequence[RingId]) -> tuple[dict[str, View], bool]:
+def poll_views(hosts: Iterable[Host], rings: Sequence[RingId]) -> tuple[dict[str, View], bool]:
     """
     Returns the view of each responding daemon by host name, and whether the rings are a consistent snapshot.
 
@@ -100,4 +100,4 @@ def _peer(name: str, incarnation: str) -> Peer:
 
 
 def _get(host: Host, path: str) -> Any:
-    return http_request(host.daemon.socket, "GET", path, timeout_s=ANSWER_S)
+    return http_request(host.daemon.socket, "GET", path, timeout_s=REQUEST_TIMEOUT_S)

@@ -218,7 +218,7 @@ class Daemon(Closable):
         """
         self.wait(lambda: self.ask("GET", "/readyz") is not None, "ready", timeout_s)
 
-    def wait(self, holds: Callable[[], bool], what: str, timeout_s: float = READY_TIMEOUT_S) -> None:
+    def wait(self, condition: Callable[[], bool], what: str, timeout_s: float = READY_TIMEOUT_S) -> None:
         """
         Polls a condition until it is true. HTTP errors and connection errors count as false.
 
@@ -228,9 +228,9 @@ class Daemon(Closable):
         deadline = time.monotonic() + timeout_s
         last: object = "false"
         while True:
-            self.demand_running()
+            self.assert_running()
             try:
-                if holds():
+                if condition():
                     return
             except (HttpError, OSError) as error:
                 last = error
@@ -238,7 +238,7 @@ class Daemon(Closable):
                 raise self._failure(f"not {what} after {timeout_s:g} s ({last})")
             time.sleep(_POLL_S)
 
-    def demand_running(self) -> None:
+    def assert_running(self) -> None:
         """
         Checks that the daemon is running.
 
@@ -257,7 +257,7 @@ class Daemon(Closable):
         self._process.kill()
         self._process.wait()
 
-    def ask_to_end(self) -> None:
+    def send_sigterm(self) -> None:
         """Sends SIGTERM if the daemon is running, without waiting for it to exit."""
         if self._process is not None and self._process.poll() is None:
             self._process.send_signal(signal.SIGTERM)
@@ -270,14 +270,14 @@ class Daemon(Closable):
             DaemonError: the daemon did not exit in time, and was killed.
         """
         assert self._process is not None
-        self.ask_to_end()
+        self.send_sigterm()
         try:
             return self._process.wait(timeout_s)
         except subprocess.TimeoutExpired:
             self.kill()
             raise self._failure(f"did not end within {timeout_s:g} s of SIGTERM") from None
 
-    def wait_end(self, timeout_s: float = 10.0) -> int:
+    def wait_for_exit(self, timeout_s: float = 10.0) -> int:
         """
         Waits until the daemon exits on its own, and returns its exit status.
 

@@ -25,7 +25,7 @@ from simulations import scenarios
 from simulations.checkers.bounded import quiet_s
 from simulations.simulator import landmarks
 from simulations.simulator.outcome import Outcome, percentiles
-from simulations.simulator.stage import CannotError
+from simulations.simulator.stage import UnsupportedError
 from simulations.sources import commit
 from simulations.testbeds.hosts.impair import Segment
 from simulations.testbeds.hosts.namespaces import remove_leftovers, why_unavailable
@@ -71,13 +71,13 @@ def play(
         watch: A progress callback, which receives the elapsed fraction of the scenario, from 0 to 1.
 
     Raises:
-        CannotError: the scenario does not exist, or cannot run here. The message gives the reason.
+        UnsupportedError: the scenario does not exist, or cannot run here. The message gives the reason.
         KeyboardInterrupt: the process received SIGINT or SIGTERM.
     """
     module = _load(scenario)
     reason = why_unavailable()
     if reason is not None:
-        raise CannotError(f"real hosts cannot be had here: {reason}")
+        raise UnsupportedError(f"real hosts cannot be had here: {reason}")
     remove_leftovers()
     _remove_stale_directories()
     began = time.monotonic()
@@ -100,14 +100,16 @@ def _load(scenario: str) -> ModuleType:
     try:
         module = scenarios.load(scenario)
     except LookupError as error:
-        raise CannotError(str(error.args[0])) from None
+        raise UnsupportedError(str(error.args[0])) from None
     if hasattr(module, "PER_NODE") or hasattr(module, "SUBNET_LENGTH"):
-        raise CannotError(f"{scenario} plays in virtual time only: daemons on real hosts get a plain pool")
+        raise UnsupportedError(
+            f"{scenario} plays in virtual time only: daemons on real hosts get a plain pool"
+        )
     if hasattr(module, "RECORDS"):
-        raise CannotError(f"{scenario} runs in virtual time only, because it needs simulated disks")
+        raise UnsupportedError(f"{scenario} runs in virtual time only, because it needs simulated disks")
     missing = scenarios.missing(module)
     if missing is not None:
-        raise CannotError(f"{scenario} {missing}")
+        raise UnsupportedError(f"{scenario} {missing}")
     return module
 
 
@@ -133,9 +135,13 @@ def _build_setting(
 def _note_scaled_down(stage: HostStage, module: ModuleType, nodes: int | None, minutes: float | None) -> None:
     """Notes in the outcome if the default limits make the run smaller than the scenario specifies."""
     if nodes is None and module.NODES > NODES_MAX:
-        stage.lack(f"the scenario is written for {module.NODES} daemons, here there were {NODES_MAX}")
+        stage.note_limitation(
+            f"the scenario is written for {module.NODES} daemons, here there were {NODES_MAX}"
+        )
     if minutes is None and module.MINUTES > MINUTES_MAX:
-        stage.lack(f"the scenario is written for {module.MINUTES:g} minutes, here it had {MINUTES_MAX:g}")
+        stage.note_limitation(
+            f"the scenario is written for {module.MINUTES:g} minutes, here it had {MINUTES_MAX:g}"
+        )
 
 
 def _run_scenario(stage: HostStage, module: ModuleType) -> None:
@@ -144,9 +150,9 @@ def _run_scenario(stage: HostStage, module: ModuleType) -> None:
         module.play(stage)
         stage.judge()
     except DaemonError as error:  # a daemon exited unexpectedly, or never became ready
-        stage.journal.accuse("liveness", str(error).partition(";")[0])
+        stage.journal.report_violation("liveness", str(error).partition(";")[0])
     except ConfigError as error:
-        raise CannotError(str(error)) from None
+        raise UnsupportedError(str(error)) from None
 
 
 def _build_outcome(

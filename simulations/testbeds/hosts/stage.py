@@ -22,7 +22,7 @@ from simulations.checkers.convergence import disagreements
 from simulations.simulator.facts import Condemned, Departed, Down, Forgot, View
 from simulations.simulator.pools import size_of
 from simulations.simulator.releases import RELEASES, Release
-from simulations.simulator.stage import CannotError
+from simulations.simulator.stage import UnsupportedError
 from simulations.testbeds.hosts.cluster import plan_cluster
 from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS
 from simulations.testbeds.hosts.host import Host, Pod
@@ -38,10 +38,10 @@ from weaveipam.daemon.keyring import KeyringFile
 OBSERVE_S = 0.5
 """The normal interval between two observations of the daemons, in seconds."""
 
-OBSERVE_CLOSELY_S = 0.05
+OBSERVE_FAST_S = 0.05
 """The shorter interval that is used while connected daemons have different rings, and just after `heal`."""
 
-CLOSELY_S = 2.0
+FAST_POLLING_S = 2.0
 """Seconds after `heal` during which the shorter interval is used."""
 
 START_S = 5.0
@@ -111,7 +111,7 @@ class HostStage:
         """Whether an old snapshot was restored, which leaves the old identity's addresses unavailable."""
         has_bridge = (DEBIAN_PLUGINS / "bridge").is_file()
         if not has_bridge:
-            self.lack("pods are no namespaces: the bridge plugin is not installed")
+            self.note_limitation("pods are no namespaces: the bridge plugin is not installed")
         self.watcher = Watcher(self._hosts, (setting.pool,), self.journal, segment.sent_bytes)
         lab = segment.lab if has_bridge else None
         self.clients = Clients(self._hosts, self.journal, Random(f"{setting.seed}/clients"), lab)
@@ -128,7 +128,7 @@ class HostStage:
         """
         setting, names = self._setting, [self._add_host() for _ in range(self.nodes)]
         for plan in plan_cluster(names, self._segment.lab, setting.directory, (setting.pool_text,)):
-            keyring = self._keyring(plan.name, setting.keyring) or plan.keyring
+            keyring = self._write_keyring(plan.name, setting.keyring) or plan.keyring
             adjusted = replace(plan, preset=setting.preset, keyring=keyring)
             if setting.consensus:
                 adjusted = replace(adjusted, seeds=(), consensus=len(names))
@@ -170,8 +170,8 @@ class HostStage:
             self._watch(min(max(fraction, 0.0), 1.0))
             if left_s <= 0:
                 return
-            polls_fast = self.watcher.differ or time.monotonic() < self._fast_polling_until
-            time.sleep(min(left_s, OBSERVE_CLOSELY_S if polls_fast else OBSERVE_S))
+            polls_fast = self.watcher.rings_differ or time.monotonic() < self._fast_polling_until
+            time.sleep(min(left_s, OBSERVE_FAST_S if polls_fast else OBSERVE_S))
             self._observe()
 
     # Clients
@@ -219,7 +219,7 @@ class HostStage:
         self._segment.heal()
         self.journal.end("cut")
         self.journal.end("slow")
-        self._fast_polling_until = time.monotonic() + CLOSELY_S
+        self._fast_polling_until = time.monotonic() + FAST_POLLING_S
         if self._hosts:
             self._observe()
 
@@ -281,7 +281,7 @@ class HostStage:
 
     def power_cut(self, *names: str) -> None:
         """Kills the hosts' daemons and pods. Unlike in a real power failure, unsynced writes survive."""
-        self.lack(
+        self.note_limitation(
             "a power cut ends all processes and pods of a host, but what they wrote without syncing survives"
         )
         self._take_down(names, "power-cut", "power cut", self.clients.lose_power)
@@ -315,7 +315,7 @@ class HostStage:
 
     def set_zone(self, zone: str, *names: str) -> None:  # noqa: ARG002 - required by Stage
         """Only records a limitation, because these hosts have no zone labels."""
-        self.lack("hosts have no zones here")
+        self.note_limitation("hosts have no zones here")
 
     def drain(self, *names: str) -> None:
         """Deletes the hosts' pods, which is the closest equivalent of a drain without Kubernetes."""
@@ -323,43 +323,43 @@ class HostStage:
 
     def delete(self, *names: str) -> None:
         """Powers hosts off permanently, and removes their daemons explicitly because no controller runs."""
-        self.lack("hosts are no Kubernetes nodes here, so deleted ones are removed by a command")
+        self.note_limitation("hosts are no Kubernetes nodes here, so deleted ones are removed by a command")
         self.lose(*names)
         self.remove(names, next(name for name in self._hosts if name not in self._gone), 0)
 
     def use_name(self, name: str, at: str, pool: str = "default") -> bool:  # noqa: ARG002 - required by Stage
         """Only records a limitation and reports success, because these pods have no sticky names."""
-        self.lack("pods have no sticky names here")
+        self.note_limitation("pods have no sticky names here")
         return True
 
     def use_key(self, key: str, at: str) -> None:  # noqa: ARG002 - required by Stage
         """Only records a limitation, because these clients do not use cluster-wide keys."""
-        self.lack("clients have no cluster-wide keys here")
+        self.note_limitation("clients have no cluster-wide keys here")
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:  # noqa: ARG002 - required by Stage
         """Only records a limitation, because this stage does not change pools."""
-        self.lack("pools are not changed here")
+        self.note_limitation("pools are not changed here")
 
     def expect_majority(self) -> None:
         """Only records a limitation, because this stage does not check response times."""
-        self.lack("the time of answers is not judged here")
+        self.note_limitation("the time of answers is not judged here")
 
     def install(self, release: Release, *names: str) -> None:
         """Only records a limitation, because all daemons run the same release."""
         assert release in RELEASES
         assert not any(self._hosts[name].daemon.pid for name in names)
-        self.lack("every daemon is of the same release")
+        self.note_limitation("every daemon is of the same release")
 
     def slow_down(self, names: Sequence[str], times: float) -> None:  # noqa: ARG002 - required by Stage
         """Only records a limitation, because this stage cannot slow daemons down."""
-        self.lack("daemons are not slowed down here")
+        self.note_limitation("daemons are not slowed down here")
 
     def pause(self, *names: str) -> None:
         """Suspends daemons with SIGSTOP."""
         for name in names:
             self._hosts[name].pause()
             self.journal.mark("pause", (name,), "SIGSTOP", lasting=True)
-        self.watcher.passes(self._connectivity())
+        self.watcher.note_connectivity(self._connectivity())
 
     def resume(self, *names: str) -> None:
         """Resumes suspended daemons."""
@@ -369,7 +369,7 @@ class HostStage:
 
     def snapshot(self, name: str) -> None:
         """Saves a copy of a host's disk and its list of pods, for `roll_back`."""
-        self.lack(
+        self.note_limitation(
             "a snapshot is a copy of the data directory and the spool, taken while the daemon stands still; "
             "when it is put back, pods made since are gone, and those deleted since are deleted once more"
         )
@@ -449,7 +449,7 @@ class HostStage:
         """Records one of the scenario's assertions, which is a violation if `held` is false."""
         self.journal.mark("phase", (), text if held else f"NOT: {text}")
         if not held:
-            self.journal.accuse("claim", text)
+            self.journal.report_violation("claim", text)
 
     def settle(self) -> None:
         """Ends all faults and waits for convergence. Records a violation if that takes too long."""
@@ -461,9 +461,9 @@ class HostStage:
         while problems := self._problems(self._observe()):
             if time.monotonic() > deadline:
                 text = f"no agreement within {SETTLE_S:g} s after healing: {'; '.join(problems)}"
-                self.journal.accuse("convergence", text)
+                self.journal.report_violation("convergence", text)
                 return
-            time.sleep(OBSERVE_CLOSELY_S)
+            time.sleep(OBSERVE_FAST_S)
 
     def judge(self) -> None:
         """
@@ -479,7 +479,7 @@ class HostStage:
         views = self._observe(settled=True)
         for name, view in views.items():
             if view.keys:
-                self.journal.accuse(
+                self.journal.report_violation(
                     "durability", f"{name} has keys that no client uses: {sorted(view.keys)[:5]}"
                 )
         if self.pool_size <= DRAIN_MAX:
@@ -488,14 +488,14 @@ class HostStage:
             allocated = self.burst(self.pool_size, remaining)
             if allocated != expected:
                 text = f"{allocated} of {expected} addresses could be had in the end"
-                self.journal.accuse("coverage", text)
+                self.journal.report_violation("coverage", text)
         self._observe()
 
     def _count_stranded(self, views: Mapping[str, View]) -> int:
         """Counts the addresses of a rolled-back identity, which are unusable until an operator removes it."""
         return max((view.unreachable for view in views.values()), default=0) if self._rolled_back else 0
 
-    def lack(self, message: str) -> None:
+    def note_limitation(self, message: str) -> None:
         """Records a limitation: something that this stage cannot do, or can only approximate."""
         self.unavailable.setdefault(message)
 
@@ -503,12 +503,14 @@ class HostStage:
 
     def _observe(self, *, settled: bool = False) -> dict[str, View]:
         self._observed_at = time.monotonic()
-        for text in self.clients.misled():
-            self.journal.accuse("uniqueness", text)
+        for text in self.clients.mismatched_pods():
+            self.journal.report_violation("uniqueness", text)
         for name, host in self._hosts.items():
             if host.expected and host.daemon.pid is None:
                 last_line = host.daemon.log_tail(1)
-                self.journal.accuse("node", f"the daemon of {name} has ended by itself; it said: {last_line}")
+                self.journal.report_violation(
+                    "node", f"the daemon of {name} has ended by itself; it said: {last_line}"
+                )
                 self.journal.state(partial(Down, machine=name))
                 host.expected = False
         return self.watcher.observe(self._connectivity(), settled=settled)
@@ -534,7 +536,7 @@ class HostStage:
         self.journal.mark("cut", machines, text, lasting=True)
         with self._recording_limitations():
             self._segment.cut(pairs)
-        self.watcher.passes(self._connectivity())
+        self.watcher.note_connectivity(self._connectivity())
 
     def _take_down(
         self, names: Sequence[str], kind: str, text: str, action: Callable[[Host], object]
@@ -547,19 +549,19 @@ class HostStage:
             self.journal.end("pause", (name,))
             action(self._hosts[name])
             self.journal.state(partial(Down, machine=name))
-        self.watcher.passes(self._connectivity())
+        self.watcher.note_connectivity(self._connectivity())
 
     def _stop(self, host: Host) -> None:
         try:
             host.stop()
         except DaemonError as error:
-            self.journal.accuse("claim", str(error).partition(";")[0])
+            self.journal.report_violation("claim", str(error).partition(";")[0])
 
     def _leave(self, host: Host) -> None:
         try:
             host.leave()
         except DaemonError as error:
-            self.journal.accuse("claim", str(error).partition(";")[0])
+            self.journal.report_violation("claim", str(error).partition(";")[0])
 
     def _start(self, names: Sequence[str]) -> None:
         for name in names:
@@ -597,10 +599,10 @@ class HostStage:
             first,
             directory=self._setting.directory / name,
             place=self._segment.lab.place(name),
-            keyring=self._keyring(name, ring),
+            keyring=self._write_keyring(name, ring),
         )
 
-    def _keyring(self, name: str, ring: KeyRing | None) -> Path | None:
+    def _write_keyring(self, name: str, ring: KeyRing | None) -> Path | None:
         """Writes a host's keyring file and returns its path, or returns None if there are no keys."""
         if ring is None:
             return None
@@ -613,8 +615,8 @@ class HostStage:
 
     @contextmanager
     def _recording_limitations(self) -> Iterator[None]:
-        """Records a `CannotError` from the `with` block as a limitation, instead of raising it."""
+        """Records a `UnsupportedError` from the `with` block as a limitation, instead of raising it."""
         try:
             yield
-        except CannotError as error:
-            self.lack(str(error))
+        except UnsupportedError as error:
+            self.note_limitation(str(error))

@@ -11,7 +11,7 @@ from simulations.simulator.pools import rings_of
 from simulations.simulator.samples import Samples
 from simulations.testbeds.hosts.host import Host
 from simulations.testbeds.hosts.journal import Journal
-from simulations.testbeds.hosts.observe import look
+from simulations.testbeds.hosts.observe import poll_views
 from weaveipam.core.protocol.values import Pool
 
 Reach = Mapping[str, frozenset[str]]
@@ -50,11 +50,11 @@ class Watcher:
         journal.state(partial(Began, pools=tuple(pools)))
 
     @property
-    def differ(self) -> bool:
+    def rings_differ(self) -> bool:
         """Whether any connected daemons had different rings at the last observation."""
         return self._differ_since is not None
 
-    def passes(self, reach: Reach) -> None:
+    def note_connectivity(self, reach: Reach) -> None:
         """Records a change in connectivity, so that an observation only lists uninterrupted connections."""
         self._reach = {name: others & self._reach.get(name, others) for name, others in reach.items()}
 
@@ -65,7 +65,7 @@ class Watcher:
         The observation is passed to the checkers only if it is a consistent snapshot.
         """
         running = [host for host in self._hosts.values() if host.running]
-        views, is_consistent = look(running, rings_of(self._pools))
+        views, is_consistent = poll_views(running, rings_of(self._pools))
         for name, view in views.items():
             self._hosts[name].life = view.life
         if is_consistent:

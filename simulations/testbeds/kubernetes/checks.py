@@ -38,10 +38,10 @@ class _FinalError(Exception):
 
     def __init__(self, messages: list[str]) -> None:
         super().__init__("; ".join(messages))
-        self.sentences = messages
+        self.messages = messages
 
 
-def wait_well(cluster: Cluster, pods_count: int, timeout_s: float = SETTLE_S) -> list[str]:
+def wait_healthy(cluster: Cluster, pods_count: int, timeout_s: float = SETTLE_S) -> list[str]:
     """
     Waits until the cluster is healthy, and returns a message for each problem that remains on timeout.
 
@@ -62,7 +62,7 @@ def wait_well(cluster: Cluster, pods_count: int, timeout_s: float = SETTLE_S) ->
     return _wait(check, timeout_s)
 
 
-def wait_nothing_lost(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
+def wait_no_leaks(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
     """
     Waits until no address has leaked, and returns a message for each leak that remains on timeout.
 
@@ -71,7 +71,7 @@ def wait_nothing_lost(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
 
     def check() -> list[str]:
         pods = observe.pods(cluster)
-        return findings.without_pod(pods, observe.views(cluster, ())) + observe.out_of_reach(cluster)
+        return findings.without_pod(pods, observe.views(cluster, ())) + observe.unreachable_pools(cluster)
 
     return _wait(check, timeout_s)
 
@@ -89,7 +89,7 @@ def _wait(check: Callable[[], list[str]], timeout_s: float) -> list[str]:
         except OSError as error:  # a component is not responding yet
             messages = [str(error)]
         except _FinalError as error:
-            return error.sentences
+            return error.messages
         if not messages or time.monotonic() > deadline:
             return messages
         time.sleep(_PAUSE_S)
@@ -100,7 +100,7 @@ def _find_duplicates(cluster: Cluster) -> list[str]:
     for node in cluster.nodes:
         with suppress(OSError):  # the node's daemon is not running
             found[node.name] = observe.allocated(node)
-    return findings.given_twice(found)
+    return findings.duplicate_allocations(found)
 
 
 def _find_problems(cluster: Cluster, pods_count: int) -> list[str]:

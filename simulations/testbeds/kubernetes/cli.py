@@ -140,10 +140,10 @@ def kubernetes(
     if context.invoked_subcommand is None:
         _remove_leftovers()
         if not clean:
-            from simulations.testbeds.kubernetes.session import carry_out  # noqa: PLC0415 - keeps --help fast
+            from simulations.testbeds.kubernetes.session import run_plan  # noqa: PLC0415 - keeps --help fast
 
             _require_available(images)
-            sys.exit(carry_out(_plan(images=images, **options), measuring=measure, keep=keep))
+            sys.exit(run_plan(_plan(images=images, **options), measuring=measure, keep=keep))
 
 
 def _plan(*, seed: int | None, faults: tuple[str, ...] | None, manifests: Path | None, **others: Any) -> Plan:

@@ -84,7 +84,7 @@ class ControlPlane:
         Raises:
             CannotStartError: the API server exited, or was not ready in time.
         """
-        self.wait_answering()
+        self.wait_api_server()
         config, authority = self._layout.kubeconfig(), self._authority
         self._launch(
             "kube-controller-manager",
@@ -98,7 +98,7 @@ class ControlPlane:
         )
         self._launch("kube-scheduler", f"--kubeconfig={config}", "--leader-elect=false")
 
-    def wait_answering(self) -> None:
+    def wait_api_server(self) -> None:
         """Waits until the API server is ready. Raises `CannotStartError` if it exits or time runs out."""
         deadline = time.monotonic() + _READY_TIMEOUT_S
         while self.kubectl(["get", "--raw", "/readyz"], quiet=True).returncode != 0:

@@ -71,7 +71,7 @@ def _stop_api_server(cluster: Cluster, _rng: Random, say: Say) -> None:
         _kill(pid)
     time.sleep(_DOWNTIME_S)
     cluster.control.start_api_server()
-    cluster.control.wait_answering()
+    cluster.control.wait_api_server()
 
 
 def _partition(cluster: Cluster, rng: Random, say: Say) -> None:

@@ -77,7 +77,7 @@ def wrong_addresses(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[
     return problems
 
 
-def given_twice(allocated: Mapping[str, Iterable[str]]) -> list[str]:
+def duplicate_allocations(allocated: Mapping[str, Iterable[str]]) -> list[str]:
     """
     Reports the addresses that two daemons have allocated at the same time.
 

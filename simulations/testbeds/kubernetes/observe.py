@@ -90,7 +90,7 @@ def views(cluster: Cluster, addresses: Collection[str]) -> dict[str, NodeView]:
         return {view.node: view for view in pool.map(lambda node: _view(node, sorted(addresses)), nodes)}
 
 
-def out_of_reach(cluster: Cluster) -> list[str]:
+def unreachable_pools(cluster: Cluster) -> list[str]:
     """Reports the pools in which some addresses have an unreachable owner. Raises `OSError` like `ask`."""
     return [
         f"{pool['unreachable']} addresses of the pool {pool['name']} are out of reach, says {node.name}"

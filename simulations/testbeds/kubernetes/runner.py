@@ -15,7 +15,7 @@ from simulations.testbeds.kubernetes.layout import Variant
 from simulations.testbeds.kubernetes.outages import NODES_MIN, OUTAGES
 from simulations.testbeds.kubernetes.steps import FaultError
 
-PODS_A_NODE = 3
+PODS_PER_NODE = 3
 
 _SHOWN_MAX = 10
 """The maximum number of messages that are reported for one check."""
@@ -68,9 +68,9 @@ def play(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
 
 def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> list[str]:
     rng = Random(plan.seed)
-    pods_count = PODS_A_NODE * plan.nodes
+    pods_count = PODS_PER_NODE * plan.nodes
     workload.start(cluster, pods_count)
-    problems = _label_problems("after the start", checks.wait_well(cluster, pods_count))
+    problems = _label_problems("after the start", checks.wait_healthy(cluster, pods_count))
     for name in draw(plan):
         if problems:
             return problems
@@ -80,12 +80,10 @@ def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> lis
         except (FaultError, OSError) as error:
             return _label_problems(f"during the fault {name}", [str(error)])
         _replace_pods(cluster, rng)
-        problems = _label_problems(f"after the fault {name}", checks.wait_well(cluster, pods_count))
+        problems = _label_problems(f"after the fault {name}", checks.wait_healthy(cluster, pods_count))
     if not problems:
         say("all is well; looking for addresses that nobody can use")
-        problems = _label_problems(
-            "at the end", checks.wait_nothing_lost(cluster) or checks.wait_quiet(cluster)
-        )
+        problems = _label_problems("at the end", checks.wait_no_leaks(cluster) or checks.wait_quiet(cluster))
     return problems
 
 

@@ -16,7 +16,7 @@ from simulations.testbeds.kubernetes.programs import CannotStartError
 from simulations.testbeds.kubernetes.runner import Plan, keep_logs, play
 
 
-def carry_out(plan: Plan, *, measuring: bool, keep: bool) -> int:
+def run_plan(plan: Plan, *, measuring: bool, keep: bool) -> int:
     """
     Runs a plan on a temporary cluster, and returns the command's exit status.
 

@@ -33,7 +33,7 @@ def kubectl(cluster: Cluster, *arguments: str) -> None:
         raise FaultError(f"kubectl {' '.join(arguments)}: {response.stderr.strip()}")
 
 
-def until(what: str, holds: Callable[[], T], say: Say) -> T:
+def until(what: str, condition: Callable[[], T], say: Say) -> T:
     """
     Polls a function until it returns a truthy value, and returns that value.
 
@@ -42,7 +42,7 @@ def until(what: str, holds: Callable[[], T], say: Say) -> T:
     began, why = time.monotonic(), ""
     while time.monotonic() < began + PATIENCE_S:
         try:
-            if result := holds():
+            if result := condition():
                 say(f"{what}, after {time.monotonic() - began:.1f} s")
                 return result
             why = ""

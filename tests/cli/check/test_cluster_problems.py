@@ -6,7 +6,12 @@ from typing import Any
 
 import pytest
 
-from weaveipam.cli.check.cluster_problems import member_problems, twice_problem, used_twice, with_full_pools
+from weaveipam.cli.check.cluster_problems import (
+    duplicate_ip_problem,
+    find_duplicate_ips,
+    member_problems,
+    with_full_pools,
+)
 
 
 def allocation(node: str, key: str, *ranges: str, network: str = "default") -> dict[str, Any]:
@@ -21,8 +26,8 @@ def member(name: str, version: str = "1", *problems: str, **options: str) -> dic
     return {"name": name, "version": version, "keys": ["a1"], "options": options, "problems": found}
 
 
-@pytest.mark.parametrize("at_once", [1, 2, 100])
-def test_addresses_in_use_twice_are_found(at_once: int) -> None:
+@pytest.mark.parametrize("chunk_size", [1, 2, 100])
+def test_addresses_in_use_twice_are_found(chunk_size: int) -> None:
     """Duplicate IPs are found in blocks, in both families, and in lists too long to sort in memory."""
     listed = [
         allocation("a", "block", "10.0.0.16/28"),
@@ -33,10 +38,10 @@ def test_addresses_in_use_twice_are_found(at_once: int) -> None:
         allocation("c", "k5", "fd00::1"),
         allocation("c", "k6", "10.0.0.2", network="blue"),
     ]
-    pairs = [tuple(use.key for use in pair) for pair in used_twice(listed, at_once)]
+    pairs = [tuple(use.key for use in pair) for pair in find_duplicate_ips(listed, chunk_size)]
 
     assert [("block", "k4"), ("block", "k3"), ("k1", "k5")] == pairs
-    detail = twice_problem(next(used_twice(listed)))["detail"]
+    detail = duplicate_ip_problem(next(find_duplicate_ips(listed)))["detail"]
     assert detail.startswith("10.0.0.17 is in use twice: by block on a and k4 on b.")
 
 

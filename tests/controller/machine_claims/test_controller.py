@@ -20,7 +20,7 @@ from weaveipam.controller.machine_claims.cluster_api import ADDRESSES, CLAIMS, G
 from weaveipam.controller.machine_claims.contract import MOVED
 from weaveipam.controller.machine_claims.controller import CLUSTERS
 from weaveipam.controller.machine_claims.restores import ASSIGNED, RESTORE_S, RESTORED_BY
-from weaveipam.controller.manager import LOOK_S
+from weaveipam.controller.manager import POLL_MAX_S
 from weaveipam.core.protocol.values import MANAGED_BY_LABEL
 from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.objects import DEFINITIONS, condition_of
@@ -449,7 +449,7 @@ async def no_rights(cluster: ClaimCluster) -> None:
             for _ in range(2):
                 await cluster.eventually(lambda: run.clock.timers)  # it waits for its next look
                 assert not run.manager.controllers
-                await run.advance(LOOK_S)
+                await run.advance(POLL_MAX_S)
         assert before == len(cluster.reports)
         assert "status" not in await cluster.item(CLAIMS, "a")
         await cluster.delete(CLAIMS, "a")

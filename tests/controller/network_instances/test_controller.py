@@ -21,8 +21,8 @@ from support.manager import ManagerRun, managing, until
 from support.network_plans import GATEWAY, claim, instance, prefix
 from weaveipam.client import internal_client
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.network_instances.controller import AT_ONCE, register
-from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES, PREFIXES, shown_prefix
+from weaveipam.controller.network_instances.controller import WORKERS, register
+from weaveipam.controller.network_instances.objects import CLAIMS, INSTANCES, PREFIXES, status_prefix
 from weaveipam.core.protocol.effects import Level, Report
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
 from weaveipam.integrations.nephio.planner import Planner
@@ -243,7 +243,7 @@ async def test_waiting_claims_are_served_by_age(plans: Plans) -> None:
 async def test_address_that_another_client_releases(plans: Plans) -> None:
     """An address that another client releases goes to an older waiting claim, not to a new one."""
     await plans.add(instance("both", "10.0.0.0/8"), prefix("both", "net", "10.0.1.1/30", labels=NET))
-    await plans.until(PREFIXES, "net", shown_prefix)
+    await plans.until(PREFIXES, "net", status_prefix)
     async with aclosing(internal_client.InternalClient(str(plans.daemon.socket))) as daemon:
         planner = Planner(daemon)
         foreign = await planner.claim(read_claim(claim("both", "foreign", NET)))
@@ -268,14 +268,14 @@ async def test_a_refused_change(plans: Plans) -> None:
     await plans.add(claim("keep", "older", NET), claim("keep", "changed", other))
     await plans.has("changed", "10.0.2.2/30")
     await plans.change(CLAIMS, "changed", spec={"selector": {"matchLabels": NET}})
-    assert shown_prefix(await plans.waits("changed", "no free address")) == "10.0.2.2/30"
+    assert status_prefix(await plans.waits("changed", "no free address")) == "10.0.2.2/30"
     assert plans.addresses() == {"holder": "10.0.1.2", "changed": "10.0.2.2"}
     await plans.delete(CLAIMS, "holder")
     await plans.has("older", "10.0.1.2/30")
     await plans.delete(CLAIMS, "older")
     await plans.has("changed", "10.0.1.2/30")
     await plans.change(CLAIMS, "changed", spec={"networkInstance": {"name": "next"}})
-    assert shown_prefix(await plans.waits("changed", "default/next does not exist")) == "10.0.1.2/30"
+    assert status_prefix(await plans.waits("changed", "default/next does not exist")) == "10.0.1.2/30"
     assert plans.addresses() == {"changed": "10.0.1.2"}
     await plans.add(instance("next", "10.0.0.0/8"), prefix("next", "new", "10.0.3.1/30", labels=NET))
     await plans.has("changed", "10.0.3.2/30")
@@ -316,7 +316,7 @@ async def test_restart_and_lost_store(plans: Plans) -> None:
 
 async def test_a_new_leader_serves_new_claims_first(plans: Plans) -> None:
     """A new leader starts with the instances that have new claims, whatever their names, and rebuilds all."""
-    names = [f"vpc-{number}" for number in range(AT_ONCE + 1)]
+    names = [f"vpc-{number}" for number in range(WORKERS + 1)]
     await plans.add(*(instance(name, "10.0.0.0/8") for name in names))
     for name in names:
         await plans.until(INSTANCES, name, lambda item: condition_of(item, "Ready"))
@@ -328,7 +328,7 @@ async def test_a_new_leader_serves_new_claims_first(plans: Plans) -> None:
     deleted = [request for request in plans.asked.requests if request.startswith("DELETE /v1/networks")]
     assert len(names) == len(deleted)
     begun = re.findall(r"network=default\.(vpc-\d)", " ".join(plans.asked.requests))
-    assert names[-1] in [*dict.fromkeys(begun)][:AT_ONCE]
+    assert names[-1] in [*dict.fromkeys(begun)][:WORKERS]
 
 
 async def test_node_of_the_leader_is_lost(plans: Plans) -> None:
@@ -345,14 +345,14 @@ async def test_node_of_the_leader_is_lost(plans: Plans) -> None:
     await plans.stop()
     await plans.start()
     await plans.add(claim("far", "near", NET))
-    await plans.until(CLAIMS, "near", shown_prefix)
-    shown = {item["metadata"]["name"]: shown_prefix(item)[:-3] for item in await plans.items(CLAIMS)}
+    await plans.until(CLAIMS, "near", status_prefix)
+    shown = {item["metadata"]["name"]: status_prefix(item)[:-3] for item in await plans.items(CLAIMS)}
 
     await plans.stop()
     plans.other.kill()
     await plans.start()
     await plans.add(claim("far", "new", NET))
-    shown["new"] = shown_prefix(await plans.until(CLAIMS, "new", shown_prefix))[:-3]
+    shown["new"] = status_prefix(await plans.until(CLAIMS, "new", status_prefix))[:-3]
     away = await plans.item(CLAIMS, "old")
     assert condition_of(away, "Ready")["status"] == "True"
     assert "weaveipam peer remove b" in condition_of(away, "Synced")["message"]
@@ -392,4 +392,4 @@ async def test_files_in_any_order(plans: Plans) -> None:
     await plans.has("block", "10.1.0.0/16")
     await plans.has("host", "10.0.0.2/24")
     await plans.delete(PREFIXES, "late")
-    assert not shown_prefix(await plans.waits("host", "No prefix of kind network exists"))
+    assert not status_prefix(await plans.waits("host", "No prefix of kind network exists"))

@@ -149,7 +149,7 @@ def test_no_event_has_half_a_command() -> None:
 
 def test_pods_in_the_way_are_named() -> None:
     """The event names all pods that block a removal, and has the command to delete those of one namespace."""
-    event = advice(B_AWAY).pods_in_the_way("b#1", ["shop/a", "shop/b", "web/c"])
+    event = advice(B_AWAY).blocking_pods_event("b#1", ["shop/a", "shop/b", "web/c"])
 
     assert "shop/a, shop/b, web/c" in event.message
     assert "`kubectl -n shop delete pod a b`" in event.message

@@ -17,7 +17,7 @@ def test_a_cluster_whose_nodes_were_all_deleted_is_over() -> None:
     """A cluster ends a grace period after all its Nodes are deleted, even if new nodes reuse their names."""
     ending = ClusterEndDetector()
 
-    assert ending.seems_over("c0ffee", STORED, NEW, 0.0)
+    assert ending.seems_ended("c0ffee", STORED, NEW, 0.0)
     assert not ending.is_due(GRACE_S - 1)
     assert ending.is_due(GRACE_S)
 
@@ -38,11 +38,11 @@ def test_a_cluster_that_may_have_members_is_not_over(
 ) -> None:
     """Any sign of a member keeps a cluster from ending, and restarts the grace period."""
     ending = ClusterEndDetector()
-    ending.seems_over("c0ffee", STORED, NEW, 0.0)
+    ending.seems_ended("c0ffee", STORED, NEW, 0.0)
 
-    assert not ending.seems_over(cluster, stored, nodes, GRACE_S)
+    assert not ending.seems_ended(cluster, stored, nodes, GRACE_S)
     assert not ending.is_due(GRACE_S)
-    assert ending.seems_over("c0ffee", STORED, NEW, GRACE_S)
+    assert ending.seems_ended("c0ffee", STORED, NEW, GRACE_S)
     assert not ending.is_due(GRACE_S)
 
 

@@ -10,7 +10,7 @@ from weaveipam.controller.nodes.controller import node_of
 
 
 @pytest.mark.parametrize(
-    ("spec", "is_leaving", "is_off"),
+    ("spec", "is_leaving", "is_out_of_service"),
     [
         ({}, False, False),
         ({"unschedulable": True}, False, False),
@@ -19,12 +19,12 @@ from weaveipam.controller.nodes.controller import node_of
         ({"taints": [{"key": "node.kubernetes.io/unreachable", "effect": "NoExecute"}]}, False, False),
     ],
 )
-def test_a_node_is_read(spec: dict[str, Any], is_leaving: bool, is_off: bool) -> None:
+def test_a_node_is_read(spec: dict[str, Any], is_leaving: bool, is_out_of_service: bool) -> None:
     """A host counts as powered off only if an operator has confirmed it, not because it is unreachable."""
     about = {"name": "n1", "uid": "u", "creationTimestamp": "2026-01-01T00:00:00Z"}
     node = node_of({"metadata": about, "spec": spec})
 
-    assert ("n1", "u", 1767225600.0, is_leaving, is_off, True, False) == node
+    assert ("n1", "u", 1767225600.0, is_leaving, is_out_of_service, True, False) == node
 
 
 @pytest.mark.parametrize(("ready", "is_reporting"), [("True", True), ("False", True), ("Unknown", False)])

@@ -155,7 +155,7 @@ def test_a_dying_daemon_is_not_bound_to_the_next_host() -> None:
 def test_out_of_service_is_as_good_as_deleted() -> None:
     """The out-of-service taint counts as a deletion, because it confirms that the host is powered off."""
     cluster = Cluster()
-    cluster.nodes["d"] = node("d", is_off=True)
+    cluster.nodes["d"] = node("d", is_out_of_service=True)
     cluster.dies("d")
 
     assert ["d"] == cluster.removed()
@@ -322,7 +322,7 @@ def test_a_removal_that_waits_shortens_no_grace_time() -> None:
 def test_the_taint_also_helps_on_a_node_that_registered_again() -> None:
     """The taint also works for a re-registered Node on which no daemon was seen, as the host is then off."""
     cluster = Cluster()
-    cluster.nodes["d"] = node("d", "uid-new", is_off=True)
+    cluster.nodes["d"] = node("d", "uid-new", is_out_of_service=True)
     cluster.dies("d")
 
     assert ["d"] == cluster.removed()

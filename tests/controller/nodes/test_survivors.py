@@ -34,7 +34,7 @@ def test_a_daemon_that_answers_on_each_node_is_enough() -> None:
     That includes a new daemon without a binding, and one whose Node was deleted while its host is running.
     """
     for survivors in (found([A, B], nodes("ab"), unbound=["b#1"]), found([A, B], nodes("a"))):
-        assert (("a", "b"), True) == (survivors.names, survivors.are_all)
+        assert (("a", "b"), True) == (survivors.names, survivors.is_complete)
 
 
 @pytest.mark.parametrize(
@@ -44,12 +44,12 @@ def test_a_node_without_an_answer_may_have_a_member(others: list[MemberInfo]) ->
     """A node without a response may have a member, whose latest identity only the lost electors may know."""
     survivors = found([A, *others], nodes("ab"))
 
-    assert (Survivors(("a",), idle=("b",)), False) == (survivors, survivors.are_all)
+    assert (Survivors(("a",), idle=("b",)), False) == (survivors, survivors.is_complete)
 
 
 def test_a_node_that_is_out_of_service_has_none() -> None:
     """An out-of-service node has no survivor, because an operator has confirmed that it is powered off."""
-    assert found([A], [*nodes("a"), NodeInfo("b", "uid-b", 0.0, is_off=True)]).are_all
+    assert found([A], [*nodes("a"), NodeInfo("b", "uid-b", 0.0, is_out_of_service=True)]).is_complete
 
 
 @pytest.mark.parametrize("identity", ["c#1", "a#0"])
@@ -61,7 +61,7 @@ def test_a_silent_identity_must_be_removed_too(identity: str) -> None:
     """
     survivors = found([A], nodes("a"), identity)
 
-    assert (Survivors(("a",), silent=(identity,)), False) == (survivors, survivors.are_all)
+    assert (Survivors(("a",), silent=(identity,)), False) == (survivors, survivors.is_complete)
 
 
 def test_a_host_outside_kubernetes_may_not_be_the_only_one() -> None:
@@ -75,7 +75,7 @@ def test_a_host_outside_kubernetes_may_not_be_the_only_one() -> None:
     remembered = found([A], nodes("a"), unbound=["b#1"])
 
     assert [("db-*",), ("b",), ("b",)] == [each.outside for each in (named, answering, remembered)]
-    assert not any(each.are_all for each in (named, answering, remembered))
+    assert not any(each.is_complete for each in (named, answering, remembered))
 
 
 @pytest.mark.parametrize(("wanted", "names"), [(2, "ab"), (3, "abw"), (0, "abw"), (None, "abw")])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaveipam.controller.pools.deletion import WHEN_UNUSED, advice, is_unwanted, recreated
+from weaveipam.controller.pools.deletion import WHEN_UNUSED, advice, is_marked_for_deletion, recreated
 
 
 def test_a_deleted_object_is_created_again_with_a_note() -> None:
@@ -27,7 +27,7 @@ def test_a_deleted_object_is_created_again_with_a_note() -> None:
     assert {"name", "labels", "annotations"} == new["metadata"].keys()
     assert {"c": "d", WHEN_UNUSED: "true"}.items() <= new["metadata"]["annotations"].items()
     assert item["spec"] == new["spec"]
-    assert (False, True) == (is_unwanted(item), is_unwanted(new))
+    assert (False, True) == (is_marked_for_deletion(item), is_marked_for_deletion(new))
     assert f"kubectl annotate weavepool vms {WHEN_UNUSED}-" in advice(new, "1 address is in use")
     disabled = {**new, "spec": {**new["spec"], "disabled": True}}
     assert (True, False) == tuple("spec.disabled" in advice(each, "1 is in use") for each in (new, disabled))

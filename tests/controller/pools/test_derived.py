@@ -11,7 +11,7 @@ from ring.address import Family
 from weaveipam.config.pool_patch import patched
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.ranges import LINK_KEYS
+from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.pools.derived import clipped, widened
 from weaveipam.controller.pools.spec import address_set, addresses_in, without
 from weaveipam.core.protocol.values import Pool
@@ -49,7 +49,7 @@ def test_remaining_addresses_keep_their_settings(table: Any, kept: set[int], add
     before, kept = settings_by_address(pool), kept | {5}
 
     def change(ranges: list[Any]) -> Pool:
-        return patched(pool, {**dict.fromkeys(LINK_KEYS), "ranges": ranges})
+        return patched(pool, {**dict.fromkeys(RANGE_SETTING_KEYS), "ranges": ranges})
 
     pool = change(clipped(pool_table(pool), address_set(f"10.0.0.{number}" for number in kept)))
     narrowed = settings_by_address(pool)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaveipam.controller.pools.sync import deleting, in_force, was_in_force
+from weaveipam.controller.pools.sync import applied_condition, deleting, was_applied
 from weaveipam.kube.client import Object
 from weaveipam.kube.objects import Condition, with_conditions
 
@@ -12,9 +12,14 @@ def test_conditions_say_whether_the_cluster_has_the_settings() -> None:
     item: Object = {"metadata": {"name": "pods", "generation": 1}, "spec": {}}
     refused = Condition("Ready", is_true=False, reason="InUse", message="")
     conditions = {
-        condition.reason: was_in_force({**item, "status": {"conditions": with_conditions(item, condition)}})
-        for condition in (in_force({}), in_force({"disabled": True}), deleting(item, "1 is in use"), refused)
+        condition.reason: was_applied({**item, "status": {"conditions": with_conditions(item, condition)}})
+        for condition in (
+            applied_condition({}),
+            applied_condition({"disabled": True}),
+            deleting(item, "1 is in use"),
+            refused,
+        )
     }
 
     assert {"Ready": True, "Disabled": True, "Deleting": True, "InUse": False} == conditions
-    assert not was_in_force(item)
+    assert not was_applied(item)

@@ -17,7 +17,7 @@ from weaveipam.controller.services.address_table import AddressTable, key_for
 from weaveipam.controller.services.assignment import ClusterState, ServicePlan, decide
 from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.service import Service, reduced
-from weaveipam.controller.services.sources import of_group, of_pool
+from weaveipam.controller.services.sources import source_from_group, source_from_pool
 from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import ANNOTATION, Announced, text_of
 from weaveipam.kube.workqueue import DONE, Result, WorkQueue
@@ -55,7 +55,7 @@ class Cluster:
     def use(self, pools: Sequence[Object] = (), **groups: Object) -> None:
         """Replaces all pools and groups."""
         items = [group(name, spec, age) for age, (name, spec) in enumerate(groups.items())]
-        self.state.catalog = Catalog(items, [of_pool(parse_pool(table)) for table in pools])
+        self.state.catalog = Catalog(items, [source_from_pool(parse_pool(table)) for table in pools])
         self.state.table.use(self.state.catalog.sources())
 
     def apply(self, name: str, asks: Mapping[str, Any]) -> str:
@@ -405,7 +405,7 @@ def test_aggregation(kind: str, aggregation: str, length: int | None) -> None:
     entry = {"pool": "10.1.0.0/30", "subnet": "10.1.0.0/24", "aggregation": aggregation}
 
     assert (
-        of_group(group("a", {kind: {"v4pool": entry}})).announced(AddressRange.of("10.1.0.1")).length
+        source_from_group(group("a", {kind: {"v4pool": entry}})).announced(AddressRange.of("10.1.0.1")).length
         == length
     )
 
@@ -420,7 +420,7 @@ def test_a_key_fits_the_daemon() -> None:
 async def test_a_free_address_calls_few_services() -> None:
     """A free address wakes only the first waiting Service, and the next one when the first stops waiting."""
     called: list[int] = []
-    topic = topics.free(of_group(group("default", ranges("10.1.0.0/32"))), Family.V4)
+    topic = topics.free(source_from_group(group("default", ranges("10.1.0.0/32"))), Family.V4)
 
     async def reconcile(number: int) -> Result:
         called.append(number)

@@ -17,7 +17,7 @@ from support.machine_claims import DEPLOY
 from support.patience import PATIENCE_S
 from weaveipam.controller.pools.spec import table_of
 from weaveipam.controller.services.settings import GROUPS
-from weaveipam.controller.services.sources import of_group
+from weaveipam.controller.services.sources import source_from_group
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import Client, Kind, Object
 from weaveipam.kube.objects import DEFINITIONS
@@ -56,7 +56,9 @@ async def test_the_first_example(any_kubeconfig: Path, daemon: Daemon) -> None:
             await cluster.served("shop", "192.0.2.210")
             assert table_of(await cluster.client.get(POOLS, "lan"))["services"] == "local"
             for group in examples("ServiceGroup"):
-                assert of_group(await cluster.make(GROUPS, group["metadata"]["name"], group["spec"])).name
+                assert source_from_group(
+                    await cluster.make(GROUPS, group["metadata"]["name"], group["spec"])
+                ).name
         finally:
             process.terminate()
             await process.wait()
@@ -95,4 +97,4 @@ async def test_stored_groups_stay(any_kubeconfig: Path, version: str, mode: str)
         await client.patch(new, "a", {"status": {"ipam": "Cluster"}}, "default", part="status")
         stored = await client.get(new, "a", "default")
 
-    assert (of_group(stored).mode, stored["spec"]["local"]["v4pool"]) == (mode, local["v4pool"])
+    assert (source_from_group(stored).mode, stored["spec"]["local"]["v4pool"]) == (mode, local["v4pool"])

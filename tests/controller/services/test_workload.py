@@ -47,9 +47,11 @@ def problems(items: Sequence[Object], keys: Mapping[str, str]) -> Iterator[str]:
     )
     yield from (f"{address} is not allocated" for address in (used & usable) - set(keys.values()))
     for service, item in zip(services, items, strict=True):
-        if len(service.addresses) > service.is_balancer or len(announced_by(item)) != len(service.addresses):
+        if len(service.addresses) > service.is_load_balancer or len(announced_by(item)) != len(
+            service.addresses
+        ):
             yield f"{service.name} has {addresses_of(item)}, and {announced_by(item)} is announced"
-        if service.is_balancer and not service.addresses and usable - used:
+        if service.is_load_balancer and not service.addresses and usable - used:
             yield f"{service.name} waits, but {usable - used} is free"
 
 
@@ -111,5 +113,5 @@ async def check_findings(cluster: ServiceCluster) -> None:
         pending = await service_check.read_pending(client)
     findings = service_check.findings(ControllerState(leads_s=60), pending, "kube-system")
     services = [Service(reduced(item)) for item in await cluster.items(SERVICES)]
-    waiting = ["/".join(it.key) for it in services if it.is_balancer and not it.addresses]
+    waiting = ["/".join(it.key) for it in services if it.is_load_balancer and not it.addresses]
     assert sorted(name for finding in findings for name in finding.services) == sorted(waiting)

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from weaveipam.controller.webhook.certificates import RENEWED, VALID, create, is_good, join_valid
+from weaveipam.controller.webhook.certificates import RENEW_BEFORE, VALID, create, is_good, join_valid
 
 NOW = datetime(2026, 3, 1, tzinfo=UTC)
 HOSTS = ("weaveipam-webhook.kube-system.svc", "192.0.2.1", "fd00::1")
@@ -16,8 +16,8 @@ def test_certificate_is_good_until_its_renewal() -> None:
     """A certificate is due for renewal early enough for all controllers to get the next one in time."""
     certificate = create(HOSTS, NOW).public
     assert is_good(certificate, reversed(HOSTS), NOW)
-    assert is_good(certificate, HOSTS, NOW + VALID - RENEWED - timedelta(seconds=1))
-    assert not is_good(certificate, HOSTS, NOW + VALID - RENEWED)
+    assert is_good(certificate, HOSTS, NOW + VALID - RENEW_BEFORE - timedelta(seconds=1))
+    assert not is_good(certificate, HOSTS, NOW + VALID - RENEW_BEFORE)
 
 
 @pytest.mark.parametrize("hosts", [HOSTS[:2], (*HOSTS, "localhost"), ()])

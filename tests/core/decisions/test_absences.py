@@ -10,7 +10,13 @@ import pytest
 
 from ring.address import Family, Range
 from ring.ring import Peer, Ring, Run, Token
-from weaveipam.core.decisions.absences import LOOKS_MAX, AbsenceWatch, freeable, next_absences, sharing_owners
+from weaveipam.core.decisions.absences import (
+    CHECKS_MAX,
+    AbsenceWatch,
+    freeable,
+    next_absences,
+    sharing_owners,
+)
 from weaveipam.core.protocol.decisions import REMOVED_MAX, Absence, ClusterConfig, Command, Removal
 from weaveipam.core.protocol.values import Allocation, Assigned, Pool, PoolRange, RingId, RingRuns
 from weaveipam.core.state.settings import AllocationSettings
@@ -74,7 +80,7 @@ def test_the_configuration_forgets_what_is_older_than_its_removals() -> None:
     assert (kept[1],) == after.still_kept
 
 
-@pytest.mark.parametrize(("members", "looks"), [(4, 2), (100, 14), (1000, LOOKS_MAX)])
+@pytest.mark.parametrize(("members", "looks"), [(4, 2), (100, 14), (1000, CHECKS_MAX)])
 def test_a_larger_cluster_waits_longer_before_it_marks_a_member(members: int, looks: int) -> None:
     """A larger cluster waits longer before it marks a member. The count restarts when the member responds."""
     watch = AbsenceWatch(AllocationSettings(), Random(1))

@@ -166,8 +166,8 @@ def test_members_count_as_heard_for_a_while() -> None:
     it.acceptor.hear(DEAD, 1.0)
     it.acceptor.hear(OTHER, 4.0)
 
-    assert [DEAD, OTHER] == it.acceptor.heard_lately([OTHER, DEAD], 5.0)
-    assert [OTHER] == it.acceptor.heard_lately([OTHER, DEAD], 7.0)
+    assert [DEAD, OTHER] == it.acceptor.heard_recently([OTHER, DEAD], 5.0)
+    assert [OTHER] == it.acceptor.heard_recently([OTHER, DEAD], 7.0)
 
 
 def test_the_list_of_heard_members_is_limited() -> None:
@@ -176,5 +176,5 @@ def test_the_list_of_heard_members_is_limited() -> None:
     for number in range(HEARD_MAX + 1):
         it.acceptor.hear(Peer("x", number), 1.0)
 
-    assert [] == it.acceptor.heard_lately([Peer("x", 0)], 1.0)
-    assert 1 == len(it.acceptor.heard_lately([Peer("x", HEARD_MAX)], 1.0))
+    assert [] == it.acceptor.heard_recently([Peer("x", 0)], 1.0)
+    assert 1 == len(it.acceptor.heard_recently([Peer("x", HEARD_MAX)], 1.0))

@@ -479,13 +479,13 @@ def test_addresses_are_withheld_once_a_majority_has_promised() -> None:
     """Once a majority has promised, the proposer asks again in the same ballot, to withhold the addresses."""
     vacates = (RingRanges(RING, (Range(8, 16),)),)
     first = by_majority(DecisionRequest(drop=("p",), vacates=vacates), B).withholding_later()
-    second = first.with_next_question()
+    second = first.with_next_round()
 
     assert () == first.prepare(weigh).vacates
     assert second is not None
     assert (first.ballot, vacates) == (second.ballot, second.prepare(weigh).vacates)
     assert not second.is_promised()
-    assert with_promise(with_promise(second, A), B).with_next_question() is None
+    assert with_promise(with_promise(second, A), B).with_next_round() is None
 
 
 def test_a_change_without_some_members_names_the_owners_again() -> None:
@@ -507,7 +507,7 @@ def test_a_repeated_proposal_is_not_held_up_by_the_request() -> None:
     one = by_majority(DecisionRequest(drop=("p",), vacates=vacates))
     one = with_promise(one, B, vote=Vote(Ballot(0, 1, X), LATER), uses=(AddressUse("k", RING, Range(8, 9)),))
 
-    assert (None, False, False) == (one.with_next_question(), one.is_blocked(), one.lacks_owners())
+    assert (None, False, False) == (one.with_next_round(), one.is_blocked(), one.lacks_owners())
     assert LATER == command_of(one)
 
 

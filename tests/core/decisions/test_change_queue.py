@@ -38,8 +38,8 @@ def test_a_change_that_is_made_is_answered() -> None:
     changes = ChangeQueue()
     changes.add(1, NEW_Q, 0.0)
     changes.add(2, NEW_Q, 0.0)
-    assert [] == changes.answered(config(P), why, 1.0, besides=None)
-    assert [Reply(1, PoolChanged(Q)), Reply(2, PoolChanged(Q))] == changes.answered(
+    assert [] == changes.remove_finished(config(P), why, 1.0, besides=None)
+    assert [Reply(1, PoolChanged(Q)), Reply(2, PoolChanged(Q))] == changes.remove_finished(
         config(P, Q), why, 1.0, besides=None
     )
     assert 0 == len(changes)
@@ -50,7 +50,7 @@ def test_a_change_without_a_client_gets_no_reply() -> None:
     changes = ChangeQueue()
     changes.add(None, NEW_Q, 0.0)
     assert NEW_Q in changes
-    assert [] == changes.answered(config(P, Q), why, 1.0, besides=None)
+    assert [] == changes.remove_finished(config(P, Q), why, 1.0, besides=None)
     assert NEW_Q not in changes
 
 
@@ -59,7 +59,7 @@ def test_an_impossible_change_is_refused() -> None:
     changes = ChangeQueue()
     changes.add(1, NEW_Q, 0.0)
     other = Pool("q", "default", (PoolRange(Family.V4, Range(70, 79), 24),))
-    (reply,) = changes.answered(config(P, other), why, 1.0, besides=None)
+    (reply,) = changes.remove_finished(config(P, other), why, 1.0, besides=None)
     assert isinstance(reply.response, Refusal)
     assert Reason.CONFLICT is reply.response.reason
 
@@ -69,8 +69,8 @@ def test_a_late_change_is_withdrawn() -> None:
     changes = ChangeQueue()
     queued = changes.add(1, NEW_Q, 0.0)
     assert (5.0, math.inf) == (changes.late_at(None), changes.late_at(queued))
-    assert [] == changes.answered(config(P), why, 6.0, besides=queued)
-    (reply,) = changes.answered(config(P), why, 6.0, besides=None)
+    assert [] == changes.remove_finished(config(P), why, 6.0, besides=queued)
+    (reply,) = changes.remove_finished(config(P), why, 6.0, besides=None)
     assert isinstance(reply.response, Refusal)
     assert "waiting for c" in reply.response.detail
     assert DecisionRequest() == changes.request(config(P))
@@ -94,8 +94,8 @@ def test_a_network_is_answered_once_it_exists() -> None:
     changes.add(1, ChangeNetwork("red", exists=True, wait_s=5), 0.0)
     assert not changes.drains
     assert ("red",) == changes.request(config()).open
-    assert [] == changes.answered(config(), why, 1.0, besides=None)
-    done = changes.answered(config(networks=("red",)), why, 1.0, besides=None)
+    assert [] == changes.remove_finished(config(), why, 1.0, besides=None)
+    done = changes.remove_finished(config(networks=("red",)), why, 1.0, besides=None)
     assert [Reply(1, NetworkChanged("red", exists=True))] == done
 
 

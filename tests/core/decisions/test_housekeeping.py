@@ -13,7 +13,7 @@ from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.attendance import Attendance
 from weaveipam.core.decisions.ballot import DecisionRequest
 from weaveipam.core.decisions.candidacies import Candidacies
-from weaveipam.core.decisions.housekeeping import LOOKS_OF_ANYBODY, LOOKS_OF_FIRST_ELECTOR, Housekeeping
+from weaveipam.core.decisions.housekeeping import CHECKS_FOR_FIRST_ELECTOR, CHECKS_FOR_OTHERS, Housekeeping
 from weaveipam.core.gossip.members import Members
 from weaveipam.core.protocol.decisions import Ballot, Removal
 from weaveipam.core.protocol.messages.membership import Rumour
@@ -61,7 +61,7 @@ class Desk:
     def looks(self, most: int = 20) -> int:
         """Returns the number of checks until the member proposes a ballot, or 0 if it never does."""
         for number in range(1, most + 1):
-            wanted = self.it.look(0.0, busy=False)
+            wanted = self.it.run_check(0.0, busy=False)
             if wanted is not None:
                 assert DecisionRequest() == wanted
                 return number
@@ -79,10 +79,10 @@ def test_a_proposer_continues_after_a_restart() -> None:
 @pytest.mark.parametrize(
     ("me", "proposer", "looks"),
     [
-        (A, C, LOOKS_OF_FIRST_ELECTOR),
-        (B, C, LOOKS_OF_ANYBODY),
-        (D, C, LOOKS_OF_ANYBODY),
-        (D, DEAD, LOOKS_OF_FIRST_ELECTOR),
+        (A, C, CHECKS_FOR_FIRST_ELECTOR),
+        (B, C, CHECKS_FOR_OTHERS),
+        (D, C, CHECKS_FOR_OTHERS),
+        (D, DEAD, CHECKS_FOR_FIRST_ELECTOR),
     ],
 )
 def test_others_finish_an_abandoned_ballot(me: Peer, proposer: Peer, looks: int) -> None:
@@ -102,7 +102,7 @@ def test_an_active_ballot_is_left_alone() -> None:
     desk = Desk(A, B, C)
     for ballot_round in range(1, 4):
         desk.promises(C, ballot_round)
-        assert 0 == desk.looks(LOOKS_OF_FIRST_ELECTOR - 1)
+        assert 0 == desk.looks(CHECKS_FOR_FIRST_ELECTOR - 1)
     desk.acceptor.save(replace(desk.acceptor.state, promised=None, fenced=frozenset()), 0.0)
     assert 0 == desk.looks()
 
@@ -125,7 +125,7 @@ def test_only_idle_admitted_members_propose() -> None:
     """Only idle, admitted members propose. A member with a proposal in progress finishes that first."""
     desk = Desk(D, A, B, C)
     desk.promises(D)
-    assert desk.it.look(0.0, busy=True) is None
+    assert desk.it.run_check(0.0, busy=True) is None
     desk.acceptor.save(replace(desk.acceptor.state, admitted=False), 0.0)
     assert 0 == desk.looks()
 
@@ -138,7 +138,7 @@ def test_the_first_elector_removes_members_that_left() -> None:
         desk.acceptor.save(replace(desk.acceptor.state, roster=desk.acceptor.state.roster | {gone}), 0.0)
         desk.sees(gone)
         desk.sees(gone, MemberState.LEFT)
-        wanted = desk.it.look(0.0, busy=False)
+        wanted = desk.it.run_check(0.0, busy=False)
         assert (DecisionRequest(removes=frozenset((gone,))) if me == A else None) == wanted
     desk = Desk(A, B, C)
     desk.sees(DEAD)
@@ -150,7 +150,7 @@ def test_a_new_identity_removes_its_earlier_one() -> None:
     """A new identity removes its earlier identity if that has left, owns nothing and is not yet removed."""
     desk = Desk(D, A, B, C, DEAD)
     desk.it.own_earlier = Peer("d", 1)
-    assert DecisionRequest(removes=frozenset((Peer("d", 1),))) == desk.it.look(0.0, busy=False)
+    assert DecisionRequest(removes=frozenset((Peer("d", 1),))) == desk.it.run_check(0.0, busy=False)
     decided = replace(desk.acceptor.state.config, number=1, removed=(Removal(1, Peer("d", 1)),))
     desk.acceptor.save(replace(desk.acceptor.state, config=decided), 0.0)
     assert 0 == desk.looks()

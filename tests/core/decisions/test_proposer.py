@@ -56,7 +56,7 @@ class Desk:
             self.acceptor, SETTINGS, members, Candidacies(self.acceptor, local, members), lists, Random(1)
         )
         self.acceptor.restore(BIRTH, ())
-        self.it.housekeeping.look_later(0.0)
+        self.it.housekeeping.schedule_check(0.0)
         self.states = {peer: AcceptorState.new(peer, BIRTH) for peer in (B, C, DEAD)}
 
     def remove(self, now: float = 0.0, *victims: Peer, forced: bool = False) -> list[Step]:

@@ -31,7 +31,7 @@ def after(
     election = FounderElection(me, expected, state.votes[index])
     won = state.won
     if me not in won:
-        election.vote_again(told)
+        election.update_vote(told)
         won = won | {me} if election.has_won(told) else won
     votes = (*state.votes[:index], election.vote, *state.votes[index + 1 :])
     heard = (*state.heard[:index], frozenset(told.items()), *state.heard[index + 1 :])
@@ -95,9 +95,9 @@ def test_nobody_votes_before_a_majority_is_known() -> None:
     """No daemon votes until it knows more than half of the expected daemons, even of an even number."""
     one = FounderElection(A, 4)
 
-    assert not one.vote_again({B: None})
+    assert not one.update_vote({B: None})
     assert "of 4 daemons 3 must agree on a cluster, and this one knows 2 (a,b)" in one.why({B: None})
-    assert one.vote_again({B: None, C: None})
+    assert one.update_vote({B: None, C: None})
     assert A == one.vote
     assert not one.has_won({B: A, C: C})
     assert "agreeing on a new cluster with a,b,c; 3 of 4 must answer" == one.why({B: None, C: None})
@@ -107,10 +107,10 @@ def test_nobody_votes_before_a_majority_is_known() -> None:
 def test_a_vote_holds_until_its_candidate_gives_up() -> None:
     """A daemon keeps waiting for an unresponsive candidate that it voted for, and its status names it."""
     one = FounderElection(D, 4)
-    one.vote_again({B: B, C: C})
+    one.update_vote({B: B, C: C})
     assert B == one.vote
-    assert not one.vote_again({A: A, C: C})
+    assert not one.update_vote({A: A, C: C})
     assert "waiting for b to form the cluster; run weaveipam status there" in one.why({A: A, C: C})
 
-    assert one.vote_again({A: A, B: A, C: C})
+    assert one.update_vote({A: A, B: A, C: C})
     assert A == one.vote

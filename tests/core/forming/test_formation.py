@@ -10,7 +10,7 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from support.members import header
-from weaveipam.core.forming.formation import GREETERS, Formation, InitOptions, is_sound
+from weaveipam.core.forming.formation import GREETERS, Formation, InitOptions, is_valid_genesis
 from weaveipam.core.forming.known_identities import IDENTITIES_MAX
 from weaveipam.core.forming.other_daemons import INQUIRIES_BEFORE_ALONE, OTHERS_MAX, Init
 from weaveipam.core.protocol.effects import Durability, Level, Persist, Report, SendMessage
@@ -142,7 +142,7 @@ def test_invalid_data_of_a_cluster_are_refused(
     seeds: tuple[Peer, ...], pools: tuple[Pool, ...], expected: bool
 ) -> None:
     """A cluster is invalid without seeds, or if its pools share names or addresses."""
-    assert expected is is_sound(ClusterGenesis(bytes(16), seeds, pools))
+    assert expected is is_valid_genesis(ClusterGenesis(bytes(16), seeds, pools))
 
 
 def test_two_identities_of_each_name_are_stored() -> None:

@@ -46,7 +46,10 @@ def test_daemons_with_other_options_are_named() -> None:
     for name, init in (("d", Init(consensus=3)), ("c", Init(consensus=5)), ("b", SEEDS), ("e", NOT_TO_FORM)):
         heard.note(header(Peer(name, 1)), init, needed=False)
 
-    assert "; started differently: b with seeds=a,b, c with consensus=5" == heard.unlike(Init(consensus=3))
+    assert (
+        "; started differently: b with seeds=a,b, c with consensus=5"
+        == heard.describe_conflicting_options(Init(consensus=3))
+    )
 
 
 def test_silent_endpoints_are_named() -> None:

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from ring.ring import Peer
 from support.members import header
 from weaveipam.core.forming.rollback import (
-    LOOK_S,
-    NOTED_MAX,
+    MARKS_MAX,
     REPEAT_S,
+    WITNESS_CHECK_S,
     WITNESSES,
     WITNESSES_ASKED,
     RollbackWitness,
@@ -114,7 +114,7 @@ def test_a_new_witness_gets_the_mark() -> None:
         it.answer(witness, 1)
     it.marks.wake(1.0 + REPEAT_S)
     it.hear(min(witnesses), MemberState.DEAD)
-    fresh = it.told(it.marks.wake(1.0 + REPEAT_S + LOOK_S))
+    fresh = it.told(it.marks.wake(1.0 + REPEAT_S + WITNESS_CHECK_S))
 
     assert 1 == len(fresh)
     assert fresh.isdisjoint(witnesses)
@@ -279,7 +279,7 @@ def test_a_mark_for_another_witness_is_ignored() -> None:
 def test_the_number_of_stored_marks_is_limited() -> None:
     """The number of stored marks is limited. Further daemons get no reply, and are reported."""
     it = World()
-    it.marks.restore((RollbackMark(Peer(f"n{number}", 1), 1) for number in range(NOTED_MAX)), 0.0)
+    it.marks.restore((RollbackMark(Peer(f"n{number}", 1), 1) for number in range(MARKS_MAX)), 0.0)
     (report,) = it.marks.receive_mark(header(Peer("a", 1)), WitnessRequest(1, 0, 8, "me"))
 
     assert isinstance(report, Report)

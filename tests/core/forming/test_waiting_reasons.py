@@ -14,20 +14,20 @@ def test_a_reason_is_logged_when_it_changes() -> None:
     readiness, why = Readiness(), ["seed b is silent"]
     reasons = WaitingReasons(readiness, lambda _now: Refusal(Reason.NOT_READY, why[-1]))
 
-    assert [Report(Level.INFO, "waiting", (("detail", "seed b is silent"),))] == reasons.say(0)
-    assert [] == reasons.say(REPEAT_S - 1)
+    assert [Report(Level.INFO, "waiting", (("detail", "seed b is silent"),))] == reasons.report_if_due(0)
+    assert [] == reasons.report_if_due(REPEAT_S - 1)
     why.append("seed c is silent")
-    assert 1 == len(reasons.say(REPEAT_S - 1))
+    assert 1 == len(reasons.report_if_due(REPEAT_S - 1))
     assert "seed c is silent" == readiness.reason
-    assert [] == reasons.say(REPEAT_S + 1)
-    assert 1 == len(reasons.say(2 * REPEAT_S))
+    assert [] == reasons.report_if_due(REPEAT_S + 1)
+    assert 1 == len(reasons.report_if_due(2 * REPEAT_S))
 
 
 def test_a_daemon_that_allocates_logs_no_reason() -> None:
     """A daemon that can allocate neither logs nor computes a reason for waiting."""
     reasons = WaitingReasons(Readiness(serving=True, admitted=True), lambda _now: 1 / 0)  # type: ignore[arg-type, return-value]
 
-    assert [] == reasons.say(0)
+    assert [] == reasons.report_if_due(0)
 
 
 def test_remaining_seconds_do_not_change_a_reason() -> None:

@@ -51,7 +51,7 @@ def test_named_members_are_dead_after_16_seconds(count: int) -> None:
     """Probed members are dead after 16 seconds, however many there are, even if the request is repeated."""
     survivor = Survivor(count)
     for _ in range(16):
-        survivor.gossip.probe_at_once(survivor.others, survivor.now)
+        survivor.gossip.start_bulk_probe(survivor.others, survivor.now)
         survivor.run(1)
 
     assert not survivor.present()
@@ -61,7 +61,7 @@ def test_one_late_answer_keeps_a_member() -> None:
     """One late reply keeps a member alive, whether it is the member's own packet or a relayed ack."""
     survivor = Survivor(12)
     helper, hidden = survivor.others[:2]
-    survivor.gossip.probe_at_once(survivor.others, survivor.now)
+    survivor.gossip.start_bulk_probe(survivor.others, survivor.now)
     survivor.run(14)
     survivor.gossip.receive_header(header(helper), survivor.now)
     survivor.gossip.receive(header(helper), Ack(1, hidden, 7), DIGEST, survivor.now)
@@ -74,7 +74,7 @@ def test_silent_members_are_tried_on_other_paths() -> None:
     """An unresponsive member is also pinged over a stream, and through a member that is not being probed."""
     survivor = Survivor(12)
     helper, *named = survivor.others
-    survivor.gossip.probe_at_once(named, survivor.now)
+    survivor.gossip.start_bulk_probe(named, survivor.now)
     tells = survivor.run(6)
     streamed = [tell.message for tell in tells if tell.stream]
     relayed = [tell.message for tell in tells if tell.target == header(helper).endpoint]
@@ -86,7 +86,7 @@ def test_silent_members_are_tried_on_other_paths() -> None:
 def test_a_stall_takes_no_time_from_members() -> None:
     """A stall does not count against the probed members, because the daemon could not read their replies."""
     survivor = Survivor(12)
-    survivor.gossip.probe_at_once(survivor.others, survivor.now)
+    survivor.gossip.start_bulk_probe(survivor.others, survivor.now)
     survivor.run(2)
     survivor.now += 60
     survivor.run(10)
@@ -112,7 +112,7 @@ def test_pings_count_only_while_helpers_answer(answering: int, *, is_dead: bool)
     survivor = Survivor(12)
     named = survivor.others[3:]
     for _ in range(70):
-        survivor.gossip.probe_at_once(named, survivor.now)
+        survivor.gossip.start_bulk_probe(named, survivor.now)
         survivor.run(0.5)
         for helper in survivor.others[:answering]:
             survivor.gossip.receive_header(header(helper), survivor.now)
@@ -123,7 +123,7 @@ def test_pings_count_only_while_helpers_answer(answering: int, *, is_dead: bool)
 def test_a_probe_without_a_result_ends() -> None:
     """A bulk probe without a result ends, so that an isolated daemon does not send pings for minutes."""
     survivor = Survivor(40)
-    survivor.gossip.probe_at_once(survivor.others[3:], survivor.now)
+    survivor.gossip.start_bulk_probe(survivor.others[3:], survivor.now)
     survivor.run(31)
 
     assert len({tell.target for tell in survivor.run(1) if isinstance(tell.message, Ping)}) < 20

@@ -18,7 +18,7 @@ from ring.ring import Peer, Run, Token
 from weaveipam.core.gossip.gossip import (
     MEMBERS_MAX,
     NAME_REPORT_INTERVAL_S,
-    TIMES_MIN,
+    TRANSMISSIONS_MIN,
     Digest,
     Gossip,
     Reconcile,
@@ -629,7 +629,7 @@ def test_each_of_many_rumours_is_sent_less_often() -> None:
     while packet := mine.piggyback(1300):
         told.update(message.peer.name for message in packet if isinstance(message, Rumour))
 
-    assert min(told[name] for name in names) == TIMES_MIN
+    assert min(told[name] for name in names) == TRANSMISSIONS_MIN
     assert told.total() < 1000 * GossipSettings().retransmissions(1000) / 2
     news = Rumour(HIM, THERE, ALIVE, 1)
     mine.receive_rumour(HIS, news, 100.0)

@@ -16,7 +16,7 @@ from ring.merge import merge
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.gossip import reconcile
 from weaveipam.core.protocol import codec
-from weaveipam.core.protocol.messages.anti_entropy import PRINT_BYTES, RingShare, TableDigest
+from weaveipam.core.protocol.messages.anti_entropy import FINGERPRINT_BYTES, RingShare, TableDigest
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.rings import RingTable
 
@@ -194,10 +194,10 @@ def test_an_exchange_can_follow_random_parts() -> None:
     """If all parts of a digest differ, only some are followed. Otherwise every differing part is."""
     table, rng = Side(ring_of(2000, Random(7))).table, Random(7)
     (whole,) = reconcile.begin([(V4, table)])
-    (finer,) = reconcile.answer(replace(whole, prints=bytes(PRINT_BYTES)), table)
+    (finer,) = reconcile.answer(replace(whole, prints=bytes(FINGERPRINT_BYTES)), table)
     assert isinstance(finer, TableDigest)
     wrong = replace(finer, prints=bytes(len(finer.prints)))
-    nearly = replace(wrong, prints=finer.prints[:PRINT_BYTES] + wrong.prints[PRINT_BYTES:])
+    nearly = replace(wrong, prints=finer.prints[:FINGERPRINT_BYTES] + wrong.prints[FINGERPRINT_BYTES:])
     chosen = {tuple(reconcile.answer(wrong, table, rng)) for _ in range(10)}
 
     assert {reconcile.FOLLOWED_MAX} == set(map(len, chosen))

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from ring.ring import Peer
 from weaveipam.core.gossip.versions import (
-    ANSWER_INTERVAL_S,
-    ANSWERS_MAX,
     KNOWN_MAX,
+    REPLIES_MAX,
+    REPLY_INTERVAL_S,
     REPORT_INTERVAL_S,
     REPORTS_MAX,
     Versions,
@@ -79,9 +79,9 @@ def test_a_newer_peer_learns_the_versions_of_this_daemon() -> None:
     answered, (report,) = versions.not_understood(newer, 10.0)
     assert answered
     assert (report.event, report.level) == ("version-shown", Level.DEBUG)
-    assert versions.not_understood(newer, 10.0 + ANSWER_INTERVAL_S / 2) == (False, [])
+    assert versions.not_understood(newer, 10.0 + REPLY_INTERVAL_S / 2) == (False, [])
     assert versions.not_understood(header("b", 3), 10.5)[0]
-    assert versions.not_understood(newer, 10.0 + ANSWER_INTERVAL_S)[0]
+    assert versions.not_understood(newer, 10.0 + REPLY_INTERVAL_S)[0]
 
 
 def test_a_peer_without_a_common_version_is_reported() -> None:
@@ -111,5 +111,5 @@ def test_answers_to_many_names_are_limited() -> None:
     near = [versions.not_understood(header(f"n{number}", 3), 10.0)[0] for number in range(1000)]
     far = [versions.not_understood(header(f"n{number}", 9), 10.0)[1] for number in range(1000)]
 
-    assert sum(near) == ANSWERS_MAX
+    assert sum(near) == REPLIES_MAX
     assert sum(map(len, far)) == REPORTS_MAX

@@ -8,7 +8,7 @@ import pytest
 
 from ring.address import Family, Range
 from support.cluster import Cluster, MakeCluster, MakePool
-from weaveipam.core.decisions.housekeeping import LOOKS_OF_ANYBODY
+from weaveipam.core.decisions.housekeeping import CHECKS_FOR_OTHERS
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.effects import Send
 from weaveipam.core.protocol.messages.transfer import Grant, GrantAck
@@ -274,7 +274,7 @@ def test_a_daemon_that_left_while_the_first_elector_was_away_is_removed(
     world.run(5)
     leave(world, "b")
     world.start("a")
-    world.run(LATER_S + LOOKS_OF_ANYBODY * AllocationSettings.preset("test").member_check_s)
+    world.run(LATER_S + CHECKS_FOR_OTHERS * AllocationSettings.preset("test").member_check_s)
     changed = world.answer("a", ChangePool("red", None, make_pool("red", "10.1.0.0/24"), wait_s=5))
 
     assert isinstance(changed, PoolChanged)

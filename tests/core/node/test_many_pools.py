@@ -14,7 +14,7 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Ring
 from support.cluster import Cluster, messages
-from weaveipam.core.decisions.member import SHARED_AT_ONCE_MAX
+from weaveipam.core.decisions.member import EAGER_SHARE_POOLS_MAX
 from weaveipam.core.decisions.pool_change import request_for
 from weaveipam.core.node.anti_entropy import RINGS_IN_TURN
 from weaveipam.core.protocol.effects import SendMessage
@@ -107,7 +107,7 @@ def test_costs_do_not_grow_with_the_pools() -> None:
 
 def test_a_large_configuration_goes_only_to_a_member_that_stays_behind() -> None:
     """A large configuration is sent to a member that was down, but not in reply to a late message."""
-    cluster = crowded(2 * SHARED_AT_ONCE_MAX)
+    cluster = crowded(2 * EAGER_SHARE_POOLS_MAX)
     cluster.delay = lambda name, send: 0.5 * (name == "c" and isinstance(messages(send)[0], Decided))
     node = cluster.running("c")
     late = node._effects([SendMessage(Endpoint("a", 1), Decided(node._decisions.number))])

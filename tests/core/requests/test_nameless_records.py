@@ -9,7 +9,7 @@ import pytest
 from support.cluster import Cluster, pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Release
 from weaveipam.core.protocol.requests.conflicts import GetCheck
-from weaveipam.core.requests.name_claims import UNDER_WAY_MAX
+from weaveipam.core.requests.name_claims import IN_FLIGHT_MAX
 from weaveipam.core.requests.replication import OVERDUE_S
 
 
@@ -40,7 +40,7 @@ def replicas(made: Cluster, name: str) -> list[str]:
 
 def test_an_allocation_behind_unanswered_releases_is_reported(three: Cluster) -> None:
     """An allocation is reported as unreplicated if an isolated daemon's releases fill its send window."""
-    keys = allocate(three, "c", UNDER_WAY_MAX)
+    keys = allocate(three, "c", IN_FLIGHT_MAX)
     three.run(1)
     three.cut = {"c"}
     for key in keys:

@@ -8,7 +8,7 @@ from weaveipam.core.protocol.records import Lent
 from weaveipam.core.protocol.requests.conflicts import ReportVanished, UnallocatedPod
 from weaveipam.core.protocol.values import Allocation, ClusterGenesis, Loan, Pool, PoolRange, RingId
 from weaveipam.core.state.allocation_manager import AllocationManager
-from weaveipam.core.state.audit import audit, owned_away
+from weaveipam.core.state.audit import audit, unreachable_owners
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -45,8 +45,8 @@ def test_nothing_is_wrong_with_what_is_right() -> None:
 
 def test_owners_that_are_not_there_are_named() -> None:
     """Each unreachable owner is reported with the number of its addresses."""
-    assert {OTHER: 32} == owned_away(made(), {ME})
-    assert {} == owned_away(made(), {ME, OTHER})
+    assert {OTHER: 32} == unreachable_owners(made(), {ME})
+    assert {} == unreachable_owners(made(), {ME, OTHER})
 
 
 def test_pods_that_are_gone_are_reported_until_their_release() -> None:

@@ -11,7 +11,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from ring.address import Family, Range
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.core.state.expiry import LOOKS_MAX, STALE_MAX, Expirations
+from weaveipam.core.state.expiry import CORRECTIONS_MAX, STALE_MAX, Expirations
 
 
 def allocation(key: str, ttl_s: int | None) -> Allocation:
@@ -78,7 +78,7 @@ def test_timers_of_what_is_over_do_not_pile_up() -> None:
 def test_many_that_were_renewed_are_put_back_a_few_at_a_time() -> None:
     """Renewed timers are requeued a few at a time, so `wake_at` is cheap, but may be too early at first."""
     expirations = Expirations()
-    allocations = [allocation(f"k{number:03}", 10) for number in range(10 * LOOKS_MAX)]
+    allocations = [allocation(f"k{number:03}", 10) for number in range(10 * CORRECTIONS_MAX)]
     for lease in allocations:
         expirations.add(lease)
     expirations.begin(0.0)

@@ -68,7 +68,7 @@ def test_pools_of_hosts() -> None:
     home_ranges = home_ranges_of(BLUE, mine, theirs)
 
     assert {PoolSlice("mine", V4): (Range(2048, 2304),)} == home_ranges.own()
-    assert ["theirs"] == [name for name in ("blue", "mine", "theirs") if home_ranges.is_elsewhere(name)]
+    assert ["theirs"] == [name for name in ("blue", "mine", "theirs") if home_ranges.is_for_other_node(name)]
     assert [Range(2048, 2304)] == home_ranges.inside(V4)
 
 

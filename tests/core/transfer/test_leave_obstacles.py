@@ -13,7 +13,7 @@ from weaveipam.core.transfer.leave_obstacles import (
     owned,
     why_not_begin,
     why_not_end,
-    why_not_give,
+    why_not_transfer,
 )
 
 RING = RingId("default", Family.V4)
@@ -40,7 +40,7 @@ def test_a_daemon_without_pods_can_leave() -> None:
     world = World()
     world.allocate("claim", world.mine.start, durable=True)
 
-    assert ["", "", ""] == [why(world.local) for why in (why_not_begin, why_not_give, why_not_end)]
+    assert ["", "", ""] == [why(world.local) for why in (why_not_begin, why_not_transfer, why_not_end)]
     assert [] == obstacles(world.local)
 
 
@@ -61,5 +61,5 @@ def test_foreign_addresses_prevent_a_leave() -> None:
     theirs = next(run.start for run in world.local.rings[RING] if run.owner == OTHER)
     world.allocate("claim", theirs, durable=True)
 
-    for why in (why_not_begin, why_not_give, why_not_end):
+    for why in (why_not_begin, why_not_transfer, why_not_end):
         assert "another daemon owns: claim (" in why(world.local)

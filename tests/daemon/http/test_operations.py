@@ -10,14 +10,14 @@ from simulations.testbeds.hosts.processes import HttpError
 from support.lone_daemon import lone_daemon
 from weaveipam.daemon.http.fields import query_of
 from weaveipam.daemon.http.operations import OPERATIONS
-from weaveipam.daemon.http.parameters import WAIT_FOR_MEMBERS, WAIT_FOR_NEWS
+from weaveipam.daemon.http.parameters import WAIT_FOR_CHANGE, WAIT_FOR_MEMBERS
 from weaveipam.errors import RequestError
 
 
 @pytest.mark.parametrize("name", ["members", "news"])
 def test_a_parameter_is_checked_as_described(name: str) -> None:
     """A parameter is validated with the default and the limit that its schema documents."""
-    form = {"members": WAIT_FOR_MEMBERS, "news": WAIT_FOR_NEWS}
+    form = {"members": WAIT_FOR_MEMBERS, "news": WAIT_FOR_CHANGE}
     default, most = form[name].schema["default"], form[name].schema["maximum"]
 
     assert (default, most) == (query_of([], form)[name], query_of([(name, str(most))], form)[name])

@@ -12,7 +12,7 @@ from simulations.testbeds.apiserver import ApiServer
 from simulations.testbeds.installation import install
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.status import Status
-from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
+from weaveipam.daemon.kubernetes.node_events import report_wait_reason
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import EVENTS, Client
 from weaveipam.kube.events import CLUSTER_NAMESPACE
@@ -36,7 +36,7 @@ async def test_a_node_says_what_it_waits_for(api_server: ApiServer) -> None:
             return (WAITING, *later)[len(await events())]
 
         async with Client(access) as daemon:
-            await tell_why_waiting(daemon, "node-20", ask, look_s=0.05)
+            await report_wait_reason(daemon, "node-20", ask, poll_s=0.05)
 
         assert [
             ("Normal", "weaveipam allocates addresses"),

@@ -75,7 +75,7 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
         assert found.namespace is not None
         assert ({"app": "web"}, {"weaveipam.io/pools": "fast"}) == (found.pod.labels, found.pod.annotations)
         assert "gold" == found.namespace.labels["tier"]
-        assert not found.pod.name_returns
+        assert not found.pod.has_stable_name
 
         await client.create(PODS, pod("static", annotations={MIRRORED: "of-the-kubelet"}), "shop")
         await client.create(PODS, pod("elsewhere", node="node-2"), "shop")
@@ -83,7 +83,7 @@ async def test_pods_are_found(any_kubeconfig: Path) -> None:
         assert {"web", "static"} == {each.name for each in await directory.list_pods()}
         mirrored = (await directory.find("shop", "static", "of-the-kubelet")).pod
         assert mirrored is not None
-        assert mirrored.name_returns
+        assert mirrored.has_stable_name
         assert (await directory.find("shop", "web", "another")).pod is None, "another pod of this name"
         assert (await directory.find("shop", "none")).pod is None
         for name in ("web", "static", "elsewhere"):

@@ -10,12 +10,18 @@ import grpc
 import pytest
 
 from ring.address import Family
-from weaveipam.integrations.address_manager import AbsentError, FullError, ManagerError, Usage, Wanted
+from weaveipam.integrations.address_manager import (
+    AddressRequest,
+    FullError,
+    ManagerError,
+    ManagerUnavailableError,
+    Usage,
+)
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager
 from weaveipam.integrations.grpc.schemas import Message
 
-DUAL = Wanted(service="shop/web", families=(Family.V6, Family.V4))
+DUAL = AddressRequest(service="shop/web", families=(Family.V6, Family.V4))
 METHODS = schemas.purelb().methods
 
 
@@ -72,8 +78,8 @@ async def manager(scripted: Scripted) -> AsyncIterator[ExternalManager]:
 async def test_requests_have_the_numbers_of_purelb(scripted: Scripted, manager: ExternalManager) -> None:
     """The bytes of each request are those of PureLB's schema."""
     scripted.gives("10.0.0.1", "fd00::1")
-    await manager.allocate(Wanted(service="a/b", sharing_key="k", families=(Family.V4, Family.V6)))
-    await manager.allocate(Wanted(service="a/b", addresses=("10.0.0.1",)))
+    await manager.allocate(AddressRequest(service="a/b", sharing_key="k", families=(Family.V4, Family.V6)))
+    await manager.allocate(AddressRequest(service="a/b", addresses=("10.0.0.1",)))
     scripted.response = b""
     await manager.release("a/b", "10.0.0.1")
     await manager.release("a/b")
@@ -100,8 +106,8 @@ async def test_only_wanted_addresses_are_returned(scripted: Scripted, manager: E
     scripted.gives("10.0.0.1", "FD00:0::1", "10.0.0.2")
 
     assert await manager.allocate(DUAL) == ["fd00::1", "10.0.0.1"]
-    assert await manager.allocate(Wanted(service="a/b", families=(Family.V4,))) == ["10.0.0.1"]
-    assert await manager.allocate(Wanted(service="a/b", addresses=("fd00::0:1",))) == ["fd00::1"]
+    assert await manager.allocate(AddressRequest(service="a/b", families=(Family.V4,))) == ["10.0.0.1"]
+    assert await manager.allocate(AddressRequest(service="a/b", addresses=("fd00::0:1",))) == ["fd00::1"]
 
 
 @pytest.mark.parametrize(
@@ -110,11 +116,11 @@ async def test_only_wanted_addresses_are_returned(scripted: Scripted, manager: E
         (DUAL, [], "without an address"),
         (DUAL, ["10.0.0.1"], "needs an IPv6 address"),
         (DUAL, ["10.0.0.1/24", "fd00::1"], "'10.0.0.1/24', which is no IP address"),
-        (Wanted(service="a/b", addresses=("10.0.0.2",)), ["10.0.0.1"], "needs 10.0.0.2"),
+        (AddressRequest(service="a/b", addresses=("10.0.0.2",)), ["10.0.0.1"], "needs 10.0.0.2"),
     ],
 )
 async def test_wrong_answers_are_refused(
-    scripted: Scripted, manager: ExternalManager, wanted: Wanted, given: list[str], words: str
+    scripted: Scripted, manager: ExternalManager, wanted: AddressRequest, given: list[str], words: str
 ) -> None:
     """A response that differs from what the Service requested is rejected."""
     scripted.gives(*given)
@@ -127,8 +133,8 @@ async def test_wrong_answers_are_refused(
     ("code", "kind"),
     [
         (grpc.StatusCode.RESOURCE_EXHAUSTED, FullError),
-        (grpc.StatusCode.UNAVAILABLE, AbsentError),
-        (grpc.StatusCode.INTERNAL, AbsentError),
+        (grpc.StatusCode.UNAVAILABLE, ManagerUnavailableError),
+        (grpc.StatusCode.INTERNAL, ManagerUnavailableError),
         (grpc.StatusCode.INVALID_ARGUMENT, ManagerError),
         (grpc.StatusCode.ALREADY_EXISTS, ManagerError),
     ],
@@ -148,7 +154,7 @@ async def test_undecodable_answer_is_an_error(scripted: Scripted, manager: Exter
     """An undecodable response counts as a failure of the server."""
     scripted.response = b"\xff"
 
-    with pytest.raises(AbsentError):
+    with pytest.raises(ManagerUnavailableError):
         await manager.allocate(DUAL)
 
 
@@ -157,7 +163,7 @@ async def test_calls_have_a_deadline(scripted: Scripted) -> None:
     scripted.response = None
     hasty = ExternalManager(scripted.socket, "p", deadline_s=0.1)
 
-    with pytest.raises(AbsentError, match=r"did not answer within 0\.1 s"):
+    with pytest.raises(ManagerUnavailableError, match=r"did not answer within 0\.1 s"):
         await hasty.usage()
     await hasty.close()
 
@@ -168,7 +174,7 @@ async def test_server_restarts(scripted: Scripted, manager: ExternalManager) -> 
     scripted.gives("10.0.0.1", "fd00::1")
     before = await manager.allocate(DUAL)
     await scripted.server.stop(None)
-    with pytest.raises(AbsentError, match="no address manager answers at"):
+    with pytest.raises(ManagerUnavailableError, match="no address manager answers at"):
         await manager.allocate(DUAL)
     await scripted.start()
 

@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from simulations.bench.daemons import alone, give, start
+from simulations.bench.daemons import add_allocations, alone, start
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, HttpError
 from simulations.testbeds.hosts.relay import Relay
@@ -230,7 +230,7 @@ async def test_health_and_watches_follow_the_daemon(lonely: Daemon) -> None:
         assert await asyncio.to_thread(lonely.terminate, PATIENCE_S) == 0
         assert (await refusal(watch.read()))[:2] == ("UNAVAILABLE", "not-ready")
         assert (await statuses.read()).status == 2
-        give(lonely, 1500)
+        add_allocations(lonely, 1500)
         await asyncio.to_thread(start, lonely)
         pages = [len(page.allocations) async for page in ipam.stream("List")]
         assert (sum(pages), len(pages) > 1) == (1500, True)

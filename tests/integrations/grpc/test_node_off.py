@@ -24,7 +24,7 @@ from support.network_plans import API, claim, instance, prefix
 from support.patience import PATIENCE_S
 from weaveipam.cli.program import program
 from weaveipam.client import internal_client
-from weaveipam.integrations.address_manager import AbsentError, Wanted
+from weaveipam.integrations.address_manager import AddressRequest, ManagerUnavailableError
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager
 from weaveipam.integrations.nephio.documents import read_claim, read_instance
@@ -54,9 +54,9 @@ async def manager_at(daemon: Daemon) -> AsyncIterator[ExternalManager]:
         await manager.close()
 
 
-def service(name: str, sharing_key: str = "") -> Wanted:
+def service(name: str, sharing_key: str = "") -> AddressRequest:
     """The request of a Service."""
-    return Wanted(service=f"shop/{name}", families=(Family.V4,), sharing_key=sharing_key)
+    return AddressRequest(service=f"shop/{name}", families=(Family.V4,), sharing_key=sharing_key)
 
 
 async def prepare(daemon: Daemon) -> None:
@@ -150,5 +150,5 @@ async def test_purelb(left: Daemon) -> None:
         assert given[0] != given[1] == given[2]
         for name in ("one", "x"):
             await manager.release(f"shop/{name}")
-        with pytest.raises(AbsentError, match="daemon a does not answer"):
+        with pytest.raises(ManagerUnavailableError, match="daemon a does not answer"):
             await manager.allocate(service("theirs"))

@@ -16,7 +16,12 @@ from ring.address import Family
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.relay import Relay
 from support.patience import PATIENCE_S
-from weaveipam.integrations.address_manager import AbsentError, FullError, ManagerError, Wanted
+from weaveipam.integrations.address_manager import (
+    AddressRequest,
+    FullError,
+    ManagerError,
+    ManagerUnavailableError,
+)
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.external import ExternalManager
 from weaveipam.integrations.grpc.main import ServerSettings, running
@@ -82,9 +87,9 @@ def pool(cluster: Cluster) -> Pool:
     return Pool(cluster)
 
 
-def wanted(name: str, *addresses: str, families: tuple[Family, ...] = V4, key: str = "") -> Wanted:
+def wanted(name: str, *addresses: str, families: tuple[Family, ...] = V4, key: str = "") -> AddressRequest:
     """The request of a Service."""
-    return Wanted(service=f"shop/{name}", addresses=addresses, families=families, sharing_key=key)
+    return AddressRequest(service=f"shop/{name}", addresses=addresses, families=families, sharing_key=key)
 
 
 async def test_a_server_on_another_node_gives_the_same(pool: Pool) -> None:
@@ -254,11 +259,11 @@ async def test_a_lost_daemon_holds_up_only_its_own_services() -> None:
 
             assert await here.allocate(wanted("ours", families=DUAL)) == ours
             await here.release("shop/ours")
-            with pytest.raises(AbsentError, match="daemon b does not answer"):
+            with pytest.raises(ManagerUnavailableError, match="daemon b does not answer"):
                 await here.allocate(wanted("theirs", key="k"))
-            with pytest.raises(AbsentError, match="daemon b does not answer"):
+            with pytest.raises(ManagerUnavailableError, match="daemon b does not answer"):
                 await here.release("shop/theirs")
-            with pytest.raises(AbsentError, match="cannot reach the daemon at"):
+            with pytest.raises(ManagerUnavailableError, match="cannot reach the daemon at"):
                 await there.usage()
             cluster.daemons["b"].start()
             cluster.daemons["b"].wait_ready()

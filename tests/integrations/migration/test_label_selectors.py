@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.integrations.migration.entries import FormatError
-from weaveipam.integrations.migration.label_selectors import LabelIndex, joined, read_selectors
+from weaveipam.integrations.migration.label_selectors import LabelIndex, merge_alternatives, read_selectors
 
 CONDITIONS = ("a=1", "a=2", "a!=1", "a!=2", "a", "!a", "b=1", "b in (1,2)")
 
@@ -44,7 +44,7 @@ def test_wrong_selectors_are_refused(entry: object, said: str) -> None:
 def test_joining_loses_only_what_it_returns(texts: list[list[str]]) -> None:
     """The result and the selectors that are left out match exactly the same labels as before."""
     selectors = [parse_selector(",".join(conditions)) for conditions in texts]
-    found, left_out = joined(selectors)
+    found, left_out = merge_alternatives(selectors)
     for values in itertools.product(("", "1", "2", "3"), repeat=2):
         labels = {key: value for key, value in zip("ab", values, strict=True) if value}
         matches = any(each.matches(labels) for each in selectors)

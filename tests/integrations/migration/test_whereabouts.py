@@ -12,7 +12,7 @@ from weaveipam.core.protocol.values import NAD_NAMESPACE_LABEL
 from weaveipam.integrations.migration import whereabouts
 from weaveipam.integrations.migration.cluster import SourceCluster
 from weaveipam.integrations.migration.entries import Attachment, FormatError
-from weaveipam.integrations.migration.whereabouts import shortened
+from weaveipam.integrations.migration.whereabouts import strip_pod
 
 read_whereabouts = partial(whereabouts.read_whereabouts, read_nad=read_nad)
 
@@ -124,7 +124,7 @@ def test_pods_are_shortened_without_a_difference() -> None:
     status = {"name": "db/storage", "interface": "net1", "ips": ["10.10.0.10"]}
     objects = [USED, STORAGE, pod("db/web-0", "node-1", status)]
     assert read_whereabouts(objects) == read_whereabouts(
-        [{"apiVersion": found["apiVersion"], "kind": found["kind"], **shortened(found)} for found in objects]
+        [{"apiVersion": found["apiVersion"], "kind": found["kind"], **strip_pod(found)} for found in objects]
     )
 
 

@@ -117,8 +117,8 @@ def test_index() -> None:
     wanted = read_claim(claim("vpc", "a", kind="pool", createPrefix=True, prefixLength=16, index=3))
     block = placement.indexed(MIXED.prefixes[0], wanted, 3)
     assert block[0] == ip_address("10.3.0.0")
-    assert placement.suits(MIXED, wanted, block)
-    assert not placement.suits(MIXED, wanted, ip_network("10.4.0.0/16"))
+    assert placement.satisfies(MIXED, wanted, block)
+    assert not placement.satisfies(MIXED, wanted, ip_network("10.4.0.0/16"))
     assert refusal(placement.indexed, MIXED.prefixes[0], wanted, 256) is Reason.EXHAUSTED
 
 

@@ -15,7 +15,7 @@ from simulations.testbeds.netbox import database
 from simulations.testbeds.netbox.server import OLD_TOKEN, TOKEN, Fault, NetBoxServer
 from support.broken_server import broken_server
 from support.tls_daemon import certify, sign
-from weaveipam.integrations.address_manager import AbsentError, ManagerError
+from weaveipam.integrations.address_manager import ManagerError, ManagerUnavailableError
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
     DeniedError,
@@ -89,7 +89,7 @@ async def test_only_safe_requests_are_repeated(server: NetBoxServer, netbox: Net
     """A GET is repeated after status 500, and a POST only after 429."""
     server.faults += [Fault(500, "GET"), Fault(429, "POST"), Fault(500, "POST"), Fault(409, "POST")]
     assert await netbox.records(ADDRESSES, {}, bool) == []
-    with pytest.raises(AbsentError, match="status 500"):
+    with pytest.raises(ManagerUnavailableError, match="status 500"):
         await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24"})
     with pytest.raises(RejectedError, match="status 409"):
         await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24"})
@@ -132,7 +132,7 @@ async def test_a_slow_or_wrong_server_is_named(server: NetBoxServer) -> None:
             await netbox.ask("GET", ADDRESSES)
     server.delay_s = 60
     async with aclosing(NetBox(server.url, lambda: TOKEN, timeout_s=0.05)) as netbox:
-        with pytest.raises(AbsentError, match=r"within 0\.05 s"):
+        with pytest.raises(ManagerUnavailableError, match=r"within 0\.05 s"):
             await netbox.ask("GET", ADDRESSES)
 
 
@@ -153,7 +153,7 @@ async def test_a_broken_connection_is_an_absence() -> None:
     url = f"http://127.0.0.1:{listening.getsockname()[1]}"
     async with broken_server(listening) as server, aclosing(NetBox(url, lambda: TOKEN)) as netbox:
         for _ in server.breaks():
-            with pytest.raises(AbsentError, match="does not answer"):
+            with pytest.raises(ManagerUnavailableError, match="does not answer"):
                 await netbox.ask("GET", "status/")
 
 

@@ -31,13 +31,13 @@ from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.integrations.address_manager import SHARING_LABEL
 from weaveipam.integrations.grpc.purelb_store import SHARES_RANGE
 from weaveipam.integrations.netbox.client import BATCH, NetBox
-from weaveipam.integrations.netbox.main import Synchroniser
+from weaveipam.integrations.netbox.main import Synchronizer
 from weaveipam.integrations.netbox.metrics import serving
 from weaveipam.integrations.netbox.problems import publish
 from weaveipam.system.log import PlainLog
 
 pytestmark = pytest.mark.slow
-Build = Callable[..., Synchroniser]
+Build = Callable[..., Synchronizer]
 
 
 @contextmanager
@@ -64,14 +64,14 @@ def daemons(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Daemon]]:
 async def build(daemons: list[Daemon], server: NetBoxServer, netbox: NetBox) -> AsyncIterator[Build]:
     """Makes a newly started synchronizer that uses daemon a."""
 
-    def make(**flags: object) -> Synchroniser:
+    def make(**flags: object) -> Synchronizer:
         config = load_netbox(
             {"url": server.url, "cluster": "c", "socket": str(daemons[0].socket), **flags}, {}, None
         )
         log = PlainLog("json", Level.DEBUG, io.StringIO())
         daemon = internal_client.InternalClient(config.socket)
         stack.push_async_callback(daemon.aclose)
-        return Synchroniser(config, netbox, daemon, log)
+        return Synchronizer(config, netbox, daemon, log)
 
     async with AsyncExitStack() as stack:
         yield make
@@ -104,7 +104,7 @@ def described(server: NetBoxServer, table: str = ADDRESSES) -> dict[str, str]:
     return {each.get("address") or each["prefix"]: each["description"] for each in server.database.all(table)}
 
 
-async def until(holds: Callable[[], object], sync: Synchroniser | None = None) -> None:
+async def until(holds: Callable[[], object], sync: Synchronizer | None = None) -> None:
     """Waits for a condition. Runs rounds of `sync` meanwhile, since addresses may be in transfer."""
     end = time.monotonic() + PATIENCE_S
     while not holds():
@@ -112,7 +112,7 @@ async def until(holds: Callable[[], object], sync: Synchroniser | None = None) -
         await (sync.once() if sync else asyncio.sleep(0.02))
 
 
-async def kinds(sync: Synchroniser) -> list[str]:
+async def kinds(sync: Synchronizer) -> list[str]:
     """The kinds of all differences, sorted."""
     return sorted(difference.kind for difference in await sync.differences())
 

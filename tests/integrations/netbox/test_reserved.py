@@ -11,7 +11,12 @@ import pytest
 from ring.address import Family
 from simulations.testbeds.netbox.database import ADDRESSES, TENANTS, VRFS
 from simulations.testbeds.netbox.server import TOKEN, Fault, NetBoxServer
-from weaveipam.integrations.address_manager import AbsentError, FullError, ManagerError, Wanted
+from weaveipam.integrations.address_manager import (
+    AddressRequest,
+    FullError,
+    ManagerError,
+    ManagerUnavailableError,
+)
 from weaveipam.integrations.netbox.reserved import ReservedAddresses
 
 Build = Callable[..., ReservedAddresses]
@@ -51,7 +56,7 @@ async def test_an_address_is_active_until_it_is_released(server: NetBoxServer, b
     """A Service gets the lowest address of each family, keeps it, and leaves the record as it was."""
     texts = {"description": 'für "Kunden" ``` <b>', "comments": "# Ours\n\nsince 2020"}
     record(server, "192.0.2.9").update(texts)
-    manager, wanted = build(), Wanted(service="shop/web", families=(V6, V4))
+    manager, wanted = build(), AddressRequest(service="shop/web", families=(V6, V4))
 
     assert await manager.allocate(wanted) == await build().allocate(wanted) == ["2001:db8::1", "192.0.2.9"]
     assert record(server, "192.0.2.9")["description"] == "[weaveipam-service:one] shop/web"
@@ -71,7 +76,7 @@ async def test_an_address_is_active_until_it_is_released(server: NetBoxServer, b
 async def test_allocators_never_take_the_same_address(server: NetBoxServer, build: Build) -> None:
     """Five clusters that compete for four addresses never take the same one."""
     server.delay_s = 0.002
-    wanted = Wanted(service="shop/web", families=(V4,))
+    wanted = AddressRequest(service="shop/web", families=(V4,))
 
     answers = await asyncio.gather(
         *(build(name).allocate(wanted) for name in "abcde"), return_exceptions=True
@@ -85,8 +90,8 @@ async def test_allocators_never_take_the_same_address(server: NetBoxServer, buil
 async def test_a_lost_answer_takes_no_second_address(server: NetBoxServer, build: Build) -> None:
     """After a lost response, the next attempt finds the address that NetBox has made active."""
     server.faults.append(Fault(502, "PATCH", carried_out=True))
-    wanted = Wanted(service="shop/web", families=(V4,))
-    with pytest.raises(AbsentError):
+    wanted = AddressRequest(service="shop/web", families=(V4,))
+    with pytest.raises(ManagerUnavailableError):
         await build().allocate(wanted)
 
     assert await build().allocate(wanted) == ["192.0.2.9"]
@@ -95,10 +100,10 @@ async def test_a_lost_answer_takes_no_second_address(server: NetBoxServer, build
 
 async def test_all_addresses_or_none(server: NetBoxServer, build: Build) -> None:
     """If one family is full, the address of the other is reserved again."""
-    await build().allocate(Wanted(service="a/a", families=(V6,)))
+    await build().allocate(AddressRequest(service="a/a", families=(V6,)))
 
     with pytest.raises(FullError, match="no reserved IPv6 address"):
-        await build().allocate(Wanted(service="b/b", families=(V4, V6)))
+        await build().allocate(AddressRequest(service="b/b", families=(V4, V6)))
 
     assert active(server) == ["2001:db8::1/64"]
 
@@ -107,10 +112,10 @@ async def test_a_requested_address_is_shared_by_key(server: NetBoxServer, build:
     """Only Services with the same key get an active address, and the last one releases it."""
     manager = build()
     for service in ("a/a", "b/b"):
-        await manager.allocate(Wanted(service=service, addresses=("192.0.2.11",), sharing_key="k"))
+        await manager.allocate(AddressRequest(service=service, addresses=("192.0.2.11",), sharing_key="k"))
     for address, why in (("192.0.2.11", "in use by a/a, b/b"), ("192.0.2.1", "no reserved"), ("x", "no IP")):
         with pytest.raises(ManagerError, match=why):
-            await manager.allocate(Wanted(service="c/c", addresses=(address,)))
+            await manager.allocate(AddressRequest(service="c/c", addresses=(address,)))
 
     await manager.release("a/a")
     assert await manager.holders() == {"b/b": ["192.0.2.11"]}
@@ -122,8 +127,8 @@ async def test_only_own_addresses_and_those_of_purelb_are_released(
     server: NetBoxServer, build: Build
 ) -> None:
     """Addresses of other Services, clusters and interfaces stay active."""
-    await build().allocate(Wanted(service="a/a", addresses=("192.0.2.9",)))
-    await build("ONE").allocate(Wanted(service="b/b", addresses=("192.0.2.10",)))
+    await build().allocate(AddressRequest(service="a/a", addresses=("192.0.2.9",)))
+    await build("ONE").allocate(AddressRequest(service="b/b", addresses=("192.0.2.10",)))
     record(server, "192.0.2.11").update(status="active", assigned_object_id=7)
     record(server, "192.0.2.12").update(status="active")
 
@@ -139,7 +144,10 @@ async def test_ignored_filters_do_no_harm(server: NetBoxServer, build: Build) ->
         await build(tenant="Shop").usage()
     server.database.ignored_filters = {"tenant", "status", "family", "description__isw", "address"}
 
-    assert await build().allocate(Wanted(service="a/a", families=(V4, V6))) == ["192.0.2.9", "2001:db8::1"]
+    assert await build().allocate(AddressRequest(service="a/a", families=(V4, V6))) == [
+        "192.0.2.9",
+        "2001:db8::1",
+    ]
 
 
 def copy_to_vrf(server: NetBoxServer, name: str) -> None:
@@ -153,7 +161,7 @@ async def test_an_address_in_two_vrfs_is_given_once(server: NetBoxServer, build:
     """Five clusters that compete for four addresses with records in two VRFs get each address only once."""
     copy_to_vrf(server, "red")
     server.delay_s = 0.002
-    wanted = Wanted(service="shop/web", families=(V4,))
+    wanted = AddressRequest(service="shop/web", families=(V4,))
 
     answers = await asyncio.gather(
         *(build(name).allocate(wanted) for name in "abcde"), return_exceptions=True
@@ -164,7 +172,7 @@ async def test_an_address_in_two_vrfs_is_given_once(server: NetBoxServer, build:
     assert "is in several VRFs" in str(refusal)
     assert active(server) == ["192.0.2.10/24", "192.0.2.11/24", "192.0.2.12/24", "192.0.2.9/24"]
     with pytest.raises(ManagerError, match=r"192\.0\.2\.9 is in use.*set vrf"):
-        await build().allocate(Wanted(service="shop/db", families=(V4,), addresses=("192.0.2.9",)))
+        await build().allocate(AddressRequest(service="shop/db", families=(V4,), addresses=("192.0.2.9",)))
     usage = await build().usage()
     assert (usage.used, usage.sizes) == ({V4: 4}, {V4: 4, V6: 1})
 
@@ -172,7 +180,7 @@ async def test_an_address_in_two_vrfs_is_given_once(server: NetBoxServer, build:
 async def test_a_vrf_is_a_network_of_its_own(server: NetBoxServer, build: Build) -> None:
     """Each VRF allocates its own record of an address. A release also works after the setting has changed."""
     copy_to_vrf(server, "red")
-    wanted = Wanted(service="shop/web", families=(V4,))
+    wanted = AddressRequest(service="shop/web", families=(V4,))
 
     assert await build("a", vrf="red").allocate(wanted) == ["192.0.2.9"]
     assert record(server, "192.0.2.9")["status"] == "reserved"
@@ -188,7 +196,7 @@ async def test_required_custom_fields_are_filled(server: NetBoxServer, build: Bu
     """Required custom fields are filled, as records are often older than the field. Existing values stay."""
     server.database.custom_fields[ADDRESSES] = {"team": True, "cost": False}
     record(server, "192.0.2.9")["custom_fields"] = {"cost": 0}
-    wanted = Wanted(service="shop/web", families=(V4,))
+    wanted = AddressRequest(service="shop/web", families=(V4,))
     with pytest.raises(ManagerError, match=r"required custom field 'team'.*customFields"):
         await build().allocate(wanted)
 

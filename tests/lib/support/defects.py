@@ -216,7 +216,7 @@ DEFECTS = (
     defect(
         "late-answer-for-later-client",
         "An answer about a cluster-wide key counts for all clients that wait, also those that came later.",
-        Mutation(WaitingClients.of_answer, "(owner, request) in waiting.asked", "True"),
+        Mutation(WaitingClients.of_response, "(owner, request) in waiting.asked", "True"),
         caught_by="keys",
         seed=40,
         nodes=3,
@@ -404,7 +404,7 @@ DEFECTS = (
     defect(
         "refutation-forgotten",
         "A member that is said to be dead does not contradict.",
-        Mutation(Members._hear_of_me, "rumour.refutation + 1", "rumour.refutation"),
+        Mutation(Members._apply_own_rumour, "rumour.refutation + 1", "rumour.refutation"),
         caught_by="convergence",
         seed=3,
     ),

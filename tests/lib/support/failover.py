@@ -62,7 +62,7 @@ class _Prober:
         self._segment, self._name, self._is_ping = segment, name, channel.is_ping
         self._answers: list[tuple[Address, str]] = []
 
-    def ask_host(self, address: Address, hardware: str, _source: Address) -> None:
+    def probe_host(self, address: Address, hardware: str, _source: Address) -> None:
         segment = self._segment
         segment.packets[self._name] += 1
         if segment.reaches(self._name, hardware) and not (
@@ -71,9 +71,9 @@ class _Prober:
             segment.packets[hardware] += 1
             self._answers.append((address, hardware))
 
-    def answers(self) -> Iterable[tuple[Address, str]]:
-        answers, self._answers = self._answers, []
-        return answers
+    def responses(self) -> Iterable[tuple[Address, str]]:
+        responses, self._answers = self._answers, []
+        return responses
 
     def close(self) -> None:
         """Does nothing, because there is no socket to close."""

@@ -10,7 +10,7 @@ from typing import Any
 from cni.framing import Call
 from cni.plugin import Plugin
 from cni.podobjects import PodObjects
-from cni.vanished_pods import Vanished
+from cni.vanished_pods import VanishedPodDetector
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 
@@ -41,7 +41,7 @@ class Host:
         """Starts a new daemon, which knows no attachments."""
         ask, report = self.allocator.ask, self.reports.append
         pods = None if self.directory is None else PodObjects(self.directory, ask, report)
-        self.vanished = Vanished(ask, report, self.results, pods=pods)
+        self.vanished = VanishedPodDetector(ask, report, self.results, pods=pods)
         self.plugin = Plugin(self.allocator.ask, on_add=self.vanished.added)
 
     async def add(self, container: str, *, notes_netns: bool = True, **more: str) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 
 from weaveipam.core.protocol.reports import Level, Report
-from weaveipam.routing.check.findings import OF_A_KIND_MAX, Finding, findings_of
+from weaveipam.routing.check.findings import PER_KIND_MAX, Finding, findings_of
 from weaveipam.system.log import PlainLog
 
 
@@ -36,6 +36,6 @@ def test_findings_are_few_and_short() -> None:
 
     *some, last = findings_of([nodes, *addresses])
 
-    assert (len(some), "95 more" in some[-1].detail) == (OF_A_KIND_MAX, True)
+    assert (len(some), "95 more" in some[-1].detail) == (PER_KIND_MAX, True)
     assert last.detail.endswith("10.0.0.1 ...: set the mode")
     assert len(last.detail) < 200

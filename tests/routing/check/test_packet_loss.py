@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from weaveipam.routing.check.packet_loss import ProbeResult, judge
+from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
 
 
 def test_probes_that_pass_or_were_not_sent_are_no_finding() -> None:
@@ -15,7 +15,7 @@ def test_probes_that_pass_or_were_not_sent_are_no_finding() -> None:
         ProbeResult("d", 4, skipped="it is off"),
     ]
 
-    assert [] == list(judge(results, 6785))
+    assert [] == list(diagnose_losses(results, 6785))
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ def test_probes_that_pass_or_were_not_sent_are_no_finding() -> None:
 )
 def test_the_cause_depends_on_the_way_and_the_size(result: ProbeResult, kind: str, words: str) -> None:
     """The cause of a loss depends on the path and size. One finding names the node with both families."""
-    (report,) = judge([result, result._replace(family=6)], 6785)
+    (report,) = diagnose_losses([result, result._replace(family=6)], 6785)
 
     assert report.event == kind
     assert all(text in str(report.fields) for text in (words, "b (IPv4 and IPv6)"))

@@ -68,15 +68,15 @@ class Node:
 
     def keep(self, *choices: Choice, now: float = 0.0) -> None:
         """One turn of the loop. Like the daemon, it holds back the addresses that another host has."""
-        conflicts = self.look(now).conflicts
+        conflicts = self.read_profile(now).conflicts
         answer = [
             choice._replace(here=False) if choice.address in conflicts else choice for choice in choices
         ]
         self.take(*answer, now=now)
 
-    def look(self, now: float = 0.0) -> NodeProfile:
+    def read_profile(self, now: float = 0.0) -> NodeProfile:
         """The report for the daemon."""
-        return within(self.namespace, lambda: self._holder.look(now))
+        return within(self.namespace, lambda: self._holder.read_profile(now))
 
     def take(self, *choices: Choice, now: float = 0.0) -> None:
         """Acts on the daemon's response to the last report."""
@@ -182,8 +182,8 @@ def test_a_duplicate_waits(segments: Segments, node: Node, address: str) -> None
     other = segments.add("other", 0, 200)
     assert ping(node.namespace, address, 30) is not None
     choice = local(address, probes=True)
-    node.until(lambda: node.look().conflicts, choice)
-    assert ip(other, "link show eth0")[0]["address"] == node.look().conflicts[choice.address]
+    node.until(lambda: node.read_profile().conflicts, choice)
+    assert ip(other, "link show eth0")[0]["address"] == node.read_profile().conflicts[choice.address]
     assert "address-announced" not in node.log.getvalue()
 
     ip(other, f"address del {address}/{64 if address == V6 else 24} dev eth0")
@@ -196,7 +196,7 @@ def test_the_previous_node_may_still_have_it(segments: Segments, node: Node) -> 
     ip(segments.add("other", 0, 2), f"address add {V4}/24 dev eth0")
     assert ping(node.namespace, "172.30.0.2", 30) is not None
     choice = local(V4, probes=True)
-    node.until(lambda: node.look().conflicts, choice)
+    node.until(lambda: node.read_profile().conflicts, choice)
 
     node.take(choice)
 
@@ -223,39 +223,39 @@ def test_an_address_of_another_network(node: Node) -> None:
 
 def test_the_states_of_a_link(node: Node) -> None:
     """A link that is down keeps its networks, and comes last for a while afterwards."""
-    (before,) = node.look().links
+    (before,) = node.read_profile().links
     ip(node.namespace, "link set eth0 down")
-    assert (before._replace(state="down"),) == node.look().links
+    assert (before._replace(state="down"),) == node.read_profile().links
 
     ip(node.namespace, "link set eth0 up")
 
-    node.until(lambda: node.look(time.monotonic()).links[0].state != "down")
-    assert "up" == node.look(time.monotonic() + RECOVERY_S).links[0].state
+    node.until(lambda: node.read_profile(time.monotonic()).links[0].state != "down")
+    assert "up" == node.read_profile(time.monotonic() + RECOVERY_S).links[0].state
 
 
 def test_a_short_loss_of_the_carrier_changes_nothing(segments: Segments, node: Node) -> None:
     """A short loss of carrier does not change the report, or the addresses would move away and back."""
-    before = node.look()
+    before = node.read_profile()
     segments.cut("one")
-    assert before == node.look(1) == node.look(CARRIER_S)
+    assert before == node.read_profile(1) == node.read_profile(CARRIER_S)
 
-    assert "down" == node.look(1 + CARRIER_S).links[0].state
+    assert "down" == node.read_profile(1 + CARRIER_S).links[0].state
 
 
 def test_pods_do_not_change_the_report(node: Node) -> None:
     """Pods do not change the report, because each change would reach all members."""
-    before = node.look()
+    before = node.read_profile()
     ip(node.namespace, "link add veth1 up type veth peer name cali1")
     ip(node.namespace, "address add 10.32.0.1/32 dev veth1")
 
-    assert before == node.look()
+    assert before == node.read_profile()
 
 
 def test_all_gateways_are_reported(node: Node) -> None:
     """All gateways are reported, including those of a multipath default route."""
     ip(node.namespace, "route replace default nexthop via 172.30.0.252 nexthop via 172.30.0.253")
 
-    report = node.look()
+    report = node.read_profile()
 
     assert {"172.30.0.252", "172.30.0.253"} <= set(map(str, report.gateways))
     assert report.links[0].is_default
@@ -300,11 +300,11 @@ def test_only_a_lasting_outage_is_reported(node: Node, reason: str) -> None:
 def test_addresses_without_a_place(host: str, node: Node) -> None:
     """The report marks interfaces that are not configured, and a Service with the node's own address."""
     with closing(Node(host, interfaces=("eth", "bond.*"))) as limited:
-        assert ["unused"] == [link.state for link in limited.look().links]
+        assert ["unused"] == [link.state for link in limited.read_profile().links]
     node.keep(local("172.30.0.1"))
 
     assert {} == node.held()
-    assert "another program has put it" in node.look().failures[ip_address("172.30.0.1")]
+    assert "another program has put it" in node.read_profile().failures[ip_address("172.30.0.1")]
 
 
 def test_remote_addresses(node: Node) -> None:
@@ -375,7 +375,7 @@ def test_no_address_that_calico_could_choose(
 
         usual = {V4: "eth0", V6: "eth0", FAR: far, "203.0.113.9": "vlan9"}
         assert {address: usual[address] for address in usual.keys() - refused} == devices(node)
-        failures = node.look().failures
+        failures = node.read_profile().failures
         assert refused == set(map(str, failures))
         assert all("_AUTODETECTION_METHOD=kubernetes-internal-ip" in why for why in failures.values())
         assert "calico-autodetection" not in node.log.getvalue()
@@ -387,11 +387,11 @@ def test_a_refusal_lasts_until_calico_is_safe(node: Node) -> None:
     node.calico = calico("first-found")
     node.keep(local(V6))
     node.keep(unchosen, now=1000)
-    assert node.look().failures
+    assert node.read_profile().failures
 
     node.calico = calico("kubernetes-internal-ip")
     node.keep(unchosen)
-    assert ({}, {}) == (node.look().failures, devices(node))
+    assert ({}, {}) == (node.read_profile().failures, devices(node))
 
 
 def test_annotations_left_by_a_migration(node: Node) -> None:
@@ -431,6 +431,6 @@ def test_the_device_of_ipvs_has_no_own_addresses(host: str) -> None:
     ip(host, f"address add {V4}/32 dev kube-ipvs0")
     with within(host, Netlink) as netlink:
         holder = AddressHolder(RoutesConfig(), netlink, PlainLog("json", Level.INFO, io.StringIO()))
-        within(host, lambda: holder.look(0))
+        within(host, lambda: holder.read_profile(0))
 
     assert holder.own == {ip_address("172.30.0.1"), ip_address("fd30::1")}

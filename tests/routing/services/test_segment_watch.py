@@ -19,12 +19,12 @@ class Watcher:
         self._answered: set[Address] = set()
         self._now = 0.0
 
-    def run(self, seconds: float, *answering: Address, late_s: float = 0.0) -> SegmentWatch:
+    def run(self, seconds: float, *responding: Address, late_s: float = 0.0) -> SegmentWatch:
         """Runs rounds in which only these hosts reply."""
         until = self._now + seconds
         while self._now < until:
             asked = self.watch.round({NODE: True, GATEWAY: False}, self._pace, self._answered, self._now)
-            self._answered, self._now = {*asked}.intersection(answering), self.watch.due_at + late_s
+            self._answered, self._now = {*asked}.intersection(responding), self.watch.due_at + late_s
         return self.watch
 
 

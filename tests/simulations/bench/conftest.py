@@ -6,11 +6,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from simulations.bench.results import Row, Table, Taken
+from simulations.bench.results import BenchmarkRun, Row, Table
 from simulations.testbeds.hosts.processes import Daemon
 
 
-def _run_of(add_s: float, pace_s: float = 0.01) -> Taken:
+def _run_of(add_s: float, pace_s: float = 0.01) -> BenchmarkRun:
     rows = [
         Row(text="ADD", unit="s", values=[add_s, 0.002], bar=0.003),
         Row(text="ADDs", unit="/s", values=[1 / add_s, None], more_is_better=True),
@@ -23,7 +23,7 @@ def _run_of(add_s: float, pace_s: float = 0.01) -> Taken:
         rows=rows,
         across="addresses in use",
     )
-    return Taken(
+    return BenchmarkRun(
         name="cni",
         commit="abcdef",
         date="2026-01-02",
@@ -36,13 +36,13 @@ def _run_of(add_s: float, pace_s: float = 0.01) -> Taken:
 
 
 @pytest.fixture
-def run_of() -> Callable[..., Taken]:
+def run_of() -> Callable[..., BenchmarkRun]:
     """Returns a factory that builds a run from the time of its first ADD and the machine's speed."""
     return _run_of
 
 
 @pytest.fixture
-def taken() -> Taken:
+def taken() -> BenchmarkRun:
     """A run on a fast machine."""
     return _run_of(0.001)
 

@@ -18,7 +18,7 @@ from simulations.testbeds.apiserver import PROGRAMS, find_programs
 def test_the_server_counts_the_daemons(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each API server metric exists, and no request is rejected during an update."""
     monkeypatch.chdir(Path(__file__).parents[3])
-    sizes = api_load.Sizes(nodes=10, pods=100, daemons=3, idle_s=1, calm_s=5)
+    sizes = api_load.Sizes(nodes=10, pods=100, daemons=3, idle_s=1, settle_s=5)
 
     (table,) = api_load.measure(Bench(tmp_path, lambda _: None), sizes)
 

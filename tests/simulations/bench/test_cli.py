@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from simulations.bench.results import Results, Taken
+from simulations.bench.results import BenchmarkRun, Results
 from simulations.cli import program
 
 
@@ -25,7 +25,7 @@ def test_parts_are_renewed_one_by_one(tmp_path: Path) -> None:
         assert outcome.exit_code == 0, outcome.output
         assert f"## {title}" in outcome.stdout
 
-    assert [result.name for result in Results(out.with_suffix(".json"), Taken)] == ["ring", "sealing"]
+    assert [result.name for result in Results(out.with_suffix(".json"), BenchmarkRun)] == ["ring", "sealing"]
     assert out.read_text().startswith("# Benchmarks")
 
 
@@ -62,10 +62,10 @@ def test_scale_measures_writes_and_goes_on(tmp_path: Path) -> None:
     assert "| Membership converges after 90 % of the nodes restart |" in page
 
 
-def test_the_page_is_rewritten_without_measuring(tmp_path: Path, taken: Taken) -> None:
+def test_the_page_is_rewritten_without_measuring(tmp_path: Path, taken: BenchmarkRun) -> None:
     """With an empty `--only`, the results are unchanged, and the page is generated from them."""
     out = tmp_path / "b.md"
-    Results(out.with_suffix(".json"), Taken).put(taken)
+    Results(out.with_suffix(".json"), BenchmarkRun).put(taken)
     before = out.with_suffix(".json").read_text()
 
     outcome = CliRunner().invoke(program, ["bench", "--only", "", "--out", str(out)])
@@ -75,11 +75,11 @@ def test_the_page_is_rewritten_without_measuring(tmp_path: Path, taken: Taken) -
     assert out.read_text().startswith("# Benchmarks")
 
 
-def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[..., Taken]) -> None:
+def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[..., BenchmarkRun]) -> None:
     """`bench-compare` exits with status 1 if something became slower, and with 0 otherwise."""
     old, new = tmp_path / "old.json", tmp_path / "new.json"
-    Results(old, Taken).put(run_of(0.001))
-    Results(new, Taken).put(run_of(0.002))
+    Results(old, BenchmarkRun).put(run_of(0.001))
+    Results(new, BenchmarkRun).put(run_of(0.002))
 
     outcome = CliRunner().invoke(program, ["bench-compare", str(old), str(new)])
     assert outcome.exit_code == 1

@@ -6,17 +6,17 @@ from collections.abc import Callable
 from pathlib import Path
 
 from simulations.bench.compare import slower
-from simulations.bench.results import Results, Taken
+from simulations.bench.results import BenchmarkRun, Results
 
 
-def results_of(path: Path, taken: Taken) -> Results[Taken]:
+def results_of(path: Path, taken: BenchmarkRun) -> Results[BenchmarkRun]:
     """A results file with one run."""
-    results = Results(path, Taken)
+    results = Results(path, BenchmarkRun)
     results.put(taken)
     return results
 
 
-def test_what_is_worse_is_told_worst_first(tmp_path: Path, run_of: Callable[..., Taken]) -> None:
+def test_what_is_worse_is_told_worst_first(tmp_path: Path, run_of: Callable[..., BenchmarkRun]) -> None:
     """A comparison lists longer times and lower rates, worst first, and omits equal or better values."""
     fast, slow = (results_of(tmp_path / f"{add_s}", run_of(add_s)) for add_s in (0.001, 0.003))
 
@@ -30,7 +30,7 @@ def test_what_is_worse_is_told_worst_first(tmp_path: Path, run_of: Callable[...,
     assert slower(slow, fast) == []
 
 
-def test_a_slower_machine_is_no_slower_program(tmp_path: Path, run_of: Callable[..., Taken]) -> None:
+def test_a_slower_machine_is_no_slower_program(tmp_path: Path, run_of: Callable[..., BenchmarkRun]) -> None:
     """A comparison corrects the values for the speed of the machine."""
     old = results_of(tmp_path / "old", run_of(0.001, pace_s=0.01))
     new = results_of(tmp_path / "new", run_of(0.003, pace_s=0.03))

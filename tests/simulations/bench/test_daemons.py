@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.bench.daemons import alone, call, give, start
+from simulations.bench.daemons import add_allocations, alone, call, start
 
 
 @pytest.mark.nightly
@@ -15,7 +15,7 @@ def test_a_daemon_believes_what_it_was_given(tmp_path: Path) -> None:
     with alone(tmp_path) as daemon:
         start(daemon)
         daemon.terminate()
-        give(daemon, 300)
+        add_allocations(daemon, 300)
         start(daemon)
 
         assert call(daemon, "ADD", "one-more") > 0

@@ -8,7 +8,7 @@ import pytest
 
 from ring.address import parse_range
 from simulations.bench.daemons import RANGE, start_all, together
-from simulations.bench.gossip_load import Talker
+from simulations.bench.gossip_load import FakeMember
 
 
 @pytest.mark.nightly
@@ -18,7 +18,7 @@ def test_gossip_is_believed(tmp_path: Path) -> None:
     with daemon, other:
         start_all((daemon, other))
         other.kill()
-        with Talker(daemon).talking():
+        with FakeMember(daemon).gossiping():
             daemon.wait(lambda: len(daemon.ask("GET", "/v1/ring")) > 10, "told much")
         (first, *others) = daemon.ask("GET", "/v1/ring")
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from simulations.bench.page import Cell, Excerpt, Page, missed, section
-from simulations.bench.results import Row, Table, Taken
+from simulations.bench.results import BenchmarkRun, Row, Table
 
 
-def test_bars_are_not_on_the_page(taken: Taken) -> None:
+def test_bars_are_not_on_the_page(taken: BenchmarkRun) -> None:
     """The table shows only values, and `missed` names the values that miss their bar."""
     (table,) = taken.tables
 
@@ -31,7 +31,7 @@ def test_empty_rows_and_columns_are_left_out() -> None:
     ]
 
 
-def test_a_page_has_the_chosen_results_that_were_measured(taken: Taken) -> None:
+def test_a_page_has_the_chosen_results_that_were_measured(taken: BenchmarkRun) -> None:
     """A page shows the selected results that were measured, and omits other sentences, rows and tables."""
     page = Page(
         introduction="# Page\n",

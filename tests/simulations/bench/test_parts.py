@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from simulations.bench.parts import PARTS
-from simulations.bench.run_benchmark import take
+from simulations.bench.run_benchmark import run_part
 
 QUICK = ("allocating", "backup", "flood", "pausing", "ring", "sealing")
 
@@ -16,7 +16,7 @@ def test_a_part_fills_its_tables(name: str) -> None:
     """Each row has one value for each column."""
     told: list[str] = []
 
-    taken = take(name, PARTS[name], 0.0005, told.append)
+    taken = run_part(name, PARTS[name], 0.0005, told.append)
 
     assert told[0] == f"{name}: {PARTS[name].title}"
     assert taken.tables

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from simulations.bench.daemons import start_all, together
-from simulations.bench.pod_burst import rush
+from simulations.bench.pod_burst import run_burst
 
 
 @pytest.mark.nightly
@@ -17,7 +17,7 @@ def test_who_is_refused_is_counted(tmp_path: Path) -> None:
     with daemon:
         start_all([daemon])
 
-        came = rush([daemon], "ADD", 5)
+        came = run_burst([daemon], "ADD", 5)
 
     assert len(came.refused) == 2
     assert all("n1 refused ADD pod-" in text for text in came.refused)

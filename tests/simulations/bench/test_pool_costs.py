@@ -16,7 +16,7 @@ def test_all_is_measured(tmp_path: Path) -> None:
     bench = Bench(tmp_path, lambda _: None, share=0.01)
     tables = [
         pool_costs.growth(bench, 3),
-        pool_costs.filling(bench, (400,)),
+        pool_costs.measure_fill(bench, (400,)),
         pool_costs.pauses(bench, (400,)),
     ]
 

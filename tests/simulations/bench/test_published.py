@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from simulations.bench.published import BENCHMARKS, SCALE, benchmarks_page, scale_page
-from simulations.bench.results import FleetRun, Results, Row, Table, Taken
+from simulations.bench.results import BenchmarkRun, FleetRun, Results, Row, Table
 from simulations.bench.scale_tables import scale_tables
 
 ROOT = Path(__file__).parents[3]
@@ -16,7 +16,7 @@ PAGE = ROOT / "docs" / "reference" / "benchmarks.md"
 
 def test_the_benchmarks_are_those_of_their_file() -> None:
     """The page has all its sentences and rows, so a renamed row cannot vanish from it."""
-    text = benchmarks_page([*Results(PAGE.with_suffix(".json"), Taken)])
+    text = benchmarks_page([*Results(PAGE.with_suffix(".json"), BenchmarkRun)])
 
     assert text == PAGE.read_text()
     assert text.count("\n- ") == len(BENCHMARKS.headlines)
@@ -33,7 +33,7 @@ def test_the_scale_page_is_that_of_its_file() -> None:
     assert text.count("\n| ") == 2 + len(excerpt.rows)
 
 
-def test_the_page_says_where_its_parts_were_measured(taken: Taken) -> None:
+def test_the_page_says_where_its_parts_were_measured(taken: BenchmarkRun) -> None:
     """The commit, the machine and the options that repeat the measurement follow the table."""
     rows = [Row(text="resident memory", unit="B", values=[1])]
     table = Table(title="An idle daemon", text="", columns=[3], rows=rows)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.bench.results import FleetRun, Results, Row, Taken
+from simulations.bench.results import BenchmarkRun, FleetRun, Results, Row
 
 
 def test_a_bar_is_missed_on_its_wrong_side() -> None:
@@ -20,14 +20,14 @@ def test_a_bar_is_missed_on_its_wrong_side() -> None:
     assert row.missed() == [True, False, False]
 
 
-def test_a_file_has_the_latest_run_of_each_part(tmp_path: Path, taken: Taken) -> None:
+def test_a_file_has_the_latest_run_of_each_part(tmp_path: Path, taken: BenchmarkRun) -> None:
     """The file returns what was written. A new run replaces the last run of the same part."""
     path = tmp_path / "b.json"
-    Results(path, Taken).put(taken)
-    Results(path, Taken).put(replace(taken, name="other"))
-    Results(path, Taken).put(replace(taken, wall_s=7.0))
+    Results(path, BenchmarkRun).put(taken)
+    Results(path, BenchmarkRun).put(replace(taken, name="other"))
+    Results(path, BenchmarkRun).put(replace(taken, wall_s=7.0))
 
-    held = [*Results(path, Taken)]
+    held = [*Results(path, BenchmarkRun)]
     assert [(taken.name, taken.wall_s) for taken in held] == [("cni", 7.0), ("other", taken.wall_s)]
     assert held[0].tables == taken.tables
 
@@ -46,19 +46,19 @@ def test_a_file_has_the_latest_run_of_each_size_and_seed(tmp_path: Path) -> None
     assert list(Results(path, FleetRun)) == runs
 
 
-def test_a_file_that_names_plots_can_be_read(tmp_path: Path, taken: Taken) -> None:
+def test_a_file_that_names_plots_can_be_read(tmp_path: Path, taken: BenchmarkRun) -> None:
     """A results file that still lists plots can be read, so earlier commits stay comparable."""
     path = tmp_path / "b.json"
-    Results(path, Taken).put(taken)
+    Results(path, BenchmarkRun).put(taken)
     document = json.loads(path.read_text())
     document["parts"][0]["tables"][0]["drawn"] = ["ADD"]
     path.write_text(json.dumps(document))
 
-    assert list(Results(path, Taken)) == [taken]
+    assert list(Results(path, BenchmarkRun)) == [taken]
 
 
-def test_a_file_of_the_other_command_is_refused(tmp_path: Path, taken: Taken) -> None:
+def test_a_file_of_the_other_command_is_refused(tmp_path: Path, taken: BenchmarkRun) -> None:
     """A results file of the other command is rejected, because a wrong option would overwrite it."""
-    Results(tmp_path / "b.json", Taken).put(taken)
+    Results(tmp_path / "b.json", BenchmarkRun).put(taken)
     with pytest.raises(KeyError):
         Results(tmp_path / "b.json", FleetRun)

@@ -206,7 +206,7 @@ def _read(story: str) -> Iterator[Fact]:
 @pytest.fixture
 def tell() -> Callable[[Checker, str], list[str]]:
     """Passes a story to a checker, and returns all violations that it finds."""
-    return lambda checker, story: [text for fact in _read(story) for text in checker.hear(fact)]
+    return lambda checker, story: [text for fact in _read(story) for text in checker.on_fact(fact)]
 
 
 @pytest.fixture

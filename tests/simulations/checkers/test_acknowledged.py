@@ -24,7 +24,7 @@ def told(*facts: Fact) -> Acknowledged:
     """The `Acknowledged` state after these facts."""
     known = Acknowledged()
     for fact in facts:
-        known.hear(fact)
+        known.on_fact(fact)
     return known
 
 
@@ -33,7 +33,7 @@ def test_a_key_holds_what_it_was_given() -> None:
     known = told(ask(1), ask(2, key="b"))
 
     assert known.addresses(HOLDER) == ()
-    known.hear(Given(3.0, 1, GIVEN))
+    known.on_fact(Given(3.0, 1, GIVEN))
     assert known.addresses(HOLDER) == GIVEN
     assert known.addresses(("n1", "b")) == ()
     assert list(known.holders("n1")) == [HOLDER]
@@ -45,7 +45,7 @@ def test_it_holds_it_until_it_is_to_be_taken() -> None:
     known = told(ask(1), Given(2.0, 1, GIVEN), ask(3, give=False))
 
     assert known.addresses(HOLDER) == ()
-    known.hear(Refused(4.0, 3, "not-ready", ""))
+    known.on_fact(Refused(4.0, 3, "not-ready", ""))
     assert known.addresses(HOLDER) == GIVEN
 
 
@@ -58,11 +58,11 @@ def test_it_is_gone_when_it_was_taken(end: Fact) -> None:
 def test_what_was_given_for_a_time_is_certain_for_that_long() -> None:
     """An allocation's TTL counts from the latest request, and the first fact after it reports the expiry."""
     known = told(ask(1), Given(3.0, 1, GIVEN, held_s=5.0), ask(4), Given(6.0, 4, GIVEN, held_s=5.0))
-    known.hear(Vanished(8.9, 7))
+    known.on_fact(Vanished(8.9, 7))
     assert (known.addresses(HOLDER), known.ended) == (GIVEN, [])
-    known.hear(Vanished(9.0, 7))
+    known.on_fact(Vanished(9.0, 7))
     assert (known.addresses(HOLDER), known.ended) == ((), [HOLDER])
-    known.hear(Vanished(9.1, 7))
+    known.on_fact(Vanished(9.1, 7))
     assert known.ended == []
 
 
@@ -70,10 +70,10 @@ def test_the_question_is_told_with_what_was_held() -> None:
     """A response is returned with its request, and with the addresses that the key held before."""
     known = told(ask(1), Given(2.0, 1, GIVEN), ask(3), ask(4, give=False))
 
-    answered = known.hear(Taken(5.0, 4, GIVEN))
+    answered = known.on_fact(Taken(5.0, 4, GIVEN))
 
     assert answered is not None
-    assert (answered.asked, answered.holder, answered.crossed) == (ask(4, give=False), HOLDER, False)
+    assert (answered.asked, answered.holder, answered.may_be_outdated) == (ask(4, give=False), HOLDER, False)
     assert answered.held is not None
     assert (answered.held.addresses, answered.held.since) == (GIVEN, 2.0)
 
@@ -82,8 +82,8 @@ def test_an_answer_counts_once() -> None:
     """A second response, or a response to an unknown request, is ignored."""
     known = told(ask(1), Vanished(2.0, 1))
 
-    assert known.hear(Given(3.0, 1, GIVEN)) is None
-    assert known.hear(Given(3.0, 7, GIVEN)) is None
+    assert known.on_fact(Given(3.0, 1, GIVEN)) is None
+    assert known.on_fact(Given(3.0, 7, GIVEN)) is None
     assert known.addresses(HOLDER) == ()
 
 
@@ -94,10 +94,10 @@ def test_an_answer_that_crosses_a_loss_says_nothing(loss: Fact) -> None:
     """If the machine lost data or the key was released before the response, the key may hold nothing."""
     known = told(ask(1), loss)
 
-    answered = known.hear(Given(3.0, 1, GIVEN))
+    answered = known.on_fact(Given(3.0, 1, GIVEN))
 
     assert answered is not None
-    assert answered.crossed
+    assert answered.may_be_outdated
     assert known.addresses(HOLDER) == ()
 
 

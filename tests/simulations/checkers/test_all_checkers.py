@@ -16,8 +16,8 @@ class Naysayer:
 
     name = "naysayer"
 
-    def hear(self, fact: Fact) -> Iterator[str]:
-        """Returns the violations, as `Checker.hear` does."""
+    def on_fact(self, fact: Fact) -> Iterator[str]:
+        """Returns the violations, as `Checker.on_fact` does."""
         yield f"it is {fact.when}"
         yield "always"
 
@@ -25,8 +25,8 @@ class Naysayer:
 def test_violations_are_written_down_once() -> None:
     """Each violation is recorded with its checker and time, and repeated messages are omitted."""
     checkers = AllCheckers([Naysayer()])
-    checkers.hear(Down(1.0, "n1"))
-    checkers.hear(Down(2.0, "n1"))
+    checkers.on_fact(Down(1.0, "n1"))
+    checkers.on_fact(Down(2.0, "n1"))
 
     assert checkers.violations == [
         Violation("naysayer", 1.0, "it is 1.0"),
@@ -48,8 +48,8 @@ def test_the_first_violation_is_announced() -> None:
     calls: list[int] = []
     checkers = AllCheckers([Naysayer()])
     checkers.on_first = lambda: calls.append(len(checkers.violations))
-    checkers.hear(Down(1.0, "n1"))
-    checkers.hear(Down(2.0, "n1"))
+    checkers.on_fact(Down(1.0, "n1"))
+    checkers.on_fact(Down(2.0, "n1"))
 
     assert calls == [0]
 
@@ -58,7 +58,7 @@ def test_only_the_first_many_are_kept() -> None:
     """The number of stored violations has a limit."""
     checkers = AllCheckers([Naysayer()])
     for when in range(10 * VIOLATIONS_MAX):
-        checkers.hear(Down(float(when), "n1"))
+        checkers.on_fact(Down(float(when), "n1"))
 
     assert len(checkers.violations) == VIOLATIONS_MAX
 

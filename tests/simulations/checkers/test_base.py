@@ -6,7 +6,7 @@ import pytest
 
 from ring.address import Family, Range
 from ring.ring import Peer
-from simulations.checkers.base import Questions, shown
+from simulations.checkers.base import PendingRequests, show
 from simulations.simulator.facts import Asked, Down, Fact, Given, Refused, Taken, Vanished
 from weaveipam.core.protocol.values import RingId
 
@@ -21,15 +21,15 @@ def ask(request: int) -> Asked:
 )
 def test_a_question_is_open_until_it_ends(end: Fact) -> None:
     """Each final fact returns its request once. The other requests stay pending, in order."""
-    questions = Questions()
+    questions = PendingRequests()
     for fact in (ask(3), ask(1), ask(2), Down(4.0, "n1")):
-        assert questions.hear(fact) is None
+        assert questions.on_fact(fact) is None
 
-    assert questions.hear(end) == ask(1)
-    assert questions.hear(end) is None
+    assert questions.on_fact(end) == ask(1)
+    assert questions.on_fact(end) is None
     assert list(questions) == [ask(3), ask(2)]
 
 
 def test_addresses_are_shown_with_their_network() -> None:
     """An address is formatted with its range and its network."""
-    assert shown((RingId("blue", Family.V4), Range(1, 3))) == "0.0.0.1-0.0.0.2 of blue"
+    assert show((RingId("blue", Family.V4), Range(1, 3))) == "0.0.0.1-0.0.0.2 of blue"

@@ -38,9 +38,10 @@ def judged(view: Callable[..., View]) -> Callable[..., list[str]]:
         }
         checker = Bounded()
         assert (
-            list(checker.hear(Began(0.0, (parse_pool({"name": "default", "ranges": texts, **keys}),)))) == []
+            list(checker.on_fact(Began(0.0, (parse_pool({"name": "default", "ranges": texts, **keys}),))))
+            == []
         )
-        return list(checker.hear(Observed(1.0, held, settled)))
+        return list(checker.on_fact(Observed(1.0, held, settled)))
 
     return judge
 

@@ -25,7 +25,7 @@ def look(view: Callable[..., View]) -> Look:
 
     def shown(checker: Checker, *, settled: bool = False, **by_machine: Configuration) -> list[str]:
         views = {name: replace(view(name), configuration=own) for name, own in by_machine.items()}
-        return list(checker.hear(Observed(0.0, views, settled)))
+        return list(checker.on_fact(Observed(0.0, views, settled)))
 
     return shown
 

@@ -35,9 +35,9 @@ def judged(view: Callable[..., View]) -> Judged:
         one, two = (replace(view(name, alive="n1 n2"), rings=WHOLE) for name in ("n1", "n2"))
         checker = Convergence()
         for fact in before:
-            assert list(checker.hear(fact)) == []
+            assert list(checker.on_fact(fact)) == []
         views = {"n1": one, "n2": replace(two, **what)}
-        return list(checker.hear(Observed(9.0, views, settled, frozenset(gone.split()))))
+        return list(checker.on_fact(Observed(9.0, views, settled, frozenset(gone.split()))))
 
     return judge
 

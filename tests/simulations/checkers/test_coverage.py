@@ -44,9 +44,9 @@ def judged(view: Callable[..., View]) -> Callable[..., list[str]]:
         views = {f"n{name}": replace(view, life=Peer(f"n{name}", 1)) for name, view in views.items()}
         views["n2"] = replace(views["n2"], serving=serving)
         coverage = Coverage()
-        assert list(coverage.hear(Began(0.0, (POOL,)))) == []
-        assert list(coverage.hear(Removed(0.5, tuple(removed)))) == []
-        return list(coverage.hear(Observed(1.0, views, settled=settled)))
+        assert list(coverage.on_fact(Began(0.0, (POOL,)))) == []
+        assert list(coverage.on_fact(Removed(0.5, tuple(removed)))) == []
+        return list(coverage.on_fact(Observed(1.0, views, settled=settled)))
 
     return judge
 
@@ -125,13 +125,13 @@ def test_the_pools_are_those_of_today(view: Callable[..., View]) -> None:
     All their addresses need owners, and no others have one.
     """
     coverage = Coverage()
-    assert list(coverage.hear(Began(0.0, (POOL,)))) == []
+    assert list(coverage.on_fact(Began(0.0, (POOL,)))) == []
     smaller = parse_pool({"name": "default", "ranges": ["10.0.0.0/28"]})
     shown = replace(view("n1"), life=ONE, rings={RING: runs((0, 16, ONE))}, pools=(smaller,))
 
-    assert list(coverage.hear(Observed(1.0, {"n1": shown}, settled=True))) == []
+    assert list(coverage.on_fact(Observed(1.0, {"n1": shown}, settled=True))) == []
     for pools in ((), (POOL,)):
-        found = list(coverage.hear(Observed(1.0, {"n1": replace(shown, pools=pools)}, settled=True)))
+        found = list(coverage.on_fact(Observed(1.0, {"n1": replace(shown, pools=pools)}, settled=True)))
         assert found
 
 
@@ -151,7 +151,7 @@ def test_who_has_left_owns_nothing(view: Callable[..., View]) -> None:
             Departed(1.0, "n2", TWO),
             Observed(2.0, {"n1": replace(shown, outgoing=outgoing)}, settled=True),
         )
-        assert len([text for fact in story for text in coverage.hear(fact)]) == found
+        assert len([text for fact in story for text in coverage.on_fact(fact)]) == found
 
 
 def test_who_is_back_may_own_what_it_had(judged: Callable[..., list[str]]) -> None:

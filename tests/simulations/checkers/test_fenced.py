@@ -24,9 +24,9 @@ def judged(view: Callable[..., View]) -> Judged:
     ) -> list[str]:
         checker = Fenced()
         for fact in before:
-            assert list(checker.hear(fact)) == []
+            assert list(checker.on_fact(fact)) == []
         views = {"n1": replace(view("n1"), **one), "n2": replace(view("n2"), **two)}
-        return list(checker.hear(Observed(9.0, views, settled, frozenset(gone.split()))))
+        return list(checker.on_fact(Observed(9.0, views, settled, frozenset(gone.split()))))
 
     return judge
 

@@ -108,8 +108,8 @@ def test_the_very_same_request_is_never_refused(
     first = Asked(0.0, 1, "n1", life, "a", give=True, wish=Allocate("a", wants=(Want(),)))
     second = Asked(2.0, 2, "n1", life, "a", give=True, wish=again)
 
-    assert not list(checker.hear(first)) + tell(checker, "given 1 10.0.0.1; " + change)
-    assert not list(checker.hear(second))
+    assert not list(checker.on_fact(first)) + tell(checker, "given 1 10.0.0.1; " + change)
+    assert not list(checker.on_fact(second))
     assert bool(tell(checker, "at 3; refused 2 conflict")) is found
 
 
@@ -120,7 +120,7 @@ def test_what_is_durable_may_have_been_handed_over(tell: Tell, *, durable: bool)
     for request in (1, 2):
         wish = Allocate("a", durable=durable)
         asked = Asked(float(request), request, "n1", life, "a", give=True, durable=durable, wish=wish)
-        assert not list(checker.hear(asked))
+        assert not list(checker.on_fact(asked))
         found = tell(checker, "given 1 10.0.0.1" if request == 1 else "at 3; refused 2 not-owner")
 
     assert bool(found) is not durable

@@ -57,7 +57,7 @@ def ordinary(number: int, address: int) -> Iterator[Fact]:
 def found(*facts: Fact) -> list[str]:
     """The violations that the checker finds."""
     checker = Keys()
-    return [text for fact in facts for text in checker.hear(fact)]
+    return [text for fact in facts for text in checker.on_fact(fact)]
 
 
 def test_a_key_has_one_answer() -> None:

@@ -8,14 +8,14 @@ import pytest
 
 from ring.ring import Peer
 from simulations.checkers.base import Checker
-from simulations.checkers.liveness import ANSWER_S, EXCUSES, Liveness
+from simulations.checkers.liveness import RESPONSE_S, VALID_REFUSALS, Liveness
 from simulations.simulator.facts import Asked, Fact, Forgot, Observed, Refused, View
 from weaveipam.core.protocol.requests.allocation import Allocate
 
 Tell = Callable[[Checker, str], list[str]]
 
 WAITS = "at 1; ask 1 n1 a; "
-LATE = f"at {ANSWER_S + 1.1}; look n1 n2; "
+LATE = f"at {RESPONSE_S + 1.1}; look n1 n2; "
 
 FOUND = {
     "not answered": WAITS + LATE,
@@ -28,10 +28,10 @@ FOUND = {
     "refused, and settled twice": "look n1 settled; ask 1 n1 a; look n1 settled; refused 1 not-ready",
 }
 FINE = {
-    "not answered yet": WAITS + f"at {ANSWER_S + 1}; look n1",
+    "not answered yet": WAITS + f"at {RESPONSE_S + 1}; look n1",
     "answered in time": WAITS + "given 1 10.0.0.1; " + LATE,
     "the client has gone": WAITS + "vanished 1; " + LATE,
-    "the daemon does not show anything": WAITS + f"at {ANSWER_S + 2}; look n2",
+    "the daemon does not show anything": WAITS + f"at {RESPONSE_S + 2}; look n2",
     "refused before all is settled": WAITS + "refused 1 not-ready; look n1 settled",
     "asked before all is settled": WAITS + "look n1 settled; refused 1 not-ready",
     "nobody waits for the refusal": "look n1 settled; ask 1 n1 a; vanished 1; refused 1 not-ready",
@@ -53,7 +53,7 @@ def test_what_has_time_is_fine(tell: Tell, story: str) -> None:
     assert tell(Liveness(), story) == []
 
 
-@pytest.mark.parametrize("reason", sorted(EXCUSES))
+@pytest.mark.parametrize("reason", sorted(VALID_REFUSALS))
 def test_some_refusals_are_right(tell: Tell, reason: str) -> None:
     """In a settled cluster, requests may be refused if no address is free, or if the request is wrong."""
     assert tell(Liveness(), f"look n1 settled; ask 1 n1 a; refused 1 {reason}") == []
@@ -62,7 +62,7 @@ def test_some_refusals_are_right(tell: Tell, reason: str) -> None:
 def test_every_late_request_is_found(tell: Tell) -> None:
     """Each request that has waited too long is reported, and no other."""
     found = tell(
-        Liveness(), f"at 1; ask 1 n1 a; ask 2 n2 b; at 10; ask 3 n1 c; at {ANSWER_S + 5}; look n1 n2"
+        Liveness(), f"at 1; ask 1 n1 a; ask 2 n2 b; at 10; ask 3 n1 c; at {RESPONSE_S + 5}; look n1 n2"
     )
 
     assert [text.split()[4] for text in found] == ["a", "b"]
@@ -71,9 +71,9 @@ def test_every_late_request_is_found(tell: Tell) -> None:
 def test_another_life_owes_nothing(view: Callable[..., View]) -> None:
     """A daemon with a new identity need not respond to requests sent to its earlier identity."""
     liveness = Liveness()
-    list(liveness.hear(Asked(0.0, 1, "n1", Peer("n1", 7), "a", give=True)))
+    list(liveness.on_fact(Asked(0.0, 1, "n1", Peer("n1", 7), "a", give=True)))
 
-    assert list(liveness.hear(Observed(100.0, {"n1": view("n1")}))) == []
+    assert list(liveness.on_fact(Observed(100.0, {"n1": view("n1")}))) == []
 
 
 @pytest.mark.parametrize(("sticky", "forgot"), [(True, True), (True, False), (False, True)])
@@ -88,15 +88,15 @@ def test_a_name_can_stay_with_a_lost_identity(*, sticky: bool, forgot: bool) -> 
     ]
     liveness = Liveness()
 
-    assert any(text for fact in facts for text in liveness.hear(fact)) is not (sticky and forgot)
+    assert any(text for fact in facts for text in liveness.on_fact(fact)) is not (sticky and forgot)
 
 
 def test_the_time_begins_again_after_a_pause(tell: Tell, view: Callable[..., View]) -> None:
     """The time limit for a response restarts after a pause, but only for the daemon that was paused."""
     checker, views = Liveness(), {name: view(name) for name in ("n1", "n2")}
     assert [] == tell(checker, WAITS + "ask 2 n2 b")
-    assert [] == list(checker.hear(Observed(20.0, {}, paused=frozenset({"n1"}))))
+    assert [] == list(checker.on_fact(Observed(20.0, {}, paused=frozenset({"n1"}))))
 
-    found = [[*checker.hear(Observed(since + ANSWER_S, views))] for since in (19.0, 21.0)]
+    found = [[*checker.on_fact(Observed(since + RESPONSE_S, views))] for since in (19.0, 21.0)]
 
     assert [["n2"], ["n1"]] == [[text.split()[0] for text in texts] for texts in found]

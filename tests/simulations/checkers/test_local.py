@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from ring.ring import Peer
-from simulations.checkers.base import CLIENTS_OWN, Checker
+from simulations.checkers.base import CLIENT_ERRORS, Checker
 from simulations.checkers.local import Local
 from simulations.simulator.facts import Asked, Given, Owns
 
@@ -46,7 +46,7 @@ def test_waiting_for_need_is_fine(tell: Tell, story: str) -> None:
     assert tell(Local(), story) == []
 
 
-@pytest.mark.parametrize("reason", sorted(CLIENTS_OWN))
+@pytest.mark.parametrize("reason", sorted(CLIENT_ERRORS))
 def test_a_wrong_request_may_be_refused(tell: Tell, reason: str) -> None:
     """A wrong request may be refused although addresses are free."""
     assert tell(Local(), f"ask 1 n1 a; refused 1 {reason} free=9") == []
@@ -66,6 +66,6 @@ def test_only_a_durable_request_at_a_later_identity_may_wait(
         Given(2.0, 1, (), immediate=False, free_before=1),
     )
 
-    violations = [text for fact in facts for text in checker.hear(fact)]
+    violations = [text for fact in facts for text in checker.on_fact(fact)]
 
     assert is_found == bool(violations)

@@ -70,7 +70,7 @@ def test_a_released_name_that_a_daemon_shows_is_found(tell: Tell, view: Callable
     tell(checker, RELEASED)
     views = {"n2": replace(view("n2"), names=frozenset(("default", name) for name in "ab"))}
 
-    assert list(checker.hear(Observed(20.0, views))) == []
-    assert list(checker.hear(Observed(21.0, views, settled=True))) == [
+    assert list(checker.on_fact(Observed(20.0, views))) == []
+    assert list(checker.on_fact(Observed(21.0, views, settled=True))) == [
         "the name a was released, and n2 has it again"
     ]

@@ -87,7 +87,7 @@ def test_observations_are_judged_too(
     ones = replace(one, rings={RING: (run(one.life, 0, 10), run(two.life, 10, 15))})
     twos = replace(two, rings={RING: (run(two.life, what.start, what.stop), others)}, serving=serving)
 
-    assert list(Ownership().hear(Observed(0.0, {"n1": ones, "n2": twos}))) == text
+    assert list(Ownership().on_fact(Observed(0.0, {"n1": ones, "n2": twos}))) == text
 
 
 def test_three_owners_are_two_violations(view: Callable[..., View]) -> None:
@@ -98,6 +98,6 @@ def test_three_owners_are_two_violations(view: Callable[..., View]) -> None:
         name: replace(view, rings={RING: (run(view.life, *spans[name]),)}) for name, view in views.items()
     }
 
-    found = list(Ownership().hear(Observed(0.0, shown)))
+    found = list(Ownership().on_fact(Observed(0.0, shown)))
 
     assert [text.split()[1:4] for text in found] == [["n1", "and", "n2"], ["n1", "and", "n3"]]

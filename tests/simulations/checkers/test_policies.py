@@ -81,7 +81,7 @@ class DemoOutput:
         """All violations that the checker finds."""
         checker = Policies()
         began = Began(0.0, tuple(map(parse_pool, POOLS)))
-        return [text for fact in (began, *self.facts) for text in checker.hear(fact)]
+        return [text for fact in (began, *self.facts) for text in checker.on_fact(fact)]
 
 
 def one(want: Want, address: str, **more: Any) -> DemoOutput:

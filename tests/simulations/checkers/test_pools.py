@@ -82,9 +82,9 @@ def test_in_the_end_pools_are_what_was_said(view: Callable[..., View], answer: s
     }
     facts: tuple[Fact, ...] = (Began(0.0, (before,)), Changing(1.0, 3, "p", after), told[answer])
     for fact in facts:
-        assert list(checker.hear(fact)) == []
+        assert list(checker.on_fact(fact)) == []
     accused = [
-        bool(list(checker.hear(Observed(9.0, {"n1": replace(view("n1"), pools=pools)}, settled=True))))
+        bool(list(checker.on_fact(Observed(9.0, {"n1": replace(view("n1"), pools=pools)}, settled=True))))
         for pools in ((before,), (after,), ())
     ]
     assert accused == [answer == "changed", answer == "refused", True]
@@ -101,8 +101,8 @@ def test_a_change_may_be_lost_with_several_disks(
     electors = tuple(Peer(name, 1) for name in ("n1", "n2", "n3"))
     elected = (Elected(2.0, peer.name, peer, 1, electors) for peer in electors)
     for fact in (*changed, *elected, *(Forgot(3.0, name) for name in lost)):
-        assert list(checker.hear(fact)) == []
+        assert list(checker.on_fact(fact)) == []
 
-    found = checker.hear(Observed(9.0, {"n1": replace(view("n1"), pools=(before,))}, settled=True))
+    found = checker.on_fact(Observed(9.0, {"n1": replace(view("n1"), pools=(before,))}, settled=True))
 
     assert accused == bool(list(found))

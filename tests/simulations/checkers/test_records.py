@@ -43,7 +43,7 @@ def healthy(when: float, *held: tuple[Address, ...]) -> Replicated:
 def tags(*facts: Fact) -> list[str]:
     """The tags of the violations in a cluster that was healthy at first."""
     checker = Records()
-    return [text[1 : text.index("]")] for fact in (healthy(0), *facts) for text in checker.hear(fact)]
+    return [text[1 : text.index("]")] for fact in (healthy(0), *facts) for text in checker.on_fact(fact)]
 
 
 REPLICATED = (*told(1, ONE), healthy(10, ONE))

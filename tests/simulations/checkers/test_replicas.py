@@ -37,4 +37,4 @@ def test_only_a_broken_promise_is_found(story: list[Fact], violations: int) -> N
     """Neither a release nor the loss of several daemons is a violation."""
     checker = Replicas()
 
-    assert len([text for fact in story for text in checker.hear(fact)]) == violations
+    assert len([text for fact in story for text in checker.on_fact(fact)]) == violations

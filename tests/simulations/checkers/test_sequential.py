@@ -48,7 +48,7 @@ def alone(number: int, address: str, want: Want = ANY) -> list[Fact]:
 def judged(*facts: Fact) -> list[str]:
     """The violations that the checker finds."""
     checker = Sequential()
-    return [text for fact in facts for text in checker.hear(fact)]
+    return [text for fact in facts for text in checker.on_fact(fact)]
 
 
 def test_a_lower_one_that_was_free_is_found(settled: Observed) -> None:

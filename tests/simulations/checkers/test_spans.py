@@ -36,7 +36,7 @@ def test_as_a_list_that_is_searched(
         spans.remove(*removed)
         kept.remove(removed)
 
-    found = list(spans.meeting(wanted))
+    found = list(spans.overlapping(wanted))
 
     overlapping = [
         (address[1].start, noted)

@@ -90,7 +90,7 @@ def test_who_shows_nothing_cannot_help(view: Callable[..., View], *, shown: bool
     work = Work()
 
     assert [
-        text for fact in (look, asked, Refused(2.0, 1, "exhausted", ""), look) for text in work.hear(fact)
+        text for fact in (look, asked, Refused(2.0, 1, "exhausted", ""), look) for text in work.on_fact(fact)
     ] == []
 
 
@@ -126,4 +126,4 @@ def test_only_who_wants_any_address_could_be_helped(
     facts = (Began(0.0, (pool,)), look, asked, Refused(2.0, 1, "exhausted", ""), look)
     work = Work()
 
-    assert bool([text for fact in facts for text in work.hear(fact)]) is found
+    assert bool([text for fact in facts for text in work.on_fact(fact)]) is found

@@ -25,7 +25,8 @@ def test_without_a_rule_a_counterexample_is_found(name: str) -> None:
 
     assert searched.found is not None
     assert any(
-        wrong in searched.found.wrong for wrong in ("two owners", "lost", "in use", "disagree", "admitted")
+        violation in searched.found.violation
+        for violation in ("two owners", "lost", "in use", "disagree", "admitted")
     )
 
 

@@ -8,7 +8,7 @@ from ring.address import Range
 from ring.ring import Peer
 from simulations.explorer.choices import Scene, choices
 from simulations.explorer.shell import Shell
-from simulations.explorer.worlds import Claim, World
+from simulations.explorer.worlds import OperatorClaim, World
 from weaveipam.core.rules import RULES
 
 WORLD = World(seeds="abc", newcomers="n", owners="abc", grants_max=1)
@@ -50,7 +50,7 @@ def test_the_dead_are_named_in_every_combination() -> None:
         "a proposes the removal of c",
         "a proposes the removal of b and c",
     ] == calls
-    assert "a proposes the removal of b" in chosen(replace(WORLD, claim=Claim.WRONG), A)
+    assert "a proposes the removal of b" in chosen(replace(WORLD, claim=OperatorClaim.WRONG), A)
     assert not [
         choice for choice in chosen(replace(WORLD, proposers="b"), A, dead="c") if "removal" in choice
     ]

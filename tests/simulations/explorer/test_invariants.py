@@ -14,26 +14,46 @@ from simulations.explorer.catalog import WORLDS
 from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker, Invariant
 from simulations.explorer.search import breadth_first
-from simulations.explorer.worlds import Claim, World, pool
+from simulations.explorer.worlds import OperatorClaim, World, pool
 from weaveipam.core.rules import RULES, Rules
 
 BROKEN = (
-    (Invariant.ONE_OWNER, CASES["R7"].world, weakened_rules.HeardOrNot(), "1 has two owners: a and x"),
+    (
+        Invariant.ONE_OWNER,
+        CASES["R7"].world,
+        weakened_rules.RemovesRunningMembers(),
+        "1 has two owners: a and x",
+    ),
     (
         Invariant.NOTHING_LOST,
         CASES["R4-alone"].world,
-        weakened_rules.Alone(),
+        weakened_rules.RemovesOnOneResponse(),
         "is lost: its owner a was removed",
     ),
     (
         Invariant.INSIDE,
         CASES["uses"].world,
-        weakened_rules.GivesUpUsed(),
+        weakened_rules.VacatesUsedAddresses(),
         "0 is in use at b, and in no pool",
     ),
-    (Invariant.ONE_TOKEN, WORLDS["two-ask"], weakened_rules.AtOnce(), "know one token of 1 with two owners"),
-    (Invariant.AGREEMENT, CASES["R7"].world, weakened_rules.HeardOrNot(), "disagree about what was decided"),
-    (Invariant.CALLED_GONE, WORLDS["four"], weakened_rules.Alone(), "has stopped, and no member removes it"),
+    (
+        Invariant.ONE_TOKEN,
+        WORLDS["two-ask"],
+        weakened_rules.AppliesBeforeDecided(),
+        "know one token of 1 with two owners",
+    ),
+    (
+        Invariant.AGREEMENT,
+        CASES["R7"].world,
+        weakened_rules.RemovesRunningMembers(),
+        "disagree about what was decided",
+    ),
+    (
+        Invariant.CALLED_GONE,
+        WORLDS["four"],
+        weakened_rules.RemovesOnOneResponse(),
+        "has stopped, and no member removes it",
+    ),
 )
 
 
@@ -46,25 +66,26 @@ def test_it_can_be_broken(invariant: Invariant, world: World, rules: Rules, mess
     found = breadth_first(graph, Checker(graph, [invariant]), 30, 50_000).found
 
     assert found is not None
-    assert message in found.wrong
+    assert message in found.violation
 
 
 def test_who_is_removed_though_it_lives_owns_until_it_hears_of_that() -> None:
     """After a forced removal, two owners are a violation only when the removed member has been notified."""
     graph = Graph(
-        World(seeds="ax", owners="ax", claim=Claim.FORCED, crashes_max=0), weakened_rules.IgnoresOwnRemoval()
+        World(seeds="ax", owners="ax", claim=OperatorClaim.FORCED, crashes_max=0),
+        weakened_rules.IgnoresOwnRemoval(),
     )
     checker = Checker(graph)
-    state = graph.taken(graph.first, "a proposes the removal of x")
-    a, x = graph.those(state)
+    state = graph.after_step(graph.first, "a proposes the removal of x")
+    a, x = graph.members_in(state)
 
     assert [0, 1] == [*a.owned()]
     assert [1] == [*x.owned()]
-    assert not checker.wrong(state)
-    state = graph.taken(state, "x hears from a: decision 1 is made")
-    state = graph.taken(state, "a hears from x: decision 0 is made")
-    state = graph.taken(state, "x hears from a: removed are x")
-    assert "1 has two owners: a and x" == checker.wrong(state)
+    assert not checker.violation(state)
+    state = graph.after_step(state, "x hears from a: decision 1 is made")
+    state = graph.after_step(state, "a hears from x: decision 0 is made")
+    state = graph.after_step(state, "x hears from a: removed are x")
+    assert "1 has two owners: a and x" == checker.violation(state)
 
 
 def test_what_is_asserted_in_vain_is_wrong() -> None:
@@ -75,7 +96,7 @@ def test_what_is_asserted_in_vain_is_wrong() -> None:
         assert Peer("a", 1) == Peer("b", 1), "they differ"
 
     turn = graph._turn(graph.first[0][0], "a breaks", breaks)
-    assert "a breaks an assertion: they differ" in Checker(graph, []).wrong(((turn.after,), 0))
+    assert "a breaks an assertion: they differ" in Checker(graph, []).violation(((turn.after,), 0))
 
 
 @pytest.mark.parametrize(
@@ -85,12 +106,12 @@ def test_what_is_asserted_in_vain_is_wrong() -> None:
         (Range(1, 2), Invariant.INSIDE, "a knows an owner of 0, which is in no pool"),
     ],
 )
-def test_rings_are_of_the_pool_and_of_all_of_it(extent: Range, invariant: Invariant, wrong: str) -> None:
+def test_rings_are_of_the_pool_and_of_all_of_it(extent: Range, invariant: Invariant, violation: str) -> None:
     """Each address of the pool has an owner, and no other address has one."""
     graph = Graph(World(seeds="a", owners="a"), RULES)
-    (one,) = graph.those(graph.first)
+    (one,) = graph.members_in(graph.first)
     config = replace(one.acceptor.config, pools=(pool(extent),))
     number = graph._numbered(replace(one, acceptor=replace(one.acceptor, config=config)))
 
-    assert wrong == Checker(graph, [invariant]).wrong(((number,), 0))
-    assert "" == Checker(graph, [invariant]).wrong(graph.first)
+    assert violation == Checker(graph, [invariant]).violation(((number,), 0))
+    assert "" == Checker(graph, [invariant]).violation(graph.first)

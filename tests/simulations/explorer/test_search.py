@@ -9,7 +9,7 @@ import pytest
 from simulations.explorer.cases import CASES
 from simulations.explorer.graph import Graph
 from simulations.explorer.invariants import Checker
-from simulations.explorer.search import breadth_first, shortened, walk
+from simulations.explorer.search import breadth_first, shorten, walk
 from simulations.explorer.worlds import World
 from weaveipam.core.rules import RULES
 
@@ -29,7 +29,7 @@ def test_a_small_world_is_seen_whole() -> None:
     graph = Graph(SMALL, RULES)
     searched = breadth_first(graph, Checker(graph), 100, 100_000)
 
-    assert searched.whole
+    assert searched.is_exhaustive
     assert searched.found is None
     again = Graph(SMALL, RULES)
     assert searched == breadth_first(again, Checker(again), 100, 100_000)
@@ -40,7 +40,7 @@ def test_the_depth_that_is_told_was_seen_whole() -> None:
     graph = Graph(SMALL, RULES)
     searched = breadth_first(graph, Checker(graph), 100, 20)
 
-    assert not searched.whole
+    assert not searched.is_exhaustive
     assert 20 < searched.states
     assert searched.states > breadth_first(graph, Checker(graph), searched.depth, 10**6).states
 
@@ -53,9 +53,9 @@ def test_the_way_that_is_told_leads_there() -> None:
 
     state = graph.first
     for words in found.steps:
-        assert not checker.wrong(state)
-        state = graph.taken(state, words)
-    assert found.wrong == checker.wrong(state)
+        assert not checker.violation(state)
+        state = graph.after_step(state, words)
+    assert found.violation == checker.violation(state)
 
 
 @pytest.mark.slow
@@ -65,7 +65,7 @@ def test_walks_find_it_too_and_tell_only_what_is_needed() -> None:
     assert searched.found is not None
 
     graph, checker = made("R3")
-    assert searched.found == shortened(graph, checker, searched.found.steps), "nothing more can be left out"
+    assert searched.found == shorten(graph, checker, searched.found.steps), "nothing more can be left out"
     best = breadth_first(graph, checker, 30, 100_000).found
     assert best is not None
     assert len(best.steps) <= len(searched.found.steps)

@@ -211,7 +211,7 @@ def test_what_is_in_use_is_told_and_keeps_the_pool() -> None:
     assert a.proposal.command is None
     assert not [message for message in sent if isinstance(message.content, Accept)]
 
-    again = SHELL.call_again(a)
+    again = SHELL.repeat_prepare(a)
     assert again is not None
     b, promises = told(done(SHELL.release(b, 1)), to(B, again[1], Prepare))
     _, more = told(FIRST[X], to(X, again[1], Prepare))
@@ -224,8 +224,8 @@ def test_what_is_in_use_is_told_and_keeps_the_pool() -> None:
 def test_nobody_is_asked_again_while_nothing_is_in_use() -> None:
     """A member asks again only when all members have responded and an address was in use."""
     a, _ = asked_for_no_pool(done(SHELL.allocate(FIRST[A], 0)))
-    assert SHELL.call_again(a) is None
-    assert SHELL.call_again(FIRST[A]) is None
+    assert SHELL.repeat_prepare(a) is None
+    assert SHELL.repeat_prepare(FIRST[A]) is None
 
 
 def test_what_is_handed_over_is_in_use_until_the_heir_has_it() -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from ring.address import Range
 from ring.ring import Peer, Run, Token
 from simulations.explorer.member import POOL, RING, SentMessage
-from simulations.explorer.step_labels import heard, names, owned
+from simulations.explorer.step_labels import arrival_label, names, owned
 from simulations.explorer.worlds import pool
 from weaveipam.core.protocol.decisions import Ballot, Command, RingRanges, Vote
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
@@ -37,15 +37,17 @@ def test_names() -> None:
 def test_what_is_said_in_a_roll_call() -> None:
     """A ballot is shown as the number of fenced members, the round and the proposer."""
     ballot = Ballot(1, 2, A)
-    assert "b hears from a: promise ballot 1.2.a of decision 3 without x, asked again (2)" == heard(
+    assert "b hears from a: promise ballot 1.2.a of decision 3 without x, asked again (2)" == arrival_label(
         B, SentMessage(A, B, Prepare(3, ballot, (X,), 2, (), 0))
     )
     assert (
         "a hears from b: I promise ballot 1.2.a of decision 3, know what you know, have admitted b, "
         "have accepted in 1.1.b: without x, 0-1 is a's at (1, 3), says b"
-    ) == heard(A, SentMessage(B, A, Promise(3, ballot, 1, True, (), Vote(Ballot(1, 1, B), DECREE), (B,))))
+    ) == arrival_label(
+        A, SentMessage(B, A, Promise(3, ballot, 1, True, (), Vote(Ballot(1, 1, B), DECREE), (B,)))
+    )
     assert "b hears from a: accept in ballot 1.2.a as decision 3: without nobody, all owners stay" == (
-        heard(B, SentMessage(A, B, Accept(3, ballot, Command((), (), (A,)), ())))
+        arrival_label(B, SentMessage(A, B, Accept(3, ballot, Command((), (), (A,)), ())))
     )
 
 
@@ -53,24 +55,26 @@ def test_what_is_said_of_pools() -> None:
     """Messages about pools show withheld addresses, used addresses and the new pool."""
     ballot = Ballot(0, 2, A)
     kept, used = RingRanges(RING, (Range(0, 1), Range(4, 6))), AddressUse("client", RING, Range(4, 5))
-    assert "b hears from a: promise ballot 0.2.a of decision 3 without nobody, keep back 0, 4-5" == heard(
-        B, SentMessage(A, B, Prepare(3, ballot, (), 1, (), 0, (), (kept,)))
+    assert (
+        "b hears from a: promise ballot 0.2.a of decision 3 without nobody, keep back 0, 4-5"
+        == arrival_label(B, SentMessage(A, B, Prepare(3, ballot, (), 1, (), 0, (), (kept,))))
     )
-    assert "a hears from b: I promise ballot 0.2.a of decision 3, know what you know, 4 is in use" == heard(
-        A, SentMessage(B, A, Promise(3, ballot, 1, True, (), None, (), (used,)))
+    assert (
+        "a hears from b: I promise ballot 0.2.a of decision 3, know what you know, 4 is in use"
+        == arrival_label(A, SentMessage(B, A, Promise(3, ballot, 1, True, (), None, (), (used,))))
     )
     smaller = Command((), (), (A,), (pool(Range(0, 4)),))
     for command, words in ((smaller, "a pool of 0-3"), (replace(smaller, put=(), drop=(POOL,)), "no pool")):
-        said = heard(B, SentMessage(A, B, Accept(3, ballot, command, ())))
+        said = arrival_label(B, SentMessage(A, B, Accept(3, ballot, command, ())))
         assert said.endswith(f": without nobody, all owners stay, {words}")
 
 
 def test_what_is_said_of_space() -> None:
     """Ownership, grants and acknowledgements have their own descriptions."""
-    assert "a hears from b: 0-1 is a's at (1, 3), says b" == heard(
+    assert "a hears from b: 0-1 is a's at (1, 3), says b" == arrival_label(
         A, SentMessage(B, None, Ownership(RING, (RUN,)))
     )
-    assert "a hears from b: 0-1 is a's at (1, 3), says b, and in use" == heard(
+    assert "a hears from b: 0-1 is a's at (1, 3), says b, and in use" == arrival_label(
         A, SentMessage(B, A, Grant(1, 0, RING, (RUN,)))
     )
-    assert "b hears from a: I have what you gave" == heard(B, SentMessage(A, B, GrantAck(1)))
+    assert "b hears from a: I have what you gave" == arrival_label(B, SentMessage(A, B, GrantAck(1)))

@@ -14,7 +14,7 @@ from simulations.report.facts import (
     tail,
     tiles,
     verdict,
-    violated,
+    violations_table,
 )
 from simulations.simulator.outcome import Outcome, Violation
 
@@ -40,11 +40,11 @@ def test_states_that_never_came_about_are_shown_as_such() -> None:
 def test_every_violation_has_its_row() -> None:
     """Each row has the number, time, checker and description of a violation. There is no limit."""
     many = [Violation(f"checker-{number}", number / 10, f"Sentence {number}.") for number in range(2000)]
-    shown = violated(many)
+    shown = violations_table(many)
     assert shown is not None
     assert all(f"<td>Sentence {number}.</td>" in shown for number in range(2000))
     assert shown.count("<tr>") == 2001
-    assert violated([]) is None
+    assert violations_table([]) is None
 
 
 def test_reasons_go_from_the_commonest() -> None:

@@ -11,12 +11,12 @@ from simulations.report.readings import (
     Line,
     Readings,
     Spread,
-    course,
+    describe_series,
+    downsample,
     of_running,
     peaks,
-    picked,
     rates,
-    sending,
+    send_rates,
 )
 from simulations.simulator.outcome import Chart, Outcome
 
@@ -39,7 +39,7 @@ def test_rates_are_growth_each_second(chart: Chart) -> None:
 
 def test_peaks_survive_thinning(chart: Chart) -> None:
     """The highest value is among the peaks, however few samples are picked."""
-    few = picked(chart, 5)
+    few = downsample(chart, 5)
     values = peaks(chart, few, "opinions")
     assert len(few) == len(values) == 5
     assert max(values) == max(sample.opinions for sample in chart.samples)
@@ -52,7 +52,7 @@ def test_only_running_nodes_count_as_senders(chart: Chart) -> None:
         for at, running, sent in ((0.0, (True, True, False), (0, 0, 0)), (2.0, (True, True, True), (8, 4)))
     )
     two = replace(chart, machines=("a", "b", "c"))
-    assert sending(two, [before, after]) == Spread([2.0, 2.0], [3.0, 3.0], [4.0, 4.0])
+    assert send_rates(two, [before, after]) == Spread([2.0, 2.0], [3.0, 3.0], [4.0, 4.0])
     assert of_running(before, (5, 6, 7)) == [5, 6]
 
 
@@ -69,5 +69,5 @@ def test_what_is_told_is_short(chart: Chart) -> None:
 
 def test_a_course_says_where_a_line_goes() -> None:
     """The description of a line has its first, last, lowest and highest value."""
-    assert course("Used", [1, 9000, 4]) == "Used: 1 at first, 4 at the end, from 1 to 9,000."
-    assert course("Used", []) == "No Used."
+    assert describe_series("Used", [1, 9000, 4]) == "Used: 1 at first, 4 at the end, from 1 to 9,000."
+    assert describe_series("Used", []) == "No Used."

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from simulations.report.palette import Palette
 from simulations.report.plot import WIDTH
-from simulations.report.rings import NOBODY, Column, columns_of, draw_rings, rectangles
+from simulations.report.rings import NO_OWNER, Column, columns_of, draw_rings, rectangles
 from simulations.report.scene import Scene
 from simulations.simulator.outcome import BAND_CELLS, Chart, Outcome, Sample
 
@@ -37,7 +37,7 @@ def test_rectangles_are_the_cells(stripes: list[list[int]], missing: set[int]) -
         (column.left, y): owner
         for column in columns
         for y, owner in enumerate(column.cells)
-        if owner != NOBODY
+        if owner != NO_OWNER
     }
 
 

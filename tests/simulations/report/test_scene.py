@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from simulations.report.scene import Scene, ended
+from simulations.report.scene import Scene, with_end_times
 from simulations.simulator.outcome import Mark, Outcome, Violation
 
 
@@ -28,7 +28,7 @@ def test_cuts_end_when_the_network_is_healed() -> None:
     )
     after = Mark("slow", 40.0, None, (), "")
     crash = Mark("crash", 12.0, None, ("a",), "")
-    marks = ended((open_end, later, before, heal, after, crash), 60.0)
+    marks = with_end_times((open_end, later, before, heal, after, crash), 60.0)
     assert [(mark.kind, mark.at, mark.until) for mark in marks] == [
         ("cut", 10.0, 30.0),
         ("cut", 20.0, 30.0),

@@ -49,7 +49,7 @@ def test_nodes_serve_clients(fleet: Fleet) -> None:
 def test_a_statement_changes_every_ring_in_the_same_way(fleet: Fleet) -> None:
     """When a change has spread, all nodes agree on the new ring."""
     before = fleet.hosts["node-0001"].fingerprint
-    start, epoch = fleet.state(fleet.hosts["node-0007"])
+    start, epoch = fleet.publish_change(fleet.hosts["node-0007"])
     fleet.run(5.0)
 
     assert epoch == 2

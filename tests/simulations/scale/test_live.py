@@ -15,7 +15,7 @@ from simulations.scale.policies import POLICIES
 def test_a_daemon_joins_and_is_measured() -> None:
     """The daemon sees all nodes. Its memory and CPU time have plausible values."""
     fleet = Fleet(Shape(5, loopback=True), POLICIES["ours"], "1")
-    readings = daemon(fleet, Random(1), 1.0, calm_s=2.0, burst_s=1.0)
+    readings = daemon(fleet, Random(1), 1.0, settle_s=2.0, burst_s=1.0)
 
     assert readings["members"] == 6
     cpu_share, rss_bytes = readings["cpu_share"], readings["rss_bytes"]

@@ -14,7 +14,7 @@ def test_no_push_reaches_the_one(selective: Fleet) -> None:
     past = selective.hosts["node-0006"]
     for host in selective.running():
         assert isinstance(host.gossip, SelectiveGossip)
-        host.gossip.push_past(past.settings.endpoint)
+        host.gossip.skip_member(past.settings.endpoint)
     wave = Wave(selective, Random(1).choice([host for host in selective.running() if host is not past]))
     selective.run(0.005)  # enough for pushes. Later, a probe makes the members reconcile
 

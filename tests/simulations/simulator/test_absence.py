@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from simulations.simulator import faults
-from simulations.simulator.absence import PATIENCE_S, has_majority, help_without_majority
+from simulations.simulator.absence import PATIENCE_S, has_majority, remove_if_no_quorum
 from simulations.simulator.plan import Plan
 from simulations.simulator.run import run
 from simulations.simulator.simulated_stage import SimulatedStage
@@ -29,7 +29,7 @@ def test_an_operator_helps_only_without_a_majority(
     stage.fault_state.off.update(off)
     calls: list[None] = []
 
-    help_without_majority(stage.fault_state, lambda: calls.append(None))
+    remove_if_no_quorum(stage.fault_state, lambda: calls.append(None))
     stage.run(2 * PATIENCE_S)
 
     assert has_majority(stage.world) != is_helped
@@ -47,7 +47,7 @@ def test_a_removal_rests_while_it_waits_for_a_machine_that_is_off(stage_of: Stag
     removal = stage.fault_state.remove([second], "n1", Random(1))
     stage.run(15.0)
 
-    assert (removal.is_resting, removal.done) == (True, False)
+    assert (removal.is_done_or_stalled, removal.done) == (True, False)
 
 
 def test_random_runs_end_with_requests_to_the_majority() -> None:

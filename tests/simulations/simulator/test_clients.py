@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from simulations.simulator.clients import RETRY_S, Habits
+from simulations.simulator.clients import RETRY_S, ClientBehaviour
 from simulations.simulator.facts import Asked, Fact, Vanished
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import view_of
@@ -16,7 +16,7 @@ from simulations.simulator.views import view_of
 pytestmark = pytest.mark.computes
 
 StageOf = Callable[..., SimulatedStage]
-BUSY = Habits(adds_per_s=20.0, hold_s=0.5, wait_s=2.0)
+BUSY = ClientBehaviour(adds_per_s=20.0, hold_s=0.5, wait_s=2.0)
 ROUGH = replace(BUSY, repeat=0.5, vanish=0.3, cross=0.5, durable=0.3, block=0.1, ttl=0.3, ttl_s=3)
 
 
@@ -28,19 +28,19 @@ def used(stage: SimulatedStage) -> dict[str, frozenset[str]]:
 def facts_of(stage: SimulatedStage) -> list[Fact]:
     """The list of facts that the world reports from now on."""
     facts: list[Fact] = []
-    judge = stage.world.hear
+    judge = stage.world.emit
 
-    def hear(fact: Fact) -> None:
+    def emit(fact: Fact) -> None:
         facts.append(fact)
         judge(fact)
 
-    stage.world.hear = hear
+    stage.world.emit = emit
     return facts
 
 
 def end(stage: SimulatedStage) -> None:
     """Stop new clients, and let the others leave."""
-    stage.clients.load(Habits())
+    stage.clients.load(ClientBehaviour())
     stage.run(30.0)
 
 
@@ -74,7 +74,7 @@ def test_nothing_is_left_behind_by_a_crash(stage_of: StageOf, how: str) -> None:
         else:
             stage.fault_state.cut_power([machine])
         stage.run(0.5)
-        stage.fault_state.settle_down(machine)
+        stage.fault_state.restart_daemon(machine)
 
     end(stage)
 
@@ -88,7 +88,7 @@ def test_clients_come_at_a_rate_and_stay_for_a_while(stage_of: StageOf) -> None:
     """The number of new clients and of present clients match the configured rate and time."""
     stage = stage_of(pool="10.0.0.0/24")
     facts = facts_of(stage)
-    stage.clients.load(Habits(adds_per_s=10.0, hold_s=2.0))
+    stage.clients.load(ClientBehaviour(adds_per_s=10.0, hold_s=2.0))
     stage.run(20.0)
 
     asked = [fact for fact in facts if isinstance(fact, Asked) and fact.give]
@@ -130,11 +130,11 @@ def test_durable_clients_say_so(stage_of: StageOf) -> None:
     """A durable allocation survives a power failure. The client without one has to leave."""
     stage = stage_of()
     machine = stage.world.machines["n1"]
-    pod = stage.clients.add(machine, Habits())
-    claim = stage.clients.add(machine, Habits(durable=1.0))
+    pod = stage.clients.add(machine, ClientBehaviour())
+    claim = stage.clients.add(machine, ClientBehaviour(durable=1.0))
     stage.run(1.0)
     stage.fault_state.cut_power([machine])
-    stage.fault_state.settle_down(machine)
+    stage.fault_state.restart_daemon(machine)
     stage.run(10.0)
 
     assert set(stage.clients.here) == {claim.key}
@@ -146,7 +146,7 @@ def test_durable_clients_say_so(stage_of: StageOf) -> None:
 def test_a_block_is_held_as_one(stage_of: StageOf) -> None:
     """A client that requests a block gets all its addresses."""
     stage = stage_of(pool="10.0.0.0/24")
-    client = stage.clients.add(stage.world.machines["n1"], Habits(block=1.0))
+    client = stage.clients.add(stage.world.machines["n1"], ClientBehaviour(block=1.0))
     stage.run(1.0)
 
     assert client.size in {2, 4, 8, 16, 32, 64}
@@ -157,7 +157,7 @@ def test_who_gets_no_answer_tries_again(stage_of: StageOf) -> None:
     stage = stage_of()
     machine = stage.world.machines["n1"]
     machine.pause()
-    client = stage.clients.add(machine, Habits())
+    client = stage.clients.add(machine, ClientBehaviour())
     machine.kill()
     stage.run(3 * RETRY_S)
     assert client.size == 0
@@ -173,7 +173,7 @@ def test_who_leaves_tries_until_it_is_done(stage_of: StageOf) -> None:
     """If the daemon is down, the client releases its addresses when the daemon runs again."""
     stage = stage_of()
     machine = stage.world.machines["n1"]
-    client = stage.clients.add(machine, Habits())
+    client = stage.clients.add(machine, ClientBehaviour())
     stage.run(1.0)
     machine.kill()
     stage.clients.leave(client)
@@ -192,7 +192,7 @@ def test_who_has_something_for_a_time_renews_it(stage_of: StageOf) -> None:
     """A renewed allocation lasts much longer than its `ttl`, even across a short restart of the daemon."""
     stage = stage_of()
     machine = stage.world.machines["n1"]
-    client = stage.clients.add(machine, Habits(ttl=1.0, ttl_s=3))
+    client = stage.clients.add(machine, ClientBehaviour(ttl=1.0, ttl_s=3))
     stage.run(4.0)
     machine.kill()
     stage.run(1.0)
@@ -208,7 +208,7 @@ def test_who_has_something_for_a_time_renews_it(stage_of: StageOf) -> None:
 def test_who_renews_no_more_has_nothing_in_the_end(stage_of: StageOf) -> None:
     """Allocations expire if their clients stop renewing them."""
     stage = stage_of()
-    stage.clients.load(Habits(adds_per_s=4.0, hold_s=0.5, ttl=1.0, ttl_s=2, lapse=1.0))
+    stage.clients.load(ClientBehaviour(adds_per_s=4.0, hold_s=0.5, ttl=1.0, ttl_s=2, lapse=1.0))
     facts = facts_of(stage)
     stage.run(5.0)
     end(stage)
@@ -226,7 +226,7 @@ def test_who_renews_no_more_has_nothing_in_the_end(stage_of: StageOf) -> None:
 def test_who_has_something_may_stay(stage_of: StageOf) -> None:
     """After `stay`, clients keep their addresses, and no new ones arrive."""
     stage = stage_of()
-    stage.clients.load(Habits(adds_per_s=5.0, hold_s=5.0))
+    stage.clients.load(ClientBehaviour(adds_per_s=5.0, hold_s=5.0))
     stage.run(5.0)
     stage.clients.stay()
     stage.run(10.0)
@@ -242,7 +242,7 @@ def test_a_client_renews_after_a_clock_jump(stage_of: StageOf) -> None:
     """A client renews an allocation that a clock jump expired early, and does not think it transferred."""
     stage = stage_of()
     machine = stage.world.machines["n1"]
-    client = stage.clients.add(machine, Habits(durable=1.0, ttl=1.0, ttl_s=9), "default")
+    client = stage.clients.add(machine, ClientBehaviour(durable=1.0, ttl=1.0, ttl_s=9), "default")
     stage.clients.stay()
     stage.run(1.0)
     machine.clock.jump(30.0)

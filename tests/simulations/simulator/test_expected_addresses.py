@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from simulations.simulator.expected_addresses import CAUTION, UNEVEN, serve, share
+from simulations.simulator.expected_addresses import BURST_DIVISOR, IMBALANCE_MAX, serve, share
 from simulations.simulator.stage import Stage
 
 
@@ -35,8 +35,8 @@ def test_an_even_share_of_everybody_leaves_most_of_the_pool(names_count: int) ->
 
     found = share(cast("Stage", stage))
 
-    assert 0 <= found * names_count <= 254 / UNEVEN
-    assert (found == 0) == (names_count > 254 / UNEVEN)
+    assert 0 <= found * names_count <= 254 / IMBALANCE_MAX
+    assert (found == 0) == (names_count > 254 / IMBALANCE_MAX)
 
 
 def test_daemons_serve_if_each_gives_one() -> None:
@@ -52,4 +52,4 @@ def test_no_more_are_asked_than_the_pool_has_room_for() -> None:
     stage = Counter(20, names)
 
     assert serve(cast("Stage", stage), names)
-    assert stage.given == 20 // CAUTION
+    assert stage.given == 20 // BURST_DIVISOR

@@ -244,7 +244,7 @@ def test_who_is_gone_stays_down(stage_of: StageOf) -> None:
     stage.fault_state.gone.add("n1")
     for name in ("n1", "n2"):
         stage.world.machines[name].kill()
-        stage.fault_state.settle_down(stage.world.machines[name])
-        stage.fault_state.settle_down(stage.world.machines[name])
+        stage.fault_state.restart_daemon(stage.world.machines[name])
+        stage.fault_state.restart_daemon(stage.world.machines[name])
 
     assert [machine.name for machine in stage.world.running()] == ["n2", "n3"]

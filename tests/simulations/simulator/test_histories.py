@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from simulations.simulator.histories import Investigators
+from simulations.simulator.histories import HistoryQueries
 from simulations.simulator.simulated_stage import SimulatedStage
 
 pytestmark = pytest.mark.computes
@@ -22,7 +22,7 @@ def test_they_find_a_missing_end(stage_of: Callable[..., SimulatedStage], forget
         vars(stage.world.machines["n1"].node)["_local"].allocations.transitions = None
     stage.power_cut("n3")
     stage.load(10, 0.5)
-    Investigators(stage.clients, Random(1), stage.world.now + 20, complaints.append).start()
+    HistoryQueries(stage.clients, Random(1), stage.world.now + 20, complaints.append).start()
     stage.run(20)
 
     assert stage.clients.counters["history-shown"]

@@ -7,7 +7,7 @@ from random import Random
 
 import pytest
 
-from simulations.simulator.inspections import Inspectors
+from simulations.simulator.inspections import NetworkChecks
 from simulations.simulator.simulated_stage import SimulatedStage
 
 pytestmark = pytest.mark.computes
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.computes
 def test_they_see_the_findings_of_members(stage_of: Callable[..., SimulatedStage]) -> None:
     """The operators' checks reach all members and return their findings, without causing a violation."""
     stage = stage_of()
-    inspectors = Inspectors(stage.clients, Random(1))
+    inspectors = NetworkChecks(stage.clients, Random(1))
     inspectors.start()
     stage.run(10)
     inspectors.stop()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.landmarks import LANDMARKS, added, reached
+from simulations.simulator.landmarks import LANDMARKS, reached, sum_reached
 
 
 def test_every_landmark_has_a_number() -> None:
@@ -16,10 +16,10 @@ def test_every_landmark_has_a_number() -> None:
 
 def test_runs_are_added_up() -> None:
     """The numbers of several runs are added. Without runs, all are 0."""
-    assert added([reached({"torn": 1}), reached({"torn": 2, "paused": 1})]) == reached(
+    assert sum_reached([reached({"torn": 1}), reached({"torn": 2, "paused": 1})]) == reached(
         {"torn": 3, "paused": 1}
     )
-    assert added([]) == reached({})
+    assert sum_reached([]) == reached({})
 
 
 def test_each_has_a_meaning_of_its_own() -> None:

@@ -16,7 +16,7 @@ import pytest
 from ring.address import Family
 from ring.ring import Peer, Run, Token
 from simulations.simulator import cpu_cost
-from simulations.simulator.machine import Answered, Machine, NodeError
+from simulations.simulator.machine import Machine, NodeError, RequestResult
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
@@ -109,7 +109,7 @@ class Lab:
         )
         self.ends: list[str] = []
         self.machine.on_end = lambda _machine, how: self.ends.append(how)
-        self.responses: list[Answered | None] = []
+        self.responses: list[RequestResult | None] = []
 
     def restore(
         self, life: Peer, settings: NodeSettings, rng: Random, records: Iterable[Record], now: float
@@ -161,7 +161,7 @@ def test_a_life_is_on_disk_before_it_begins(lab: Lab) -> None:
     lab.machine.kill()
 
     assert lab.start().life == first
-    assert lab.machine.lives_count == 1
+    assert lab.machine.identity_count == 1
 
 
 @pytest.mark.parametrize("how", ["kill", "stop", "lose_power"])
@@ -509,13 +509,13 @@ def test_a_timer_stays_true_when_the_clock_changes_its_pace(lab: Lab) -> None:
 
 
 def test_a_clock_that_jumps_makes_timers_due(lab: Lab) -> None:
-    """After a jump of the clock, `touch` fires the timers that are due."""
+    """After a jump of the clock, `reschedule_timer` fires the timers that are due."""
     toy = lab.start()
     due = lab.machine.clock.read() + 100.0
     toy.on_packet = lambda _text: toy.at(due)
     lab.deliver("p")
     lab.machine.clock.jump(200.0)
-    lab.machine.touch()
+    lab.machine.reschedule_timer()
 
     assert toy.heard == ["p", "wake"]
     lab.run(300.0)

@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from ring.address import Family
-from simulations.simulator.clients import Habits
+from simulations.simulator.clients import ClientBehaviour
 from simulations.simulator.facts import Fact, Observed
 from simulations.simulator.outcome import BAND_CELLS
 from simulations.simulator.run import pools_of
@@ -20,18 +20,18 @@ from weaveipam.core.protocol.values import Order
 pytestmark = pytest.mark.computes
 
 StageOf = Callable[..., SimulatedStage]
-CHURN = Habits(adds_per_s=20.0, hold_s=1.0, repeat=0.2, vanish=0.2, cross=0.2)
+CHURN = ClientBehaviour(adds_per_s=20.0, hold_s=1.0, repeat=0.2, vanish=0.2, cross=0.2)
 
 
 def observed(stage: SimulatedStage) -> list[Observed]:
     """The list of observations from now on."""
     found: list[Observed] = []
 
-    def hear(fact: Fact) -> None:
+    def emit(fact: Fact) -> None:
         if isinstance(fact, Observed):
             found.append(fact)
 
-    stage.world.hear = hear
+    stage.world.emit = emit
     return found
 
 
@@ -42,7 +42,7 @@ def test_a_view_is_what_a_daemon_shows(stage_of: StageOf) -> None:
     """A view has a daemon's addresses, ring, keys and members. Together the views cover the pool."""
     stage = stage_of()
     machine = stage.world.machines["n1"]
-    client = stage.clients.add(machine, Habits())
+    client = stage.clients.add(machine, ClientBehaviour())
     stage.run(1.0)
     views = [view_of(machine, stage.world.rings) for machine in stage.world.machines.values()]
 
@@ -198,7 +198,7 @@ def test_disagreement_is_measured(stage_of: StageOf) -> None:
 def test_the_chart_shows_the_run(stage_of: StageOf) -> None:
     """Samples have equal intervals, each cell has an owner, and late machines have a column."""
     stage = stage_of()
-    stage.clients.load(Habits(adds_per_s=5.0, hold_s=5.0))
+    stage.clients.load(ClientBehaviour(adds_per_s=5.0, hold_s=5.0))
     stage.run(3.0)
     stage.join(1)
     stage.run(3.0)

@@ -9,11 +9,11 @@ from ring.address import Family, Range
 from simulations.simulator.policies import (
     NAMES,
     RequestOptions,
-    drawn_node_labels,
-    drawn_policies,
-    drawn_wish,
-    exactly,
-    told_by,
+    landmarks_of_response,
+    random_node_labels,
+    random_policies,
+    random_request,
+    reserved_requests,
     trimmed,
 )
 from simulations.simulator.pools import size_of
@@ -31,7 +31,7 @@ FIRST = pools_of([("blue", "10.32.0.0/26"), ("green", "10.40.0.16-10.40.0.47"), 
 def drawn(seed: int) -> tuple[Pool, ...]:
     """The first pools of a run."""
     rng = Random(seed)
-    return tuple(drawn_policies(pool, rng) for pool in FIRST)
+    return tuple(random_policies(pool, rng) for pool in FIRST)
 
 
 def test_an_operator_could_have_written_them() -> None:
@@ -46,7 +46,7 @@ def test_a_pool_with_whole_blocks_stays_valid() -> None:
     """A pool with `block_size` cannot be sequential, and stays valid whichever policies it gets."""
     (first,) = pools_of([("blue", "10.32.0.0/26")], block_size="/29")
     for seed in range(30):
-        pool = drawn_policies(first, Random(seed))
+        pool = random_policies(first, Random(seed))
         assert parse_pool(pool_table(pool)) == pool
 
 
@@ -69,13 +69,13 @@ def test_every_policy_is_drawn() -> None:
         assert len(drawn_values) > 1, policy
         assert drawn_values & {None, False, "", (), Order.SPREAD}, policy
     assert {bool(addresses.reserved) for pool in pools for addresses in pool.ranges} == {False, True}
-    assert all(len(list(exactly(pool))) <= size_of([pool]) / 3 for pool in pools)
+    assert all(len(list(reserved_requests(pool))) <= size_of([pool]) / 3 for pool in pools)
 
 
 def test_daemons_are_in_zones() -> None:
     """Each daemon is in one of at least two zones."""
     for seed in range(10):
-        labels = drawn_node_labels(Random(seed))
+        labels = random_node_labels(Random(seed))
         assert {name for label in labels for name, _ in label} == {"zone"}
         assert len({*labels}) > 1
 
@@ -83,7 +83,7 @@ def test_daemons_are_in_zones() -> None:
 def test_clients_ask_in_every_way() -> None:
     """Requests use pools, labels, numbers, addresses and names, in many combinations."""
     rng, pools = Random(1), drawn(3)
-    wishes = [drawn_wish(pools, rng) for _ in range(300)]
+    wishes = [random_request(pools, rng) for _ in range(300)]
     wants = [want for wish in wishes for want in wish.wants]
 
     assert {bool(wish.wants) for wish in wishes} == {False, True}
@@ -115,7 +115,7 @@ def test_what_is_kept_is_asked_for_one_by_one() -> None:
         assert what.size == 1
         return what.start - base, wish.name
 
-    assert [told(wish) for wish in exactly(pool)] == [(3, "old"), (8, ""), (9, "vm")]
+    assert [told(wish) for wish in reserved_requests(pool)] == [(3, "old"), (8, ""), (9, "vm")]
 
 
 def test_only_what_is_handed_out_is_kept() -> None:
@@ -148,7 +148,7 @@ def test_what_an_answer_was_is_told() -> None:
     def told(number: int, want: Want, name: str = "") -> list[str]:
         one = Assigned("p", Family.V4, Range(base + number, base + number + 1), 28, None)
         answer = Allocated(Allocation("k", "default", (one,), durable=False))
-        return list(told_by(Allocate("k", wants=(want,), name=name), answer, [pool]))
+        return list(landmarks_of_response(Allocate("k", wants=(want,), name=name), answer, [pool]))
 
     assert told(2, named) == []
     assert told(3, named, "vm") == ["given-by-name"]
@@ -160,5 +160,5 @@ def test_what_an_answer_was_is_told() -> None:
         "this node may use no more addresses of pool p (2 of 2): its node_limit",
         Cause.NODE_LIMIT,
     )
-    assert list(told_by(Allocate("k"), refused, [pool])) == ["node-limited"]
-    assert list(told_by(Allocate("k"), None, [pool])) == []
+    assert list(landmarks_of_response(Allocate("k"), refused, [pool])) == ["node-limited"]
+    assert list(landmarks_of_response(Allocate("k"), None, [pool])) == []

@@ -7,8 +7,14 @@ from dataclasses import replace
 from random import Random
 
 from ring.address import Family, Range
-from simulations.simulator.policies import drawn_policies
-from simulations.simulator.pool_changes import NAMES, RINGS, drawn_block, drawn_change, pool_of_block
+from simulations.simulator.policies import random_policies
+from simulations.simulator.pool_changes import (
+    NAMES,
+    RINGS,
+    pool_of_block,
+    random_block_request,
+    random_change,
+)
 from simulations.simulator.run import pools_of
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
@@ -26,7 +32,7 @@ def lived(seed: int) -> tuple[Counter[str], tuple[Pool, ...]]:
     rng, done = Random(seed), Counter[str]()
     pools = FIRST
     for _ in range(300):
-        change = drawn_change(pools, rng)
+        change = random_change(pools, rng)
         base, wanted = change.base, change.wanted
         assert wanted is None or wanted.kind or clashes([wanted]) == []
         outcome = request_for(change, ClusterConfig(0, (), tuple(pools), (), ("nest", "red")))
@@ -59,7 +65,7 @@ def test_every_kind_of_change_is_drawn() -> None:
 def test_a_pool_that_becomes_sequential_loses_its_block_size() -> None:
     """A pool that becomes sequential loses its `block_size`, because a pool cannot have both settings."""
     pools = pools_of([("blue", "10.32.0.0/26")], block_size="/29")
-    changed = [drawn_change(pools, Random(seed), name="blue").wanted for seed in range(50)]
+    changed = [random_change(pools, Random(seed), name="blue").wanted for seed in range(50)]
     ordered = [pool for pool in changed if pool and pool.order is Order.SEQUENTIAL]
 
     assert ordered
@@ -77,7 +83,7 @@ def test_pools_stay_on_the_rings_that_are_looked_at() -> None:
 def test_the_second_of_two_changes_concerns_the_same_pool() -> None:
     """If a name is given, the change is for that pool, which may be new."""
     for name in ("blue", "coral"):
-        change = drawn_change(FIRST, Random(3), name=name)
+        change = random_change(FIRST, Random(3), name=name)
         assert change.name == name
         assert (change.base is None) == (name == "coral")
 
@@ -91,8 +97,8 @@ def test_pools_keep_their_policies() -> None:
     """A changed pool keeps its policies, as far as its addresses allow. New pools have policies too."""
     rng, kept, made = Random(5), 0, 0
     for _ in range(200):
-        (base,) = (drawn_policies(pool, rng) for pool in FIRST)
-        change = drawn_change([base], rng, name=rng.choice(("", "blue")), policies=True)
+        (base,) = (random_policies(pool, rng) for pool in FIRST)
+        change = random_change([base], rng, name=rng.choice(("", "blue")), policies=True)
         if change.wanted is None or change.base is None:
             made += change.wanted is not None and bool(change.wanted.preallocations)
             continue
@@ -115,9 +121,9 @@ def test_a_pool_of_a_free_block_lies_in_another() -> None:
     """
     (top,) = pools_of([("ivory", "10.50.0.0/27")])
     top = replace(top, network="nest", kind="aggregate")
-    assert drawn_block(FIRST, Random(1)) is None
+    assert random_block_request(FIRST, Random(1)) is None
     for seed in range(50):
-        look = drawn_block([*FIRST, top], Random(seed))
+        look = random_block_request([*FIRST, top], Random(seed))
         assert look is not None
         (want,) = look.wants
         assert want.prefix_length is not None

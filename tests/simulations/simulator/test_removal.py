@@ -9,7 +9,7 @@ import pytest
 
 from ring.ring import Peer
 from simulations.simulator.facts import Fact, Removed
-from simulations.simulator.removal import Attendant
+from simulations.simulator.removal import AdmissionOperator
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import runs_of
 
@@ -26,13 +26,13 @@ def owners(stage: SimulatedStage, at: str) -> set[str]:
 def listen(stage: SimulatedStage) -> list[Fact]:
     """The list of facts from now on."""
     facts: list[Fact] = []
-    heard = stage.world.hear
+    heard = stage.world.emit
 
-    def hear(fact: Fact) -> None:
+    def emit(fact: Fact) -> None:
         facts.append(fact)
         heard(fact)
 
-    stage.world.hear = hear
+    stage.world.emit = emit
     return facts
 
 
@@ -134,7 +134,7 @@ def test_who_never_joined_is_forgotten_with_the_last_who_might_have_known(stage_
     stage.lose("n2")
     stage.run(20.0)
 
-    assert removal.done, removal.told
+    assert removal.done, removal.waiting_for
 
 
 def test_who_was_not_known_at_first_is_named_when_it_is_waited_for(stage_of: StageOf) -> None:
@@ -151,7 +151,7 @@ def test_who_was_not_known_at_first_is_named_when_it_is_waited_for(stage_of: Sta
     stage.start("n2", "n3")
     stage.run(20.0)
 
-    assert removal.done, removal.told
+    assert removal.done, removal.waiting_for
     assert {"n4", "n5"} == stage.fault_state.removed
 
 
@@ -162,7 +162,7 @@ def test_electors_that_are_gone_are_removed_for_newcomers(stage_of: StageOf) -> 
     (fresh,) = stage.join(1)
     stage.run(5.0)
     assert not stage.burst(1, [fresh])
-    Attendant(stage.fault_state, Random(1)).look()
+    AdmissionOperator(stage.fault_state, Random(1)).poll()
     stage.run(20.0)
 
     assert stage.burst(1, [fresh])

@@ -18,7 +18,7 @@ import pytest
 
 from simulations.simulator.outcome import Outcome
 from simulations.simulator.plan import Plan
-from simulations.simulator.session import DRAWN_MAX, SessionOptions, carry_out, conclude, write_json
+from simulations.simulator.session import CHARTS_MAX, SessionOptions, conclude, run_session, write_json
 from simulations.sources import HOME
 
 DOUBLES = Path(__file__).parents[1]
@@ -51,7 +51,7 @@ def processes_of(group: int) -> list[int]:
 
 def test_held(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
     """If a run holds, the first line reports that, and the exit status is 0."""
-    assert 0 == carry_out(plans(1), doubles.hold, SessionOptions())
+    assert 0 == run_session(plans(1), doubles.hold, SessionOptions())
 
     said, progress = capsys.readouterr()
     assert said.startswith("held: swarm, seed 1, 9 nodes")
@@ -60,7 +60,7 @@ def test_held(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
 
 def test_violated(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
     """A failed run prints its seed, command, violation and preceding events, and the exit status is 1."""
-    assert 1 == carry_out(plans(5), doubles.fifth_fails, SessionOptions())
+    assert 1 == run_session(plans(5), doubles.fifth_fails, SessionOptions())
 
     said = capsys.readouterr().out
     assert "seed 5 failed, commit " in said
@@ -71,7 +71,7 @@ def test_violated(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> No
 
 def test_json_leaves_standard_output_alone(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
     """With `-`, standard output has only the JSON array. The text for people is on standard error."""
-    assert 1 == carry_out(plans(5), doubles.fifth_fails, SessionOptions(json_file="-"))
+    assert 1 == run_session(plans(5), doubles.fifth_fails, SessionOptions(json_file="-"))
 
     said, told = capsys.readouterr()
     [document] = json.loads(said)
@@ -89,7 +89,7 @@ def test_many(doubles: ModuleType, tmp_path: Path, capsys: pytest.CaptureFixture
     """
     file = tmp_path / "runs.json"
 
-    assert 1 == carry_out(
+    assert 1 == run_session(
         plans(*range(4, 12)), doubles.fifth_fails, SessionOptions(json_file=str(file), jobs=2)
     )
 
@@ -103,7 +103,7 @@ def test_stop_at_first(doubles: ModuleType, tmp_path: Path) -> None:
     file = tmp_path / "runs.json"
     wishes = SessionOptions(json_file=str(file), jobs=1, stop_at_first=True)
 
-    assert 1 == carry_out(plans(*range(1, 100)), doubles.fifth_fails, wishes)
+    assert 1 == run_session(plans(*range(1, 100)), doubles.fifth_fails, wishes)
 
     assert [1, 2, 3, 4, 5] == [outcome["seed"] for outcome in objects(file)]
 
@@ -112,9 +112,9 @@ def test_stop_at_first(doubles: ModuleType, tmp_path: Path) -> None:
 def test_a_page_draws_many_runs(doubles: ModuleType, tmp_path: Path) -> None:
     """The page has all seeds, but only a limited number of charts."""
     file = tmp_path / "runs.html"
-    seeds = range(1, DRAWN_MAX + 10)
+    seeds = range(1, CHARTS_MAX + 10)
 
-    assert 1 == carry_out(plans(*seeds), doubles.fifth_fails, SessionOptions(html_file=str(file), jobs=2))
+    assert 1 == run_session(plans(*seeds), doubles.fifth_fails, SessionOptions(html_file=str(file), jobs=2))
 
     page = file.read_text()
     assert page.startswith("<!DOCTYPE html>")
@@ -125,7 +125,7 @@ def test_shrink_ends_in_a_command(doubles: ModuleType, capsys: pytest.CaptureFix
     """Shrinking ends with the command of the smallest run, and keeps the exit status of the first run."""
     wishes = SessionOptions(shrink=True, faults=doubles.FAULTS)
 
-    assert 1 == carry_out(plans(1), doubles.needs_much, wishes)
+    assert 1 == run_session(plans(1), doubles.needs_much, wishes)
 
     last = capsys.readouterr().out.splitlines()[-1]
     assert "  python -m simulations run --seed 1 --nodes 3 --minutes 0.2 --faults crash,loss" == last
@@ -133,7 +133,7 @@ def test_shrink_ends_in_a_command(doubles: ModuleType, capsys: pytest.CaptureFix
 
 def test_nothing_to_shrink(doubles: ModuleType, capsys: pytest.CaptureFixture[str]) -> None:
     """A run that held is not shrunk."""
-    assert 0 == carry_out(plans(1), doubles.hold, SessionOptions(shrink=True, faults=doubles.FAULTS))
+    assert 0 == run_session(plans(1), doubles.hold, SessionOptions(shrink=True, faults=doubles.FAULTS))
 
     assert "smallest" not in capsys.readouterr().out
 
@@ -176,13 +176,13 @@ def test_interrupted(tmp_path: Path, seeds: str, begun: int) -> None:
         "import signal\n"
         "import doubles\n"
         "from simulations.simulator.plan import Plan\n"
-        "from simulations.simulator.session import SessionOptions, carry_out\n"
+        "from simulations.simulator.session import SessionOptions, run_session\n"
         "if __name__ == '__main__':\n"
         # Shells start background processes with interrupts ignored, and child processes inherit that.
         "    signal.signal(signal.SIGINT, signal.default_int_handler)\n"
         f"    plans = [Plan(seed=seed) for seed in ({seeds},)]\n"
         "    options = SessionOptions(json_file='runs.json', jobs=2)\n"
-        "    raise SystemExit(carry_out(plans, doubles.slowly, options))\n"
+        "    raise SystemExit(run_session(plans, doubles.slowly, options))\n"
     )
     program, marks = tmp_path / "program.py", tmp_path / "marks"
     program.write_text(code)

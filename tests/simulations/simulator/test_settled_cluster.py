@@ -10,7 +10,7 @@ from ring.address import Range
 from ring.invariants import violations
 from simulations.simulator.facts import Fact
 from simulations.simulator.run import pools_of
-from simulations.simulator.settled_cluster import season
+from simulations.simulator.settled_cluster import start_settled
 from simulations.simulator.views import runs_of, view_of
 from simulations.simulator.world import Layout, World
 from weaveipam.core.protocol.keyring import UNSEALED, Key, KeyRing
@@ -29,7 +29,7 @@ def world(request: pytest.FixtureRequest) -> World:
     pools = pools_of([("blue", "10.32.0.0/24"), ("violet", "fd00::/125")])
     layout = Layout(pools=pools, keyring=request.param)
     made = World("seasoned", layout, facts.append)
-    season(made, made.found(NAMES), Random(1))
+    start_settled(made, made.found(NAMES), Random(1))
     made.timeline.run(1.0)
     return made
 

@@ -8,7 +8,7 @@ import pytest
 
 from simulations.simulator.outcome import Outcome
 from simulations.simulator.plan import Plan
-from simulations.simulator.shrink import HeldError, shrink
+from simulations.simulator.shrink import NotFailingError, shrink
 
 
 def quiet(_line: str) -> None:
@@ -54,7 +54,7 @@ def test_failing_without_anything_needs_nothing(doubles: ModuleType) -> None:
 
 def test_nothing_fails(doubles: ModuleType) -> None:
     """Shrinking a plan that holds raises an error with the plan's command."""
-    with pytest.raises(HeldError, match="--seed 3"):
+    with pytest.raises(NotFailingError, match="--seed 3"):
         shrink(Plan(seed=3), doubles.hold, quiet, faults=doubles.FAULTS)
 
 

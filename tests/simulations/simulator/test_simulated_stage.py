@@ -8,7 +8,7 @@ import pytest
 
 from simulations.simulator.facts import Fact, Observed
 from simulations.simulator.simulated_stage import SimulatedStage
-from simulations.simulator.stage import UNOPENED
+from simulations.simulator.stage import UNDECRYPTABLE_EVENTS
 from simulations.simulator.views import is_ready, view_of
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.keyring import PLAIN, Key, KeyRing
@@ -58,12 +58,12 @@ def test_keys_are_set(stage: SimulatedStage) -> None:
     stage.kill("n2")
     stage.start("n2")
     stage.settle()
-    assert stage.reported(UNOPENED) == 0
+    assert stage.reported(UNDECRYPTABLE_EVENTS) == 0
     assert all(machine.settings.keyring == KeyRing((old,)) for machine in stage.world.running())
 
     stage.set_keys(["n1"], new, old)
     stage.run(1.0)
-    assert stage.reported(UNOPENED) > 0
+    assert stage.reported(UNDECRYPTABLE_EVENTS) > 0
 
 
 def test_time_passes(stage: SimulatedStage) -> None:
@@ -281,13 +281,13 @@ def test_who_never_agrees_is_found(stage: SimulatedStage) -> None:
 def test_the_end_is_judged(stage: SimulatedStage) -> None:
     """The settled cluster is checked once. Then clients can allocate all free addresses."""
     settled: list[bool] = []
-    judge = stage.world.hear
+    judge = stage.world.emit
 
-    def hear(fact: Fact) -> None:
+    def emit(fact: Fact) -> None:
         settled.extend([fact.settled] if isinstance(fact, Observed) else [])
         judge(fact)
 
-    stage.world.hear = hear
+    stage.world.emit = emit
     stage.burst(5, ["n1"])
     stage.judge()
 

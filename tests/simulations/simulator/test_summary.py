@@ -10,7 +10,7 @@ import pytest
 from simulations.simulator.outcome import Outcome, Violation
 from simulations.simulator.parallel import attempt, failed
 from simulations.simulator.plan import Plan
-from simulations.simulator.summary import VIOLATIONS_MAX, of_many, of_one
+from simulations.simulator.summary import VIOLATIONS_MAX, summarize_run, summarize_runs
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def broken(doubles: ModuleType) -> Outcome:
 
 def test_one_has_the_main_numbers(held: Outcome) -> None:
     """A summary has the verdict, sizes, responses, traffic, faults, landmarks and hash, in this order."""
-    lines = of_one(held)
+    lines = summarize_run(held)
 
     assert "held: swarm, seed 1, 9 nodes, 2 min in 0.5 s, 1,000 events" == lines[0]
     text = " ".join(" ".join(lines).split())
@@ -49,12 +49,12 @@ def test_what_is_not_there_has_no_line(held: Outcome) -> None:
     """Missing values have no line."""
     bare = replace(held, convergence_seconds={}, faults={}, reached={})
 
-    assert ["allocations", "gossip", "ring", "trace"] == [line.split()[0] for line in of_one(bare)[1:]]
+    assert ["allocations", "gossip", "ring", "trace"] == [line.split()[0] for line in summarize_run(bare)[1:]]
 
 
 def test_what_could_not_be_done_is_said(held: Outcome) -> None:
     """The summary lists features that were unavailable in the run."""
-    text = "\n".join(of_one(replace(held, unavailable=("no netem here", "no second network"))))
+    text = "\n".join(summarize_run(replace(held, unavailable=("no netem here", "no second network"))))
 
     assert "no netem here" in text
     assert "no second network" in text
@@ -62,7 +62,7 @@ def test_what_could_not_be_done_is_said(held: Outcome) -> None:
 
 def test_a_failure_has_all_that_replays_it(broken: Outcome) -> None:
     """A failure's summary has the seed, commit, command, timed violations, and events before the first."""
-    text = "\n".join(of_one(replace(broken, commit="abc123")))
+    text = "\n".join(summarize_run(replace(broken, commit="abc123")))
 
     assert text.startswith("FAILED by uniqueness: swarm, seed 5")
     assert "seed 5 failed, commit abc123" in text
@@ -75,7 +75,7 @@ def test_not_all_violations_are_printed(broken: Outcome) -> None:
     """Only the first violations are printed. The others are counted."""
     violations = tuple(Violation("coverage", float(number), f"number {number}") for number in range(1000))
 
-    text = "\n".join(of_one(replace(broken, violations=violations)))
+    text = "\n".join(summarize_run(replace(broken, violations=violations)))
 
     assert f"number {VIOLATIONS_MAX - 1}\n" in text
     assert f"number {VIOLATIONS_MAX}\n" not in text
@@ -84,7 +84,7 @@ def test_not_all_violations_are_printed(broken: Outcome) -> None:
 
 def test_many_are_summed(held: Outcome) -> None:
     """Counts are added. Landmarks that no seed has reached are named, with a warning."""
-    lines = of_many(
+    lines = summarize_runs(
         [held, replace(held, seed=2), replace(held, seed=3, reached={"torn": 4, "refuted": 0})], 60
     )
 
@@ -98,14 +98,14 @@ def test_many_are_summed(held: Outcome) -> None:
 
 def test_all_reached_has_no_warning(held: Outcome) -> None:
     """If all landmarks were reached, there is no warning."""
-    assert "never" not in "\n".join(of_many([replace(held, reached={"torn": 1})], 1))
+    assert "never" not in "\n".join(summarize_runs([replace(held, reached={"torn": 1})], 1))
 
 
 def test_many_with_failures(held: Outcome, broken: Outcome) -> None:
     """The first failure has all details. The others have their command and checker."""
     other = failed(Plan(seed=7, nodes=4), "no memory")
 
-    lines = of_many([held, broken, other], 60)
+    lines = summarize_runs([held, broken, other], 60)
 
     assert lines[0].startswith("FAILED: 2 of 3 runs")
     assert "seed 5 failed, commit " in "\n".join(lines)
@@ -119,4 +119,6 @@ def test_rows_fit_the_screen(held: Outcome, monkeypatch: pytest.MonkeyPatch, col
     monkeypatch.setenv("COLUMNS", str(columns))
     reached = {f"situation-{number}": number for number in range(100)}
 
-    assert max(len(line) for line in of_one(replace(held, reached=reached))) <= min(max(columns, 60), 110)
+    assert max(len(line) for line in summarize_run(replace(held, reached=reached))) <= min(
+        max(columns, 60), 110
+    )

@@ -23,7 +23,7 @@ from simulations.simulator.facts import (
 from simulations.simulator.run import pools_of
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import runs_of
-from simulations.simulator.world import WATCH_CLOSELY_MAX, Layout, World
+from simulations.simulator.world import FULL_CHECKS_MAX, Layout, World
 from weaveipam.core.protocol.requests import Response
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release, Released, Want
 
@@ -40,13 +40,13 @@ class Heard:
         self.world = world
         self.facts: list[Fact] = []
         self.responses: list[Response | None] = []
-        judge = world.hear
+        judge = world.emit
 
-        def hear(fact: Fact) -> None:
+        def emit(fact: Fact) -> None:
             self.facts.append(fact)
             judge(fact)
 
-        world.hear = hear
+        world.emit = emit
 
     def ask(self, machine: str, request: Allocate | Release) -> int:
         """Sends a request."""
@@ -186,7 +186,7 @@ def test_a_large_world_is_not_watched_closely(stage_of: StageOf) -> None:
     """With many machines, ownership and free addresses are not observed at each change and request."""
     stage = stage_of(nodes=0, pool="10.0.0.0/24")
     heard = Heard(stage.world)
-    stage.form(WATCH_CLOSELY_MAX + 1)
+    stage.form(FULL_CHECKS_MAX + 1)
     heard.ask("n1", Allocate("a", wants=WANT))
     heard.run()
 
@@ -224,11 +224,11 @@ def test_the_beginning_and_losses_are_facts() -> None:
     layout = Layout(pools=pools_of([("default", "10.0.0.0/28")]))
     world = World("1", layout, facts.append)
     (machine,) = world.found(["n1"])
-    assert not world.forgetful
+    assert not world.has_lost_records
 
     world.forgot(machine, older=True)
 
-    assert world.forgetful
+    assert world.has_lost_records
     assert facts == [Began(0.0, layout.pools), Forgot(0.0, "n1", older=True)]
 
 

@@ -70,7 +70,7 @@ class BackupClaimer(RecordClaimer):
         if record.node in members.names:
             return holder if holder == self.node and record.node in self._chosen else record.node
         if any(self._per_node_pool(record.network, each) for each in record.addresses):
-            owners = (name for (name, _), _ in self._runs(record.network, record.addresses[0]))
+            owners = (name for (name, _), _ in self._owners_of(record.network, record.addresses[0]))
             return holder or next(owners, self.node)
         return self.node
 
@@ -180,14 +180,17 @@ class BackupClaimer(RecordClaimer):
             return []
         reserved = (RecordedRange(part.family, each, "") for each in part.reserved)
         return [
-            piece for each in reserved for (name, _), piece in self._runs(pool.network, each) if name != node
+            piece
+            for each in reserved
+            for (name, _), piece in self._owners_of(pool.network, each)
+            if name != node
         ]
 
     def _block_pieces(self, records: Sequence[AllocationRecord]) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yields a prefetch for each part of an allocated block that has several owners."""
         for record in records:
             first, node = record.addresses[0], self.target_of(record)
-            runs = self._runs(record.network, first) if first.range.size > 1 else []
+            runs = self._owners_of(record.network, first) if first.range.size > 1 else []
             if len(runs) <= 1:
                 continue
             for (owner, _), piece in runs:

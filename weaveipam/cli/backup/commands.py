@@ -14,7 +14,15 @@ from ring.address import format_range
 from weaveipam.cli.backup.collect import collect_backup
 from weaveipam.cli.backup.file import FILE_BYTES_MAX, Backup, decode_backup, encode_backup
 from weaveipam.cli.backup.restore import Restoration, restore_backup
-from weaveipam.cli.common import Failure, common, failing_on, filled, note, require_daemon, until_agreed
+from weaveipam.cli.common import (
+    Failure,
+    common,
+    consensus_timeout_option,
+    failing_on,
+    filled,
+    note,
+    require_daemon,
+)
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.records.listing import ready_status
 from weaveipam.cli.records.results import Outcome, Result
@@ -121,7 +129,7 @@ def create(*, file: str, from_replicas: bool) -> None:
     "--replace-pools", is_flag=True, help="Overwrite the settings of existing pools with those in the backup."
 )
 @click.option("--dry-run", is_flag=True, help="Show what would be restored, and change nothing.")
-@until_agreed
+@consensus_timeout_option
 def restore(
     *, file: IO[bytes], nodes: tuple[str, ...], replace_pools: bool, dry_run: bool, timeout: float
 ) -> None:

@@ -22,7 +22,7 @@ from weaveipam.integrations.migration.allocation_records import AllocationRecord
 Blocks: TypeAlias = dict[tuple[str, RingId, int], str]
 """The name of the node that has each block, keyed by pool name, ring and the block's first address."""
 
-PATIENCE_S = 5.0
+BLOCK_WAIT_S = 5.0
 """
 How many seconds to wait for the nodes to claim their blocks of a new pool.
 
@@ -97,9 +97,9 @@ def read_blocks(expected: int = 0, of_pools: Sequence[str] = ()) -> Blocks:
     """
     Returns the blocks of all pools.
 
-    First waits up to `PATIENCE_S` until the pools in `of_pools` have a total of `expected` blocks.
+    First waits up to `BLOCK_WAIT_S` until the pools in `of_pools` have a total of `expected` blocks.
     """
-    deadline = time.monotonic() + PATIENCE_S
+    deadline = time.monotonic() + BLOCK_WAIT_S
     while True:
         found: Blocks = {
             (pool["name"], RingId(pool["network"], family), block.start): node

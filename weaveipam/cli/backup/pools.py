@@ -15,7 +15,7 @@ from ring.address import Family, Range, format_range, parse_range
 from weaveipam.cli.backup.file import Backup
 from weaveipam.cli.backup.holds import Addresses, narrowed_hold, widened_hold
 from weaveipam.cli.backup.node_blocks import recorded_blocks
-from weaveipam.cli.common import Refused, ask, ask_entries, ask_members, note
+from weaveipam.cli.common import Refused, ask, ask_entries, ask_with_consensus, note
 from weaveipam.cli.output import StepCounter
 from weaveipam.cli.records.results import Result
 from weaveipam.client.sync_transport import path_of, target_of
@@ -202,7 +202,7 @@ class PoolRestorer:
     def _send(self, change: Change, method: str, path: str, body: Definition) -> None:
         """Sends a change, or only validates it in a dry run. Raises `Refused` if it is rejected."""
         if not self._dry_run:
-            ask_members(method, path, self._timeout_s, body)
+            ask_with_consensus(method, path, self._timeout_s, body)
             return
         config = replace(ClusterConfig(0, (), self.pools.listed), networks=tuple(self._networks))
         request = request_for(change, config, self.pools)

@@ -23,7 +23,7 @@ from weaveipam.client.silent_members import advice_for
 
 Problem: TypeAlias = dict[str, Any]
 
-SORTED_AT_ONCE = 100_000
+SORT_CHUNK_SIZE = 100_000
 """How many addresses are sorted in memory at a time (about 50 MB). Each full chunk is spilled to a file."""
 _SILENT_KINDS = ("owner-away", "identity-left-over")
 """The kinds of problem that each daemon reports when other members do not respond."""
@@ -227,20 +227,20 @@ def with_full_pools(
     return others + full
 
 
-def used_twice(
-    allocations: Iterable[Mapping[str, Any]], at_once: int = SORTED_AT_ONCE
+def find_duplicate_ips(
+    allocations: Iterable[Mapping[str, Any]], chunk_size: int = SORT_CHUNK_SIZE
 ) -> Iterator[tuple[RangeUse, RangeUse]]:
     """
     Yields the pairs of allocations that share an address.
 
-    This uses an external merge sort over chunks of `at_once` addresses, so that memory use does not grow with
-    the size of the cluster.
+    This uses an external merge sort over chunks of `chunk_size` addresses, so that memory use does not grow
+    with the size of the cluster.
     """
     uses = (json.dumps(use) + "\n" for allocation in allocations for use in _uses(allocation))
     with ExitStack() as stack:
         chunks: list[Iterable[str]] = []
-        while chunk := sorted(islice(uses, at_once)):
-            if len(chunk) < at_once:
+        while chunk := sorted(islice(uses, chunk_size)):
+            if len(chunk) < chunk_size:
                 chunks.append(chunk)
                 break
             file = stack.enter_context(tempfile.TemporaryFile("w+", encoding="ascii"))
@@ -257,8 +257,8 @@ def used_twice(
                 furthest = use
 
 
-def twice_problem(uses: Sequence[RangeUse]) -> Problem:
-    """Returns the `in-use-twice` problem for a pair from `used_twice`."""
+def duplicate_ip_problem(uses: Sequence[RangeUse]) -> Problem:
+    """Returns the `in-use-twice` problem for a pair from `find_duplicate_ips`."""
     users = " and ".join(f"{use.key} on {use.node}" for use in uses)
     detail = f"{uses[-1].range} is in use twice: by {users}. Release one of them: weaveipam release --help"
     return _problem([use.node for use in uses], "in-use-twice", detail)

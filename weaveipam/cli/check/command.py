@@ -12,11 +12,11 @@ import click
 
 from weaveipam.cli.check.cluster_problems import (
     RangeUse,
+    duplicate_ip_problem,
+    find_duplicate_ips,
     finding_problem,
     member_problems,
     silent_problems,
-    twice_problem,
-    used_twice,
     with_absent_owners,
     with_full_pools,
 )
@@ -42,7 +42,7 @@ PROBE_S = 20.0
 """How many seconds the daemon may wait for the probe results of all members."""
 AUDIT_S = 300.0
 """How many seconds the daemon may take to list the pods and allocations of a large cluster."""
-TWICE_MAX = 100
+DUPLICATES_MAX = 100
 """The maximum number of duplicate IPs that `check --all` reports."""
 _SENTENCE = re.compile(r"(?=\S)(?:`[^`]*`|.)+?(?:(?<=[^.][.?])(?=\s)|$)", re.MULTILINE)
 """Matches a sentence, which ends at a line break, or at `.` or `?` before a space and outside backticks."""
@@ -178,8 +178,8 @@ def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
                 silent.append(entry)
 
     try:
-        pairs = islice(filter(_still_exist, used_twice(allocations())), TWICE_MAX)
-        found = [twice_problem(pair) for pair in pairs]
+        pairs = islice(filter(_still_exist, find_duplicate_ips(allocations())), DUPLICATES_MAX)
+        found = [duplicate_ip_problem(pair) for pair in pairs]
     except OSError as error:
         raise Failure(
             f"cannot write a temporary file: {error}. Set $TMPDIR to a writable directory"

@@ -13,9 +13,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from ring.address import format_address, parse_address
-from weaveipam.cli.common import ask, ask_entries, ask_members, note
+from weaveipam.cli.common import ask, ask_entries, ask_with_consensus, note
 from weaveipam.cli.imports.addresses import ImportOptions, Outcome, claim_all, show
-from weaveipam.cli.imports.pod_pools import AGREED_S, PoolAdopter
+from weaveipam.cli.imports.pod_pools import CONSENSUS_TIMEOUT_S, PoolAdopter
 from weaveipam.client.sync_transport import path_of, query_of
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.core.protocol.keys import CNI
@@ -113,7 +113,7 @@ def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, 
         if name in in_default or name_problem(name):
             networks[name] = DEFAULT_NETWORK
         elif not options.dry_run:
-            ask_members("POST", "/v1/networks", AGREED_S, {"name": name})
+            ask_with_consensus("POST", "/v1/networks", CONSENSUS_TIMEOUT_S, {"name": name})
     return networks
 
 

@@ -189,7 +189,7 @@ def from_whereabouts(
     from cni.nad import read_nad  # noqa: PLC0415 - slow to import
 
     node = node or ask("GET", "/v1/status")["name"]
-    objects = _load_objects(files, whereabouts.PLACES, keep=whereabouts.shortened, pods_of=node)
+    objects = _load_objects(files, whereabouts.PLACES, keep=whereabouts.strip_pod, pods_of=node)
     with _with_advice("whereabouts"):
         found = whereabouts.read_whereabouts(objects, read_nad)
     import_cluster(found, ImportOptions(cni_network=cni_network or "", **options), node, "whereabouts")

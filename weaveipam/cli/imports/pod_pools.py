@@ -21,7 +21,7 @@ from itertools import count
 from typing import Any
 
 from ring.address import Family, Range, format_address, format_range, meeting, parse_range, subtract, union
-from weaveipam.cli.common import Failure, Refused, ask, ask_members
+from weaveipam.cli.common import Failure, Refused, ask, ask_with_consensus
 from weaveipam.cli.imports.addresses import ImportOptions, Outcome
 from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.requests import Reason
@@ -36,7 +36,7 @@ from weaveipam.integrations.migration.cluster import SourcePool, texts
 from weaveipam.integrations.migration.entries import Address, Attachment, SourceEntry
 from weaveipam.integrations.migration.range_index import RangeIndex, Ranges, as_range
 
-AGREED_S = 15.0
+CONSENSUS_TIMEOUT_S = 15.0
 """How many seconds to wait for consensus on a pool change."""
 CREATED, EXISTS = "created", "exists"
 """The outcomes for a pool, besides `Outcome.FAILED`. In a dry run, `CREATED` means "would be created"."""
@@ -221,7 +221,9 @@ class PoolAdopter:
             if self._options.dry_run:
                 self.planned += map(parse_range, ranges)
             else:
-                self._remember_pool(ask_members("POST", "/v1/pools", AGREED_S, settings)["pool"])
+                self._remember_pool(
+                    ask_with_consensus("POST", "/v1/pools", CONSENSUS_TIMEOUT_S, settings)["pool"]
+                )
         except Refused as refused:
             return _row(name, ranges, Outcome.FAILED, refused.message)
         return _row(name, ranges, CREATED, ". ".join(notes))
@@ -262,7 +264,9 @@ class PoolAdopter:
             if self._options.dry_run:
                 self.planned += map(parse_range, added)
             else:
-                ranges = ask_members("PATCH", path_of("v1", "pools", name), AGREED_S, patch)["pool"]["ranges"]
+                ranges = ask_with_consensus(
+                    "PATCH", path_of("v1", "pools", name), CONSENSUS_TIMEOUT_S, patch
+                )["pool"]["ranges"]
                 self._refresh()
         except Refused as refused:
             return _row(name, added, Outcome.FAILED, refused.message)
@@ -426,7 +430,7 @@ class PoolAdopter:
                 return
             try:
                 for name, patch in patches.items():
-                    ask_members("PATCH", path_of("v1", "pools", name), AGREED_S, patch)
+                    ask_with_consensus("PATCH", path_of("v1", "pools", name), CONSENSUS_TIMEOUT_S, patch)
                     applied.append((name, patch))
             except Refused as refused:
                 if refused.reason != Reason.CONFLICT:

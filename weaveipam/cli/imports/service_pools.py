@@ -9,9 +9,9 @@ from typing import Any
 
 from ring.address import Family, Range, union
 from weaveipam.cli.cluster_requests import require_current_pools
-from weaveipam.cli.common import Failure, Refused, ask, ask_members
+from weaveipam.cli.common import Failure, Refused, ask, ask_with_consensus
 from weaveipam.cli.imports.addresses import POOL_COLUMNS, Outcome
-from weaveipam.cli.imports.pod_pools import AGREED_S, CREATED, EXISTS
+from weaveipam.cli.imports.pod_pools import CONSENSUS_TIMEOUT_S, CREATED, EXISTS
 from weaveipam.cli.output import Table, emit
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.decisions.pool_change import clashes
@@ -57,7 +57,7 @@ def create_pools(conversion: Conversion, *, dry_run: bool) -> None:
         Failure: a pool could not be created, or the daemon is not ready.
     """
     if not dry_run:
-        require_current_pools(AGREED_S)
+        require_current_pools(CONSENSUS_TIMEOUT_S)
     existing = _ExistingPools()
     for found in ask("GET", "/v1/pools"):
         with suppress(ValueError):  # if this pool is skipped, the daemon still rejects any overlap with it
@@ -95,7 +95,7 @@ def _create(table: Mapping[str, Any], existing: _ExistingPools, *, dry_run: bool
         return Outcome.FAILED, problems[0]
     if not dry_run:
         try:
-            ask_members("POST", "/v1/pools", AGREED_S, table)
+            ask_with_consensus("POST", "/v1/pools", CONSENSUS_TIMEOUT_S, table)
         except Refused as refused:
             return Outcome.FAILED, refused.message
     existing.add(wanted)

@@ -322,7 +322,7 @@ class RecordClaimer:
     def _check_owners(self, record: AllocationRecord) -> Result | None:
         """Returns a failure if an address belongs to an unreachable member, which cannot transfer it."""
         for each in record.addresses:
-            for (name, incarnation), _ in self._runs(record.network, each):
+            for (name, incarnation), _ in self._owners_of(record.network, each):
                 if (name, incarnation) in self._reachable:
                     continue
                 is_replaced = any(name == other for other, _ in self._reachable)
@@ -330,7 +330,7 @@ class RecordClaimer:
                 return Result.failed(Reason.NOT_OWNER, f"{each} is owned by {owner}. Run weaveipam check")
         return None
 
-    def _runs(self, network: str, each: RecordedRange) -> list[tuple[tuple[str, str], Range]]:
+    def _owners_of(self, network: str, each: RecordedRange) -> list[tuple[tuple[str, str], Range]]:
         """Returns the name and incarnation of each owner of an address or block, with the owner's part."""
         owners = self._owners.get(RingId(network, each.family))
         return list(owners.within(each.range)) if owners else []

@@ -33,7 +33,7 @@ TIMEOUTS_MAX = 64
 """How many consecutive claims may time out before the command gives up."""
 BATCH_CLAIMS, BATCH_BYTES = 128, 1 << 19
 """A restore starts a new batch once the current one has this many claims, or this many bytes of JSON."""
-BATCHES_AT_ONCE = 4
+CONCURRENT_BATCHES = 4
 """The number of concurrent batches. It leaves half of a daemon's 1,024 pending requests to other clients."""
 BATCH_WAIT_S = 2 * CLAIM_WAIT_S
 _CLAIM = target_of("allocations", wait_s=CLAIM_WAIT_S)
@@ -120,8 +120,8 @@ class _Sender:
             sent = await self._send_batch([claims[index] for index in batch], dry_run=False)
             results.update(zip(batch, map(self._count, sent), strict=True))
 
-        await _map_concurrently(prefetch, list(_batches(prefetches)), BATCHES_AT_ONCE)
-        await _map_concurrently(claim, list(_batches(claims)), BATCHES_AT_ONCE)
+        await _map_concurrently(prefetch, list(_batches(prefetches)), CONCURRENT_BATCHES)
+        await _map_concurrently(claim, list(_batches(claims)), CONCURRENT_BATCHES)
         return [results[index] for index in range(len(claims))]
 
     async def _send_batch(self, claims: Sequence[Claim], *, dry_run: bool) -> list[Result]:

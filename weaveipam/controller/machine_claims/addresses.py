@@ -24,7 +24,7 @@ from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key, Source, key_of
 from weaveipam.kube.workqueue import DONE, Result, RetryError
 
-AT_ONCE = 8
+CONCURRENT_ALLOCATIONS = 8
 """The number of addresses that a new leader allocates concurrently, if its daemon has lost its store."""
 TAKEN_S = 60.0
 """Seconds before the controller retries the allocation of an address that is in use elsewhere."""
@@ -129,8 +129,8 @@ class AddressReconciler:
             UnreachableError: the local daemon does not respond.
         """
         missing = self.unallocated()
-        for first in range(0, len(missing), AT_ONCE):
-            keys = missing[first : first + AT_ONCE]
+        for first in range(0, len(missing), CONCURRENT_ALLOCATIONS):
+            keys = missing[first : first + CONCURRENT_ALLOCATIONS]
             attempts = (self._allocate(self._entries[key]) for key in keys if key in self._entries)
             for outcome in await asyncio.gather(*attempts, return_exceptions=True):
                 if isinstance(outcome, BaseException) and not isinstance(outcome, TakenError | RefusedError):

@@ -72,7 +72,11 @@ class AdmissionReviews:
 
     async def _review_pool_deletion(self, form: PoolFormat, item: Object) -> Decision:
         metadata = item["metadata"]
-        if not form.unguarded or is_moved(item) or form.unguarded in (metadata.get("annotations") or {}):
+        if (
+            not form.force_delete_annotation
+            or is_moved(item)
+            or form.force_delete_annotation in (metadata.get("annotations") or {})
+        ):
             return ALLOWED
         used = await self._list_used_addresses(form, item)
         return Decision(refusals.needed(form, item, used)) if used else ALLOWED

@@ -106,7 +106,7 @@ class _ClusterApiPool(PoolFormat):
     """The base class for the pool kinds of the in-cluster provider."""
 
     finalizer = f"{GROUP}/ProtectPool"
-    unguarded = f"{GROUP}/skip-validate-delete-webhook"
+    force_delete_annotation = f"{GROUP}/skip-validate-delete-webhook"
 
     def __init__(self, kind: str) -> None:
         """Creates the format for the kind with the given name, such as InClusterIPPool."""
@@ -158,7 +158,7 @@ class AddressPool(_ClusterApiPool):
 class PrefixPool(_ClusterApiPool):
     """InClusterPrefixPool and GlobalInClusterPrefixPool, which assign the lowest free IPv6 block."""
 
-    gives_blocks = True
+    assigns_blocks = True
 
     def read(self, item: Object) -> Offer:
         spec = item["spec"]

@@ -143,7 +143,9 @@ class ClaimFormat(ABC):
         """
         spec = address["spec"]
         try:
-            return AddressRange.of(spec["address"], (spec.get("prefix") or 0) if pool.gives_blocks else None)
+            return AddressRange.of(
+                spec["address"], (spec.get("prefix") or 0) if pool.assigns_blocks else None
+            )
         except ValueError:
             return None
 
@@ -184,13 +186,13 @@ class PoolFormat(ABC):
     """
     address_finalizers: Mapping[str, str]
     """The finalizer that keeps an address object until its claim is deleted, by claim format name."""
-    gives_blocks: bool = False
+    assigns_blocks: bool = False
     """
     Whether claims get blocks instead of single addresses.
 
     The address object's prefix is the block size.
     """
-    unguarded: str = ""
+    force_delete_annotation: str = ""
     """
     The annotation that allows a pool in use to be deleted.
 

@@ -105,12 +105,14 @@ class MachineClaims:
         for pool in tuple(self._pools.all.values()):
             if pool.item is None:  # a backup can restore address objects before their pool
                 self._locate(pool, None)
-        await self._controller.insist(self._allocations.refresh_pools)  # the daemon may be starting
+        await self._controller.retry_until_success(
+            self._allocations.refresh_pools
+        )  # the daemon may be starting
         try:
             await self._allocations.sync_pools()
         except DaemonError as error:  # one rejected pool must not block the claims of the others
             self._controller.manager.log.daemon_failed(error)
-        await self._controller.insist(self._restore)
+        await self._controller.retry_until_success(self._restore)
 
     async def _restore(self) -> None:
         await self._allocations.refresh()

@@ -16,7 +16,7 @@ from weaveipam.controller.machine_claims import refusals
 from weaveipam.controller.machine_claims.contract import PoolFormat, is_paused, owner
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pool_cache import WAITS, change_waits, refusal_of
+from weaveipam.controller.pool_cache import NOT_READY_REASON, change_waits, refusal_of
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import (
@@ -117,16 +117,18 @@ class PoolReconciler:
         refusal, pending = "", None
         if offer != pool.offer or key in self._moved:
             # The daemons must have the new addresses before claims can get them.
-            pool.coming = offer
+            pool.pending_offer = offer
             try:
                 await self._allocations.sync_pools()
                 self._moved.discard(key)
             except RefusedError as refused:
                 reason, why, _ = refusal_of(refused)
                 refusal, offer = f"the cluster does not take the addresses yet: {why}", pool.offer
-                pending = change_waits(why) if reason == WAITS and offer.spans and not error else None
+                pending = (
+                    change_waits(why) if reason == NOT_READY_REASON and offer.spans and not error else None
+                )
             finally:
-                pool.coming = None
+                pool.pending_offer = None
         is_new = offer != pool.offer
         self._pools.note(pool, item, offer, error or ("" if offer.spans else refusal))
         if is_new:

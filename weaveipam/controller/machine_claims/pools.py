@@ -48,7 +48,7 @@ class ClaimPool:
         self.network = DEFAULT_NETWORK
         """The daemons' network for the pool's address space."""
         self.offer = Offer(spans=())
-        self.coming: Offer | None = None
+        self.pending_offer: Offer | None = None
         """The pool's new settings, while their addresses are being added to the daemons."""
         self.error = ""
         """Why the pool cannot assign addresses. Empty if it can."""
@@ -68,7 +68,7 @@ class ClaimPool:
 
         These addresses are held in the free list too.
         """
-        self.line = ClaimQueue()
+        self.waiting = ClaimQueue()
         """The claims that are waiting for a free address."""
         self.topic = Topic("pool", key)
         """The topic that is woken when the pool's settings or state change."""
@@ -117,7 +117,7 @@ class ClaimPools:
         enqueue: Callable[[Claimant], None],
         wake: Callable[[Topic], None],
         counted: Callable[[ClaimPool], None],
-        chance: random.Random | None = None,
+        rng: random.Random | None = None,
     ) -> None:
         """
         Creates an empty set of pools.
@@ -127,7 +127,7 @@ class ClaimPools:
             enqueue: Adds a claim to the work queue.
             wake: Called with the topic of each change.
             counted: Called with each pool whose usage has changed.
-            chance: The random number generator for pools that allocate randomly.
+            rng: The random number generator for pools that allocate randomly.
         """
         self.all: dict[PoolKey, ClaimPool] = {}
         """All pools by key. A pool stays here after its object is deleted, because claims can refer to it."""
@@ -135,7 +135,7 @@ class ClaimPools:
         self.enqueue = enqueue
         self._wake = wake
         self._counted = counted
-        self._rng = chance or random.Random()
+        self._rng = rng or random.Random()
         self._used: Counter[tuple[str, AddressRange]] = Counter()
         """The number of address objects that have each address, by network and address."""
         self._queued_in: dict[Claimant, ClaimPool] = {}
@@ -167,7 +167,7 @@ class ClaimPools:
         pool.item, pool.error = item, error
         if item is None:
             offer = Offer(spans=())
-            for claimant in tuple(pool.line.ages):
+            for claimant in tuple(pool.waiting.ages):
                 self.enqueue(claimant)
         if offer is not None and offer != pool.offer:
             self._rebuild(pool, offer)
@@ -193,9 +193,9 @@ class ClaimPools:
             del other.neighbours[pool]
             for ip in ips:
                 self._unshare(other, pool, ip)
-        chance = self._rng if offer.is_random else None
+        rng = self._rng if offer.is_random else None
         pool.offer, pool.neighbours, pool.shared, pool.blocked = offer, {}, Counter(), {}
-        pool.free_list = FreeList(offer.spans, block=offer.block, kept=offer.kept.values(), chance=chance)
+        pool.free_list = FreeList(offer.spans, block=offer.block, kept=offer.kept.values(), rng=rng)
         for ip in ips:
             pool.free_list.hold(ip)
         pool.outside = sum(pool.free_list.span_of(use.ip) is None for use in pool.addresses.values())
@@ -210,14 +210,14 @@ class ClaimPools:
                     self._share(pool, other, ip)
         for other in before:
             self._advance_queue(other)
-        for claimant in [claimant for claimant in pool.line.ages if claimant.key[1] in offer.kept]:
+        for claimant in [claimant for claimant in pool.waiting.ages if claimant.key[1] in offer.kept]:
             self.enqueue(claimant)  # it has a preallocated address now, so it need not wait
 
     def ranges(self) -> dict[str, AddressSet]:
         """Returns all pool ranges, plus used addresses outside them, by network. The daemons need both."""
         found: dict[str, dict[Family, list[Range]]] = {}
         for pool in self.all.values():
-            spans = (*pool.offer.spans, *(pool.coming.spans if pool.coming else ()))
+            spans = (*pool.offer.spans, *(pool.pending_offer.spans if pool.pending_offer else ()))
             ranges = [(span.family, addresses) for span in spans for addresses in span.ranges]
             ranges += [use.ip for use in pool.addresses.values()] if pool.outside else ()
             for family, addresses in ranges:
@@ -330,13 +330,13 @@ class ClaimPools:
         self._preferred.pop(age.claimant, None)
         if preferred and pool.offers(preferred):
             self._preferred[age.claimant] = pool.network, preferred
-        pool.line.join(age)
+        pool.waiting.join(age)
 
     def leave(self, claimant: Claimant) -> None:
         """Removes a claim from its pool's queue, if it is queued, so that the next claim gets its turn."""
         self._preferred.pop(claimant, None)
         if pool := self._queued_in.pop(claimant, None):
-            pool.line.leave(claimant)
+            pool.waiting.leave(claimant)
             self._advance_queue(pool)
 
     def has_turn(self, pool: ClaimPool, claimant: Claimant, ip: AddressRange) -> bool:
@@ -345,14 +345,14 @@ class ClaimPools:
 
         Older claims in neighbouring pools count too, if those pools also offer the address.
         """
-        age = pool.line.ages.get(claimant)
+        age = pool.waiting.ages.get(claimant)
         if age is None:
             return False  # the claim has just been deleted
         if (pool.network, ip) in self._preferred.values():
             return False  # the claim that prefers this address is about to take it
         competing = (pool, *(other for other in pool.neighbours if other.offers(ip)))
         return (
-            sum(min(other.line.before(age, other.taking), other.free_list.free) for other in competing)
+            sum(min(other.waiting.before(age, other.taking), other.free_list.free) for other in competing)
             < pool.free_list.free
         )
 
@@ -362,12 +362,12 @@ class ClaimPools:
 
         It is enqueued again once older claims leave a free address for it.
         """
-        pool.line.sleep(claimant)
+        pool.waiting.sleep(claimant)
         self._advance_queue(pool)
 
     def _advance_queue(self, pool: ClaimPool) -> None:
         """Enqueues the sleeping claims for which the pool has free addresses."""
-        while pool.is_open and (claimant := pool.line.wake(pool.free_list.free, pool.taking)):
+        while pool.is_open and (claimant := pool.waiting.wake(pool.free_list.free, pool.taking)):
             self.enqueue(claimant)
 
 

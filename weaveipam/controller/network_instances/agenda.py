@@ -14,7 +14,7 @@ from collections.abc import Collection, Hashable
 from dataclasses import dataclass, field
 from typing import NamedTuple, TypeAlias
 
-from weaveipam.controller.network_instances.objects import age, is_deleted, is_refused, shown_prefix
+from weaveipam.controller.network_instances.objects import age, is_deleted, is_refused, status_prefix
 from weaveipam.core.protocol import nesting
 from weaveipam.integrations.nephio.errors import Reason
 from weaveipam.integrations.nephio.values import Claim, Holding
@@ -26,7 +26,7 @@ ObjectRef: TypeAlias = tuple[Kind, Key]
 
 QUIET_S, QUIET_MAX_S = 1.0, 5.0
 """The seconds without new objects before a claim may take free space, and the longest wait for that."""
-NEED_ROOM = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
+NEED_SPACE = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
 """The rejection reasons that can be resolved when another claim releases something."""
 
 
@@ -89,7 +89,7 @@ class Agenda:
             refs.discard(ref)
         before = self.held.pop(ref, None)
         if before is not None and (holding is None or holding.prefix != before.prefix):
-            self.wake(NEED_ROOM)
+            self.wake(NEED_SPACE)
         if holding is not None:
             self.held[ref] = holding
         if refusal is not None:
@@ -130,7 +130,7 @@ def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
     if item is None or claim is None or is_deleted(item):
         return SortKey()
     is_waiting = is_refused(item)
-    if shown_prefix(item):
+    if status_prefix(item):
         group = 3 if is_waiting else 1
     elif claim.hint:
         group = 2
@@ -144,9 +144,9 @@ def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
     return SortKey((group, 1 if claim.static else 3), int(claim.index is None), age(item))
 
 
-def wants_room(item: Object | None) -> bool:
+def wants_space(item: Object | None) -> bool:
     """Returns whether an object may request a prefix or address that it does not have yet."""
-    return item is not None and not is_deleted(item) and (not shown_prefix(item) or is_refused(item))
+    return item is not None and not is_deleted(item) and (not status_prefix(item) or is_refused(item))
 
 
 def takes_free_space(claim: Claim | None) -> bool:

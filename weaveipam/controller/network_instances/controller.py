@@ -16,13 +16,13 @@ from functools import partial
 from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.network_instances import objects
 from weaveipam.controller.network_instances.agenda import (
-    NEED_ROOM,
+    NEED_SPACE,
     Agenda,
     ObjectRef,
     shape,
     sort_key,
     takes_free_space,
-    wants_room,
+    wants_space,
 )
 from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, INSTANCES, PREFIXES, ClaimId
 from weaveipam.controller.network_instances.writer import ObjectWriter, claim_of, still_held, valid_claim_of
@@ -42,14 +42,14 @@ RESYNC_S = 120.0
 """
 Seconds between two full comparisons of the objects with the daemons, which also detect changed addresses.
 """
-AWAY_S = 10.0
+RETRY_S = 10.0
 """Seconds before objects are retried after an attempt that got no response."""
-AT_ONCE = 4
+WORKERS = 4
 """The number of instances that are reconciled concurrently."""
 NO_INSTANCE_NAME = InstanceName("", "")
 """The placeholder instance for objects that do not specify one."""
 
-Full = dict[Hashable, str]
+NoSpaceMessages = dict[Hashable, str]
 """The rejection message for each claim `shape` that has found no free space in the current pass."""
 
 
@@ -67,7 +67,7 @@ def register(manager: Manager, *, is_private: bool = False) -> None:
 
     async def setup(controller: Controller, _are_installed: bool) -> None:
         planner = Planner(manager.daemon)
-        outdated = await controller.insist(partial(_outdated, planner)) if is_private else []
+        outdated = await controller.retry_until_success(partial(_outdated, planner)) if is_private else []
         InstanceController(controller, planner, outdated)
 
     manager.add_while("plans", are_installed, setup)
@@ -97,7 +97,7 @@ class InstanceController:
         """The instances with an object whose status is out of date. A new leader serves these first."""
         self._informers = {kind: controller.informer(Source(kind)) for kind in KINDS}
         self._writers = {kind: ObjectWriter(controller.manager, self._informers[kind]) for kind in KINDS}
-        self._queue = controller.queue(self._reconcile, workers=AT_ONCE, is_urgent=self._urgent.__contains__)
+        self._queue = controller.queue(self._reconcile, workers=WORKERS, is_urgent=self._urgent.__contains__)
         self._queue.add_all(outdated)
         controller.watch(self._informers[INSTANCES], self._instance_changed)
         for informer in self._informers.values():
@@ -140,7 +140,7 @@ class InstanceController:
         ref = (kind, key)
         item = self._item(ref)
         may_hold = item and FINALIZER in (item["metadata"].get("finalizers") or ())
-        if item and may_hold and (claim_id := objects.noted_id(item) or objects.wanted_id(item)):
+        if item and may_hold and (claim_id := objects.recorded_id(item) or objects.wanted_id(item)):
             self._claim_ids.setdefault(ref, claim_id)
         self._agendas[self._instance_of(ref)].enter(ref, self._clock.now())
         self._enqueue(self._instance_of(ref), item)
@@ -149,7 +149,7 @@ class InstanceController:
         self._enqueue(key, self._informers[INSTANCES].objects.get(key))
 
     def _enqueue(self, instance: Key, changed: Object | None) -> None:
-        if changed is not None and objects.is_unanswered(changed):
+        if changed is not None and objects.has_stale_status(changed):
             self._urgent.add(instance)
         self._queue.add(instance)
 
@@ -171,7 +171,7 @@ class InstanceController:
             del self._agendas[name]
         elif agenda.failed:
             agenda.wake([Reason.UNAVAILABLE])
-            return Result(AWAY_S)
+            return Result(RETRY_S)
         return DONE
 
     async def _sync_instance(self, name: InstanceName, agenda: Agenda) -> None:
@@ -218,10 +218,10 @@ class InstanceController:
 
     async def _serve_due(self, name: InstanceName, agenda: Agenda) -> None:
         """Serves the due objects in order. Returns early if others have become due and must be sorted in."""
-        if any(wants_room(self._item(ref)) for ref in agenda.due):
+        if any(wants_space(self._item(ref)) for ref in agenda.due):
             agenda.wake([Reason.EXHAUSTED, Reason.TAKEN])  # other clients release without notifying us
         claims = {ref: valid_claim_of(self._item(ref)) for ref in agenda.due}
-        no_space: Full = {}
+        no_space: NoSpaceMessages = {}
         stage, agenda.is_unsorted = None, False
         for ref in sorted(
             claims, key=lambda ref: (ref in agenda.failed, sort_key(self._item(ref), claims[ref]))
@@ -238,7 +238,9 @@ class InstanceController:
                 agenda.wake([Reason.UNAVAILABLE])
                 raise RetryError  # retry before later claims can take this object's addresses
 
-    async def _try_serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, no_space: Full) -> None:
+    async def _try_serve(
+        self, name: InstanceName, agenda: Agenda, ref: ObjectRef, no_space: NoSpaceMessages
+    ) -> None:
         """Serves one object and handles API errors. If an exception propagates, the object stays due."""
         try:
             await self._serve(name, agenda, ref, no_space)
@@ -254,7 +256,9 @@ class InstanceController:
             agenda.due.add(ref)
             raise
 
-    async def _serve(self, name: InstanceName, agenda: Agenda, ref: ObjectRef, no_space: Full) -> None:
+    async def _serve(
+        self, name: InstanceName, agenda: Agenda, ref: ObjectRef, no_space: NoSpaceMessages
+    ) -> None:
         """Deletes the old claim of a deleted or moved object, and then claims what its `spec` requests."""
         item, informer = self._item(ref), self._informers[ref[0]]
         is_gone = item is None or objects.is_deleted(item)
@@ -268,7 +272,7 @@ class InstanceController:
                 await self._planner.delete_claim(*claim_id)
                 del self._claim_ids[ref]
                 agenda.note(ref, None)
-                agenda.wake(NEED_ROOM)
+                agenda.wake(NEED_SPACE)
             if is_gone or item is None:
                 agenda.note(ref, None)
                 if item is not None and ref not in self._claim_ids:
@@ -295,7 +299,7 @@ class InstanceController:
             self._moving.discard(ref)
 
     async def _claim(
-        self, agenda: Agenda, ref: ObjectRef, item: Object, claim: Claim, no_space: Full
+        self, agenda: Agenda, ref: ObjectRef, item: Object, claim: Claim, no_space: NoSpaceMessages
     ) -> None:
         """Submits an object's claim to the planner, and writes the result to its status."""
         before = agenda.held.get(ref)
@@ -308,7 +312,7 @@ class InstanceController:
             if claim.hint is None and await self._planner.kept(claim) is None:
                 raise PlanError(Reason.EXHAUSTED, no_space[shape(claim)])
         try:
-            holding = await self._planner.claim(claim, is_known=bool(objects.shown_prefix(item)))
+            holding = await self._planner.claim(claim, is_known=bool(objects.status_prefix(item)))
         except PlanError as error:
             if error.reason is Reason.EXHAUSTED:
                 no_space[shape(claim)] = str(error)

@@ -52,12 +52,12 @@ def is_deleted(item: Object) -> bool:
     return "deletionTimestamp" in item["metadata"]
 
 
-def shown_prefix(item: Object) -> str:
+def status_prefix(item: Object) -> str:
     """Returns the prefix in an object's status, or an empty string if there is none."""
     return str((item.get("status") or {}).get("prefix", ""))
 
 
-def is_unanswered(item: Object) -> bool:
+def has_stale_status(item: Object) -> bool:
     """Returns whether an object was created, changed or deleted since its status was last written."""
     return bool(condition_of(item, "Ready").get("observedGeneration") != item["metadata"]["generation"])
 
@@ -75,7 +75,7 @@ def is_refused(item: Object) -> bool:
 def age(item: Object) -> tuple[str, int, str]:
     """Returns a sort key that puts older objects first, and gives every controller replica the same order."""
     metadata = item["metadata"]
-    version = annotation(item, FIRST_VERSION) if noted_id(item) else metadata["resourceVersion"]
+    version = annotation(item, FIRST_VERSION) if recorded_id(item) else metadata["resourceVersion"]
     return (
         metadata["creationTimestamp"],
         int(version) if re.fullmatch("[0-9]{1,30}", version) else 0,
@@ -90,7 +90,7 @@ def wanted_id(item: Object) -> ClaimId | None:
     return None
 
 
-def noted_id(item: Object) -> ClaimId | None:
+def recorded_id(item: Object) -> ClaimId | None:
     """
     Returns the claim ID in an object's `CLAIMED_AS` annotation, or None.
 
@@ -117,7 +117,7 @@ def claiming(item: Object, claim_id: ClaimId) -> dict[str, Any]:
     """Returns the annotations and finalizers that must be written to an object before its claim is made."""
     finalizers = list(dict.fromkeys([*(item["metadata"].get("finalizers") or ()), FINALIZER]))
     annotations = annotated(item, CLAIMED_AS, json.dumps(claim_id))["annotations"]
-    if noted_id(item) is None:
+    if recorded_id(item) is None:
         annotations[FIRST_VERSION] = item["metadata"]["resourceVersion"]
     return {"annotations": annotations, "finalizers": finalizers}
 

@@ -26,7 +26,7 @@ from weaveipam.kube.workqueue import RetryError
 
 def claim_of(item: Object) -> Claim:
     """Returns an object's claim, with its last prefix as the hint. Raises `PlanError` if it is invalid."""
-    hint = objects.shown_prefix(item) or objects.annotation(item, LAST_PREFIX)
+    hint = objects.status_prefix(item) or objects.annotation(item, LAST_PREFIX)
     return read_claim({**item, "status": {"prefix": hint}})
 
 
@@ -51,7 +51,7 @@ class ObjectWriter:
 
     async def holds(self, item: Object, holding: Holding) -> None:
         """Writes the prefix that an IPPrefix or IPClaim holds to its status, and marks it as ready."""
-        is_new = objects.shown_prefix(item) != holding.prefix
+        is_new = objects.status_prefix(item) != holding.prefix
         if is_new and not await self.manager.still_leads():
             raise RetryError
         item = await self.informer.write_status(item, objects.served(item, self._fields(holding)))
@@ -66,7 +66,7 @@ class ObjectWriter:
         fields: Mapping[str, Any] = self._fields(holding) if holding else {}
         if error.reason is Reason.UNAVAILABLE:
             fields = item.get("status") or {}
-        elif holding is None and (lost := objects.shown_prefix(item)):
+        elif holding is None and (lost := objects.status_prefix(item)):
             item = await self.informer.write_metadata(item, objects.annotated(item, LAST_PREFIX, lost))
         await self.refused(item, fields, error)
 

@@ -75,7 +75,7 @@ class Advice:
         )
         return [Event("UnknownNode", message)]
 
-    def pods_in_the_way(self, identity: str, pods: Sequence[str]) -> Event:
+    def blocking_pods_event(self, identity: str, pods: Sequence[str]) -> Event:
         """
         Returns the event that an earlier identity cannot be removed while pods still use its addresses.
 
@@ -104,7 +104,7 @@ class Advice:
         remaining = sorted(set(asked) - removed)
         if not remaining:
             return [*done]
-        if survivors is not None and (self.view["needs_survivors"] or not survivors.are_all):
+        if survivors is not None and (self.view["needs_survivors"] or not survivors.is_complete):
             return [*done, *self._quorum_loss_events(remaining, survivors)]
         unreachable = self._needing_operator(self.view["awaited"])
         if not unreachable:
@@ -164,7 +164,7 @@ class Advice:
 
     def _needing_operator(self, awaited: Collection[str]) -> list[str]:
         """Returns the awaited identities that need an operator. The rest will respond or be removed soon."""
-        reachable = {member.name for member in self.members if member.is_there}
+        reachable = {member.name for member in self.members if member.is_reachable}
         return [
             identity
             for identity in sorted((*self.plan.away, *self.plan.unknown, *self.plan.outside))
@@ -228,7 +228,9 @@ class Advice:
         command = f"kubectl weaveipam {namespace}peer remove {' '.join(gone)}"
         if not needs_survivors:
             return command
-        reachable = {member.identity for member in self.members if member.is_there and not member.is_removed}
+        reachable = {
+            member.identity for member in self.members if member.is_reachable and not member.is_removed
+        }
         remaining = reachable.difference(gone, self._fenced)
         return f"{command} --survivors {','.join(sorted(set(map(name_of, remaining))))}"
 

@@ -54,7 +54,7 @@ class ClusterEndDetector:
         self._cluster = ""
         self._since = math.inf
 
-    def seems_over(
+    def seems_ended(
         self,
         cluster: str,
         stored: NodesConfigMap,

@@ -152,7 +152,7 @@ class NodeController:
         advice = Advice(plan, members, progress, self._namespace)
         node_events = advice.away()
         node_events |= {
-            name_of(old): advice.pods_in_the_way(old, pod_names)
+            name_of(old): advice.blocking_pods_event(old, pod_names)
             for old, pod_names in pods.items()
             if pod_names
         }
@@ -179,11 +179,11 @@ class NodeController:
         if entry is None or not self._informer.synced.is_set():
             return
         stored = await bindings.read(self._client, self._namespace)
-        seems_over = partial(self._end_detector.seems_over, entry.cluster, stored)
-        if not seems_over(self._nodes.values(), self._clock.now()):
+        seems_ended = partial(self._end_detector.seems_ended, entry.cluster, stored)
+        if not seems_ended(self._nodes.values(), self._clock.now()):
             return
         self._responded_at = self._clock.now()
-        if self._end_detector.is_due(self._responded_at) and seems_over(
+        if self._end_detector.is_due(self._responded_at) and seems_ended(
             await self._list_nodes(), self._clock.now()
         ):
             written = await self._discovery.write_entry(Entry(entry.version, ended=entry.cluster))
@@ -255,7 +255,7 @@ class NodeController:
 
     async def _remove(self, names: Sequence[str], survivors: Survivors | None) -> RollCall:
         """Requests the removal of some identities, or repeats the request, and returns its progress."""
-        named = survivors.names if survivors is not None and survivors.are_all else ()
+        named = survivors.names if survivors is not None and survivors.is_complete else ()
         try:
             return await self._daemon.remove_members(names, named)
         except RefusedError as error:
@@ -292,7 +292,7 @@ def node_of(item: Object) -> NodeInfo:
         metadata["uid"],
         datetime.fromisoformat(metadata["creationTimestamp"]).timestamp(),
         is_leaving=is_terminating(item),
-        is_off=OUT_OF_SERVICE in taints_of(item),
+        is_out_of_service=OUT_OF_SERVICE in taints_of(item),
         is_reporting=condition_of(item, "Ready").get("status") != "Unknown",
         is_running=condition_of(item, "Ready").get("status") in {"True", "False"},
     )

@@ -64,7 +64,7 @@ class NodeInfo(NamedTuple):
 
     A cordon alone does not count, because it can last for weeks.
     """
-    is_off: bool = False
+    is_out_of_service: bool = False
     """Whether the Node has the out-of-service taint, by which an operator confirms that it is powered off."""
     is_reporting: bool = True
     """Whether the Ready condition is anything but Unknown, so that the pods' addresses are up to date."""
@@ -90,12 +90,12 @@ class MemberInfo(NamedTuple):
         return f"{self.name}#{self.incarnation}"
 
     @property
-    def is_there(self) -> bool:
+    def is_reachable(self) -> bool:
         """Whether the member has responded recently."""
         return self.state in {"alive", "suspect"}
 
     @property
-    def born_s(self) -> float:
+    def created_at_s(self) -> float:
         """When the identity was created, as a Unix timestamp from its host's clock."""
         return (int(self.incarnation, 16) >> _INCARNATION_RANDOM_BITS) / 1000
 
@@ -182,7 +182,7 @@ class RemovalPlanner:
         """
         by_uid = {node.uid: node for node in nodes}
         inside = [member for member in members if not self._is_outside(member.name)]
-        reachable = {member.identity for member in inside if member.is_there}
+        reachable = {member.identity for member in inside if member.is_reachable}
         bound = _update_bindings(inside, by_uid, bindings, wall_s)
         bound_unreachable = [
             identity for identity in sorted(bound.keys() - reachable) if not self._is_outside(identity)
@@ -195,7 +195,7 @@ class RemovalPlanner:
         self._replaced_since = _start_times(self._replaced_since, earlier, now)
         unreachable = _unreachable_identities(members, {*absent, *bound_unreachable})
         self._down_since = _start_times(self._down_since, unreachable, now)
-        strays = [member for member in inside if member.is_there and not _has_node(member, by_uid, bound)]
+        strays = [member for member in inside if member.is_reachable and not _has_node(member, by_uid, bound)]
         self._stray_since = _start_times(self._stray_since, [member.identity for member in strays], now)
         if _too_many_strays(strays, reachable):
             # This can be temporary. Several hosts may just have been powered off, for example when nodes are
@@ -278,7 +278,7 @@ def _peer(identity: str) -> Peer:
 
 
 def _is_gone(uid: str, by_uid: Mapping[str, NodeInfo]) -> bool:
-    return uid not in by_uid or by_uid[uid].is_off
+    return uid not in by_uid or by_uid[uid].is_out_of_service
 
 
 def _unreachable_identities(members: Collection[MemberInfo], others: Collection[str]) -> list[str]:
@@ -325,7 +325,9 @@ def _may_be_back(identity: str, by_uid: Mapping[str, NodeInfo], bound: Bindings)
     That is possible as long as there is a Node of the same name on which no daemon has been seen.
     """
     name, used = name_of(identity), set(bound.values())
-    return any(node.name == name and node.uid not in used and not node.is_off for node in by_uid.values())
+    return any(
+        node.name == name and node.uid not in used and not node.is_out_of_service for node in by_uid.values()
+    )
 
 
 def _update_bindings(
@@ -339,7 +341,7 @@ def _update_bindings(
         node = by_name.get(member.name)
         if member.state != "alive" or node is None or bound.get(member.identity) in by_uid:
             continue
-        is_younger = member.born_s >= node.created_s - CLOCKS_DIFFER_S
+        is_younger = member.created_at_s >= node.created_s - CLOCKS_DIFFER_S
         if is_younger or wall_s >= node.created_s + SETTLED_S:
             bound[member.identity] = node.uid
     return bound

@@ -37,7 +37,7 @@ class Survivors(NamedTuple):
     """The names and name patterns of daemons that may run on hosts outside Kubernetes."""
 
     @property
-    def are_all(self) -> bool:
+    def is_complete(self) -> bool:
         """Whether `names` is known to include every remaining member."""
         return not (self.idle or self.silent or self.outside)
 
@@ -62,12 +62,14 @@ def survivors_of(
         unbound: The identities that some controller has seen, but never on a Node.
         patterns: Glob patterns for the names of daemons on hosts outside Kubernetes.
     """
-    reachable = {member.identity for member in members if member.is_there and not member.is_removed}
+    reachable = {member.identity for member in members if member.is_reachable and not member.is_removed}
     names = set(map(name_of, reachable.difference(gone)))
     unbound_names = {name_of(identity) for identity in unbound if identity not in gone}
     return Survivors(
         names=tuple(sorted(names)),
-        idle=tuple(sorted(node.name for node in nodes if not node.is_off and node.name not in names)),
+        idle=tuple(
+            sorted(node.name for node in nodes if not node.is_out_of_service and node.name not in names)
+        ),
         silent=tuple(identity for identity in plan.silent if identity not in gone),
         outside=tuple(sorted(unbound_names.difference(node.name for node in nodes).union(patterns))),
     )

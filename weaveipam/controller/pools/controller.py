@@ -18,15 +18,15 @@ from weaveipam.controller.pools.deletion import (
     RECREATED,
     WHEN_UNUSED,
     PoolDeletions,
+    is_marked_for_deletion,
     is_reapplied,
-    is_unwanted,
     recreated,
     with_appliers,
 )
 from weaveipam.controller.pools.index import PoolIndex
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.spec import address_set, camel, object_name, pool_name, ranges_of, spec_of
-from weaveipam.controller.pools.sync import PoolSync, deleting, in_force, was_in_force
+from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting, was_applied
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_names
 from weaveipam.core.protocol.wording import listed
@@ -65,7 +65,7 @@ def register(manager: Manager, *, pod_network: bool = True) -> None:
 async def _setup(controller: Controller, *, pod_network: bool) -> None:
     pools = PoolController(controller, pod_network=pod_network)
     await controller.synced()
-    await controller.insist(partial(_check_crd, controller.manager.client))
+    await controller.retry_until_success(partial(_check_crd, controller.manager.client))
     controller.watch_pools(pools.note_pools)
 
 
@@ -154,7 +154,7 @@ class PoolController:
         if item is None:
             self._delete_at.pop(key, None)
             self._sync.refused.pop(key, None)
-            await self._replace(key)
+            await self._reconcile_missing(key)
             return DONE
         self._deletions.deleted.pop(key, None)  # the object has been created again
         pool = pool_name(item)
@@ -182,9 +182,11 @@ class PoolController:
                 item, {"metadata": {"annotations": {WHEN_UNUSED: None, RECREATED: None}}}
             )
         item = await self._sync.sync(key, item, pool)
-        if not is_unwanted(item):
+        if not is_marked_for_deletion(item):
             drain = self._sync.drains.get(key)
-            condition = drain or self._config.conditions.get(pool) or in_force(self._sync.table(pool))
+            condition = (
+                drain or self._config.conditions.get(pool) or applied_condition(self._sync.table(pool))
+            )
             await self._sync.write(item, pool, condition)
             return Result(DELETE_S) if drain else DONE
         if obstacle := await self._deletions.delete_pool(pool):
@@ -193,7 +195,7 @@ class PoolController:
         await self._deletions.delete_object(item)
         return DONE
 
-    async def _replace(self, key: Key) -> None:
+    async def _reconcile_missing(self, key: Key) -> None:
         """Deletes the pool of a deleted WeavePool, or creates the WeavePool for a pool that has none."""
         if last := self._deletions.deleted.get(key):
             pool = pool_name(last)
@@ -221,7 +223,7 @@ class PoolController:
         self._index.note(key, self._objects.objects.get(key))
         item = await self._sync.note_reserved(item, self._reservations.shares.get(pool, ()))
         # Write the status immediately, so that the new object is not mistaken for a user's edit.
-        condition = deleting(item, obstacle) if obstacle else in_force(self._sync.table(pool))
+        condition = deleting(item, obstacle) if obstacle else applied_condition(self._sync.table(pool))
         item = await self._sync.write(item, pool, condition)
         if obstacle:
             await self._manager.recorder.record(POOLS, item, Event("DeletionWaits", condition.message))
@@ -233,4 +235,4 @@ class PoolController:
 
     def _is_pool_deleted(self, item: Object, pool: str) -> bool:
         """Returns whether a WeavePool's pool has been deleted by other means, such as the CLI."""
-        return pool not in self._pools.tables and was_in_force(item) and not self._sync.is_edited(item)
+        return pool not in self._pools.tables and was_applied(item) and not self._sync.is_edited(item)

@@ -108,7 +108,7 @@ class PoolDeletions:
         return ""
 
 
-def is_unwanted(item: Object) -> bool:
+def is_marked_for_deletion(item: Object) -> bool:
     """Returns whether a WeavePool is marked for deletion once its pool is unused."""
     return bool((item["metadata"].get("annotations") or {}).get(WHEN_UNUSED) == "true")
 
@@ -128,7 +128,7 @@ def is_reapplied(item: Object) -> bool:
     """
     metadata = item["metadata"]
     return RECREATED in (metadata.get("annotations") or {}) and (
-        bool(metadata["managedFields"]) or not is_unwanted(item)
+        bool(metadata["managedFields"]) or not is_marked_for_deletion(item)
     )
 
 

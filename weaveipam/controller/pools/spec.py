@@ -17,7 +17,7 @@ from ring.address import Family, Range, format_range, parse_range, subtract, uni
 from weaveipam.config.gateways import NO_GATEWAY
 from weaveipam.config.pool_patch import replaced
 from weaveipam.config.pools import parse_pool
-from weaveipam.config.ranges import LINK_KEYS
+from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, is_identical
 
 Table: TypeAlias = dict[str, Any]
@@ -128,7 +128,7 @@ def spec_of(definition: Mapping[str, Any], shared: AddressSet | None = None) -> 
         if listed:
             table[key] = listed
     spec = _build_spec(table, ranges)
-    for keys in (LINK_KEYS, [key for key in LINK_KEYS if key != "gateway"]):
+    for keys in (RANGE_SETTING_KEYS, [key for key in RANGE_SETTING_KEYS if key != "gateway"]):
         short = _build_spec(*_hoist_shared_settings(table, ranges, keys))
         if "subnets" in short and "gateway" in keys:
             continue  # gateways are easier to read next to the other settings of their subnets

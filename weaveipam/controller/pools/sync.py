@@ -30,7 +30,7 @@ from weaveipam.client.errors import RefusedError
 from weaveipam.config.pool_warnings import node_in_pool
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.pool_cache import WAITS, change_waits, refusal_of
+from weaveipam.controller.pool_cache import NOT_READY_REASON, change_waits, refusal_of
 from weaveipam.controller.pools.config_plan import Plan
 from weaveipam.controller.pools.deletion import POOLS, advice
 from weaveipam.controller.pools.derived import KEEP_LABEL, clipped, is_derived, may_shrink
@@ -129,7 +129,7 @@ class PoolSync:
             return item
         # Pool to spec. The pool has the most recent change if the spec has already been applied, or if the
         # pool has changed since the spec was rejected.
-        is_pool_newer = was_in_force(item) or self.refused.get(key, table) is not table
+        is_pool_newer = was_applied(item) or self.refused.get(key, table) is not table
         if table is not None and is_pool_newer and not self.is_edited(item):
             drained_table = after_drain(table, table_of(item), _draining_ranges(item))
             item = await self._update_spec(item, pool, drained_table)
@@ -199,7 +199,7 @@ class PoolSync:
             {} if pool == item["metadata"]["name"] else {"name": pool}
         )
         item = await self._objects.write_spec(item, spec)
-        item = await self.write(item, pool, in_force(table))
+        item = await self.write(item, pool, applied_condition(table))
         cause = "was changed by a command or a configuration file"
         if is_derived(table):
             cause = "follows the ranges of NetworkAttachmentDefinitions"
@@ -222,7 +222,7 @@ class PoolSync:
         # for the pool's own `reserve`.
         item = await self.note_reserved(item, (*(item.get("status") or {}).get("reserved", ()), *reserved))
         # If the WeavePool has not been edited, only the WeaveReservations have changed.
-        is_edit = self.is_edited(item) or not was_in_force(item)
+        is_edit = self.is_edited(item) or not was_applied(item)
         try:
             if is_edit or pool not in self._pools.tables:
                 await self._pools.put(pool, wanted)
@@ -233,7 +233,7 @@ class PoolSync:
             self.refused[key] = table
             refusal = await self._explain_rejection(pool, wanted, refusal_of(error))
             condition = Condition("Ready", is_true=False, reason=refusal.reason, message=refusal.message)
-            if refusal.reason == WAITS and pool in self._pools.tables:
+            if refusal.reason == NOT_READY_REASON and pool in self._pools.tables:
                 condition = change_waits(refusal.message)
                 refusal = Event(condition.reason, condition.message)
             item = await self.write(item, pool, condition)
@@ -374,12 +374,12 @@ def draining(plan: Plan, obstacle: str) -> Condition:
     return Condition("Ready", is_true=True, reason=DRAINING, message=message)
 
 
-def was_in_force(item: Object) -> bool:
+def was_applied(item: Object) -> bool:
     """Returns whether the WeavePool's spec had been applied to the pool when its status was last written."""
     return condition_of(item, "Ready").get("reason") in _APPLIED_REASONS
 
 
-def in_force(table: Table) -> Condition:
+def applied_condition(table: Table) -> Condition:
     """Returns the condition for a WeavePool whose spec has been applied to the pool."""
     if table.get("disabled"):
         return Condition(

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 
-from weaveipam.config.ranges import LINK_KEYS
+from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.pools.reservations import RESERVATIONS
 from weaveipam.controller.pools.spec import AddressSet, Table, address_set, joined
@@ -66,4 +66,4 @@ class ClusterAccess:
         Raises:
             RefusedError: the daemons have rejected the change.
         """
-        await self.manager.pools.patch(pool, {**dict.fromkeys(LINK_KEYS), "ranges": ranges})
+        await self.manager.pools.patch(pool, {**dict.fromkeys(RANGE_SETTING_KEYS), "ranges": ranges})

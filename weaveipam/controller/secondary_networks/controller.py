@@ -13,7 +13,7 @@ from functools import partial
 
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.manager import Controller, Manager, Unserved
-from weaveipam.controller.pool_cache import WAITS, refusal_of
+from weaveipam.controller.pool_cache import NOT_READY_REASON, refusal_of
 from weaveipam.controller.pools.derived import is_derived, widened
 from weaveipam.controller.pools.spec import AddressSet, Table, addresses_in, texts_of, without
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
@@ -31,13 +31,13 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAD_NAMESPACE_LABEL
 from weaveipam.core.protocol.wording import listed
 from weaveipam.kube.client import PODS, Client, Kind
 from weaveipam.kube.events import REPEAT_S, Event
-from weaveipam.kube.objects import definition_of
+from weaveipam.kube.objects import get_crd
 from weaveipam.kube.pod_addresses import addresses_of
 from weaveipam.kube.workqueue import Result, RetryError
 
 WHEREABOUTS_POOLS = Kind("ippools", "whereabouts.cni.cncf.io", "v1alpha1", "IPPool")
 
-LOOK_S = 15.0
+CRD_CHECK_S = 15.0
 """Seconds between two checks for whether Multus and whereabouts are installed."""
 RETRY_S = 30.0
 """Seconds between two passes while a NAD depends on state that is not watched, such as a quorum or pods."""
@@ -52,14 +52,14 @@ _RETRIED = frozenset((_PENDING, "PoolRejected", _IN_USE))
 
 def register(manager: Manager) -> None:
     """Registers the controller, which runs while the NetworkAttachmentDefinition CRD is installed."""
-    manager.add_while("secondary networks", partial(_find_kinds, manager.client), _setup, LOOK_S)
+    manager.add_while("secondary networks", partial(_find_kinds, manager.client), _setup, CRD_CHECK_S)
 
 
 async def _find_kinds(client: Client) -> tuple[Kind, ...]:
     """Returns the kinds of Multus and whereabouts that are installed, or nothing if Multus is not."""
-    if await definition_of(client, NADS) is None:
+    if await get_crd(client, NADS) is None:
         return ()
-    if await definition_of(client, WHEREABOUTS_POOLS) is None:
+    if await get_crd(client, WHEREABOUTS_POOLS) is None:
         return (NADS,)
     return NADS, WHEREABOUTS_POOLS
 
@@ -164,7 +164,7 @@ class NadReconciler:
                 await self._widen(name, added, reserved)
         except RefusedError as error:
             refusal = refusal_of(error)
-            if refusal.reason == WAITS:
+            if refusal.reason == NOT_READY_REASON:
                 return Event(_PENDING, f"the range waits for its pool: {refusal.message}")
             return Event("PoolRejected", f"pool {name}: {refusal.message}")
         layout.note_pool(pools.tables[name])

@@ -93,7 +93,7 @@ class AddressTable:
         """The addresses that the daemons have refused to allocate, each with the reason."""
         self.in_use: Mapping[AddressRange, str] = {}
         """The addresses of gateways and of the API server, each with a description of its role."""
-        self.of_nodes: Mapping[AddressRange, str] = {}
+        self.node_addresses: Mapping[AddressRange, str] = {}
         """The nodes' own addresses, each with the name of its node."""
         self._only_on_request: set[AddressRange] = set()
         """The node addresses that a Service gets only if it requests them explicitly."""
@@ -200,7 +200,7 @@ class AddressTable:
 
     def note_nodes(self, owners: Mapping[AddressRange, str]) -> None:
         """Replaces the nodes' addresses. A Service that already has one keeps it."""
-        self.of_nodes = owners
+        self.node_addresses = owners
         self._protect_nodes()
 
     def _protect_nodes(self) -> None:
@@ -208,12 +208,12 @@ class AddressTable:
         ranges: dict[tuple[AddressSource, Family], list[Range]] = {}
         for source, subrange in self._subranges:
             ranges.setdefault((source, subrange.family), []).extend(subrange.ranges)
-        protected = set(self.of_nodes)
+        protected = set(self.node_addresses)
         for (_, family), parts in ranges.items():
-            if sum(part.size for part in parts) <= len(self.of_nodes):
+            if sum(part.size for part in parts) <= len(self.node_addresses):
                 numbers = (number for part in parts for number in range(part.start, part.stop))
                 ips = {AddressRange(family, Range(number, number + 1)) for number in numbers}
-                if ips <= self.of_nodes.keys():
+                if ips <= self.node_addresses.keys():
                     protected -= ips
         before, self._only_on_request = self._only_on_request, protected
         for ip in before ^ protected:

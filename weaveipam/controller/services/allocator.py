@@ -58,7 +58,7 @@ class ServiceAllocator:
         self.table = AddressTable(services.wake, self._releases.add)
         self._ranges: AddressSet = {}
         self._allocations = DaemonAllocations(
-            manager, "services", lambda: {DEFAULT_NETWORK: self._ranges}, keys_name_addresses=True
+            manager, "services", lambda: {DEFAULT_NETWORK: self._ranges}, one_address_per_key=True
         )
         self._locks: WeakValueDictionary[AddressRange, asyncio.Lock] = WeakValueDictionary()
         self._unreachable_nodes: set[str] = set()

@@ -29,7 +29,7 @@ from weaveipam.controller.services.service import (
     parse_ips,
 )
 from weaveipam.controller.services.sources import AddressSource, Subrange
-from weaveipam.integrations.address_manager import Wanted
+from weaveipam.integrations.address_manager import AddressRequest
 from weaveipam.kube.events import Event
 from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition
@@ -52,7 +52,7 @@ class ClusterState:
     away: UnavailableAddresses = field(default=UnavailableAddresses({}))
     """The addresses that the daemons cannot allocate at the moment."""
 
-    def is_away(self, ip: AddressRange) -> bool:
+    def is_unavailable(self, ip: AddressRange) -> bool:
         """Returns whether the daemons are currently unable to allocate an address."""
         return bool(meeting(self.away.ranges.get(ip.family, ()), ip.addresses))
 
@@ -63,7 +63,7 @@ class ServicePlan:
 
     addresses: dict[AddressRange, AddressSource | None]
     """The addresses in status order, each with its source, or None if no group or pool has it any more."""
-    ask: tuple[AddressSource, Wanted] | None = None
+    ask: tuple[AddressSource, AddressRequest] | None = None
     """A request to a group's external IPAM. If it fails, the Service keeps its current addresses."""
     is_optional: bool = False
     """Whether the Service counts as served even if the request to the external IPAM fails."""
@@ -93,17 +93,17 @@ class ServicePlan:
             self.topics += error.topics
 
 
-def homes(service: Service, catalog: Catalog) -> dict[AddressRange, AddressSource | None]:
+def sources_of(service: Service, catalog: Catalog) -> dict[AddressRange, AddressSource | None]:
     """Returns the addresses in a Service's status, each with its source, or None if that is unknown."""
     managed = {ip: catalog.groups.get(name) for ip, name in service.managers.items()}
     # If PureLB got the addresses from an external IPAM, only this annotation identifies the group.
     annotated_group = catalog.groups.get(service.annotations.get(ALLOCATED_FROM, ""))
-    if annotated_group and service.has_home_record:
+    if annotated_group and service.has_source_record:
         annotated_group = None  # the status takes precedence, because users can write the annotation
     found: dict[AddressRange, AddressSource | None] = {}
     for ip in service.addresses:
         group = managed.get(ip)
-        source = group if group and group.manager else catalog.home_of(ip, service)
+        source = group if group and group.manager else catalog.source_of(ip, service)
         found[ip] = source or (annotated_group if annotated_group and annotated_group.manager else None)
     return found
 
@@ -132,7 +132,7 @@ def _is_deadlocked(service: Service, state: ClusterState) -> bool:
         mover = pending.pop()
         if mover.key in moves:
             continue
-        if not (mover.asked and mover.asks_anew and mover.is_announced):
+        if not (mover.asked and mover.request_changed and mover.is_announced):
             return False
         moves[mover.key] = plan = _Decision(mover, state, ignores_holders=True).make()
         if plan.wait or plan.ask:
@@ -175,7 +175,7 @@ class _Decision:
         service, plan = self._service, self._plan
         current = {
             ip: source
-            for ip, source in homes(service, self._state.catalog).items()
+            for ip, source in sources_of(service, self._state.catalog).items()
             if ip.family in (self._families or Family)
             and not shared_addresses.must_leave(service, ip, self._table)
         }
@@ -195,7 +195,7 @@ class _Decision:
     def _plan_requested(self, current: Mapping[AddressRange, AddressSource | None]) -> None:
         """Plans for a Service that requests specific addresses."""
         service, plan = self._service, self._plan
-        keeps_current = bool(current) and not service.asks_anew
+        keeps_current = bool(current) and not service.request_changed
         if keeps_current and set(self._families) <= {ip.family for ip in current}:
             return
         requested = self._requested_addresses()
@@ -203,7 +203,7 @@ class _Decision:
             requested = [ip for ip in requested if ip.family not in {existing.family for existing in current}]
         else:
             plan.addresses = {ip: current[ip] for ip in requested if ip in current}
-        missing = {ip: self._state.catalog.home_of(ip, service) for ip in requested if ip not in current}
+        missing = {ip: self._state.catalog.source_of(ip, service) for ip in requested if ip not in current}
         for ip, source in missing.items():
             if source:
                 self._check_available(ip, self._state.catalog.permitted(source, service))
@@ -260,7 +260,7 @@ class _Decision:
             raise WaitError("AddressInUse", message, topics.address(ip))
         if not self._ignores_holders:
             shared_addresses.check(self._service, ip, self._table)
-        if self._state.is_away(ip) and ip not in self._table.allocated:
+        if self._state.is_unavailable(ip) and ip not in self._table.allocated:
             raise self._not_ready_error(topics.RETRY)
 
     def _check_sharing_key(self, ip: AddressRange, source: AddressSource) -> None:
@@ -284,20 +284,20 @@ class _Decision:
         current_source = next(iter(current.values()), None)
         if (
             current
-            and not service.asks_anew
+            and not service.request_changed
             and not self._missing_families()
             and not (current_source and self._is_multi_pool(current_source))
         ):
             return
         # A Service that has addresses stays in its group, even if that group is no longer the default.
-        stays_in_group = current_source and current_source.kind == "group" and not service.asks_anew
+        stays_in_group = current_source and current_source.kind == "group" and not service.request_changed
         sources: Sequence[AddressSource]
         if current_source and stays_in_group:
             sources = [self._state.catalog.permitted(current_source, service)]
         else:
             sources = self._candidates()
         is_multi = self._is_multi_pool(sources[0])
-        if service.asks_anew:
+        if service.request_changed:
             plan.addresses = self._still_matching(current, sources, is_multi=is_multi)
         if is_multi:
             self._add_from_each_range(sources)
@@ -363,7 +363,7 @@ class _Decision:
         """
         if not self._service.switch(RE_EVALUATE):
             return False
-        source = self._state.catalog.home_of(ip, self._service)
+        source = self._state.catalog.source_of(ip, self._service)
         subrange = source.subrange_of(ip) if source else None
         if source is None or subrange is None:
             return False
@@ -381,7 +381,7 @@ class _Decision:
         for ip in addresses:
             shared_addresses.check(service, ip, self._table)
         texts = [ip.address for ip in addresses]
-        wanted = Wanted(
+        wanted = AddressRequest(
             service=service.name, sharing_key=service.sharing_key, addresses=texts, families=families
         )
         self._plan.ask = (source, wanted)
@@ -516,9 +516,9 @@ class _Decision:
         if any(subrange.free_list.free for source, subrange in subranges if not source.is_disabled):
             return self._not_ready_error(*wait_for)
         family_names = " or ".join(dict.fromkeys(f"IPv{subrange.family:d}" for _, subrange in subranges))
-        of_nodes = (
+        node_addresses = (
             (ip, f"the address of the node {node}, which a Service gets only if it names the address")
-            for ip, node in self._table.of_nodes.items()
+            for ip, node in self._table.node_addresses.items()
             if self._table.is_kept_out(ip)
         )
         wanted = (
@@ -529,7 +529,7 @@ class _Decision:
         )
         roles = (
             f": {ip} is {role}"
-            for ip, role in chain(self._table.in_use.items(), of_nodes, wanted)
+            for ip, role in chain(self._table.in_use.items(), node_addresses, wanted)
             if any(ip in subrange for _, subrange in subranges)
         )
         message = (

@@ -18,7 +18,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.pools.spec import AddressSet
 from weaveipam.controller.services import topics
 from weaveipam.controller.services.service import POOLS, Service, parse_ips
-from weaveipam.controller.services.sources import AddressSource, of_group
+from weaveipam.controller.services.sources import AddressSource, source_from_group
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import BY_NAME_LABEL
 from weaveipam.core.protocol.wording import did_you_mean
@@ -79,7 +79,7 @@ class Catalog:
         """For each namespace, the groups that list it in `spec.namespaces`."""
         for item in sorted(groups, key=lambda item: (item["metadata"]["creationTimestamp"], key_of(item))):
             try:
-                self.outcomes[key_of(item)] = self._add(of_group(item))
+                self.outcomes[key_of(item)] = self._add(source_from_group(item))
             except ValueError as error:
                 self.outcomes[key_of(item)] = str(error)
         for group in self.groups.values():
@@ -123,7 +123,7 @@ class Catalog:
             for family in {subrange.family for subrange in subranges}
         }
 
-    def home_of(self, ip: AddressRange, service: Service) -> AddressSource | None:
+    def source_of(self, ip: AddressRange, service: Service) -> AddressSource | None:
         """
         Returns the source that contains an address, or None.
 
@@ -137,7 +137,7 @@ class Catalog:
         """Returns whether a Service explicitly requests one of our groups, pools or addresses."""
         if any(self._find(name, service) for name in service.names):
             return True
-        return any(self.home_of(ip, service) for ip in parse_ips(service.asked))
+        return any(self.source_of(ip, service) for ip in parse_ips(service.asked))
 
     def candidates(
         self, service: Service, namespace: Mapping[str, str] | None, notes: list[Event]

@@ -72,12 +72,12 @@ async def _setup(controller: Controller, settings: ServiceSettings) -> None:
     await controller.synced()
     controller.watch(inventory.services, reconciler.observe, reconciler.deleted)
     controller.watch(inventory.services, queue.add)
-    await controller.insist(read_announcements)  # the daemon may be starting
-    await controller.insist(allocator.refresh)
+    await controller.retry_until_success(read_announcements)  # the daemon may be starting
+    await controller.retry_until_success(allocator.refresh)
     reconciler.restore_offers()
     inventory.subscribe()
     fence = Fence(manager, inventory.services, partial(_may_get_address, settings, inventory))
-    await controller.insist(partial(allocator.begin, fence))
+    await controller.retry_until_success(partial(allocator.begin, fence))
     controller.report_unserved(inventory.services, partial(_why_partly_served, settings))
     if inventory.groups:
         controller.report_unserved(inventory.groups, _why_group_unserved)
@@ -102,13 +102,17 @@ def _why_partly_served(settings: ServiceSettings, item: Object) -> str:
     if not why or why.startswith(FOREIGN_STATUS):
         return ""
     service = Service(item)
-    return why if service.is_balancer and service.class_name in settings.classes and service.addresses else ""
+    return (
+        why
+        if service.is_load_balancer and service.class_name in settings.classes and service.addresses
+        else ""
+    )
 
 
 def _may_get_address(settings: ServiceSettings, inventory: Inventory, item: Object) -> bool:
     """Returns whether a Service lacks an address that it requests, or may have to give up a shared one."""
     service = Service(item)
-    if not service.is_balancer or service.class_name not in settings.classes:
+    if not service.is_load_balancer or service.class_name not in settings.classes:
         return False
     plan = decide(service, inventory.state_for(service))
     return bool(plan.wait or plan.topics or service.sharing_key or plan.addresses.keys() - service.addresses)

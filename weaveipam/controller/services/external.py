@@ -22,12 +22,12 @@ from weaveipam.controller.services.service import ALLOCATED_FROM, Service, parse
 from weaveipam.controller.services.sources import GrpcPool, NetBoxTenant
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.address_manager import (
-    AbsentError,
+    AddressRequest,
     FullError,
     Manager,
     ManagerError,
+    ManagerUnavailableError,
     Usage,
-    Wanted,
 )
 from weaveipam.kube.client import ApiError
 from weaveipam.kube.events import Event
@@ -114,7 +114,7 @@ class ExternalGroup:
         return Topic("cleared", key), self._failing
 
     async def allocate(
-        self, key: Key, wanted: Wanted, prepare: Callable[[], Awaitable[object]]
+        self, key: Key, wanted: AddressRequest, prepare: Callable[[], Awaitable[object]]
     ) -> list[AddressRange]:
         """
         Requests addresses from the IPAM. The caller must record them in the table before its next `await`.
@@ -139,7 +139,7 @@ class ExternalGroup:
                 await prepare()
                 self.cleared.discard(key)
                 ips = list(parse_ips(await manager.allocate(wanted)))
-        except AbsentError as error:
+        except ManagerUnavailableError as error:
             raise WaitError("ManagerFailed", str(error), self._idle, self._failing) from None
         except ManagerError as error:
             reason = "Exhausted" if isinstance(error, FullError) else "ManagerRefused"
@@ -153,7 +153,7 @@ class ExternalGroup:
         try:
             async with self._request_lock:
                 yield await self._clients.connect(self.settings)
-        except AbsentError as error:
+        except ManagerUnavailableError as error:
             if not self.outage:
                 self._queue.wake(self._failing)
             self.outage, self._retry_at = str(error), self._clock.now() + RETRY_S

@@ -8,7 +8,7 @@ import os
 from contextlib import suppress
 
 from weaveipam.controller.services.sources import GrpcPool, NetBoxTenant
-from weaveipam.integrations.address_manager import AbsentError, Manager, ManagerError
+from weaveipam.integrations.address_manager import Manager, ManagerError, ManagerUnavailableError
 from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
 
 SECRETS = Kind("secrets")
@@ -32,7 +32,7 @@ class ManagerClients:
         Returns the client for an IPAM. For NetBox, it first reloads the API token.
 
         Raises:
-            AbsentError: the token is missing, or the client cannot be created.
+            ManagerUnavailableError: the token is missing, or the client cannot be created.
         """
         if isinstance(settings, NetBoxTenant):
             self._tokens[settings.namespace] = await self._read_token(settings.namespace)
@@ -44,7 +44,7 @@ class ManagerClients:
                     else _create_grpc_client(settings)
                 )
             except ManagerError as error:
-                raise AbsentError(str(error)) from None
+                raise ManagerUnavailableError(str(error)) from None
             self._managers.setdefault(settings, client)
         return self._managers[settings]
 
@@ -80,7 +80,7 @@ class ManagerClients:
         if not token and namespace == self._namespace:
             token = os.environ.get(VARIABLE, "").strip()
         if not token:
-            raise AbsentError(
+            raise ManagerUnavailableError(
                 "there is no token for NetBox. Create it: "
                 f"kubectl -n {namespace} create secret generic {SECRET} --from-literal={SECRET_KEY}=TOKEN"
             )

@@ -15,7 +15,7 @@ from weaveipam.controller.services.external import ExternalGroup
 from weaveipam.controller.services.external_clients import ManagerClients
 from weaveipam.controller.services.service import Service, parse_ips, reduced
 from weaveipam.controller.services.settings import ServiceSettings
-from weaveipam.controller.services.sources import AddressSource, of_pool
+from weaveipam.controller.services.sources import AddressSource, source_from_pool
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES, ALL_NODES
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, MANAGED_BY_LABEL
 from weaveipam.kube.client import Object
@@ -136,7 +136,7 @@ class Inventory:
             is_usable = table.get("network", DEFAULT_NETWORK) == DEFAULT_NETWORK
             is_usable &= MANAGED_BY_LABEL not in table.get("labels", ())
             self._sources[name] = (
-                of_pool(parse_pool(table), self._pools.draining(name)) if is_usable else None
+                source_from_pool(parse_pool(table), self._pools.draining(name)) if is_usable else None
             )
         return self._sources.get(name)
 

@@ -75,7 +75,7 @@ class Contests:
         return (
             service.key not in self._contests
             and bool(new)
-            and all(catalog.home_of(ip, service) or ip in written.managers for ip in new)
+            and all(catalog.source_of(ip, service) or ip in written.managers for ip in new)
         )
 
     def wrote(self, key: Key, now: float) -> None:
@@ -142,14 +142,14 @@ def unserved_class(service: Service, catalog: Catalog) -> Event | None:
     The result is None unless the Service has or requests one of our addresses, groups or pools.
     """
     if service.ingress or service.asked:
-        is_ours = any(catalog.home_of(ip, service) for ip in service.addresses or parse_ips(service.asked))
+        is_ours = any(catalog.source_of(ip, service) for ip in service.addresses or parse_ips(service.asked))
     else:
         is_ours = any(name in catalog.groups or name in catalog.pools for name in service.names)
     message = (
         f"weaveipam has the addresses for this Service, but does not serve its class {service.class_name}. "
         f"If no other controller does, {how_to_serve(service.class_name)}"
     )
-    return Event("ClassNotServed", message) if is_ours or service.has_home_record else None
+    return Event("ClassNotServed", message) if is_ours or service.has_source_record else None
 
 
 def _foreign_addresses(service: Service) -> list[str]:

@@ -40,8 +40,8 @@ from weaveipam.kube.service_status import (
     RECORD,
     Announced,
     announced_by,
+    kube_proxy_skip_label,
     text_of,
-    unproxied_by,
 )
 
 CONDITION = ASSIGNED
@@ -217,6 +217,6 @@ def _warnings(service: Service, plan: ServicePlan) -> Iterator[Event]:
             f"{service.annotations[key]!r}. Remove this annotation. To choose addresses, use {ADDRESSES[0]}"
         )
         yield Event("AnnotationIgnored", message)
-    if label := unproxied_by(service.item):
+    if label := kube_proxy_skip_label(service.item):
         message = f"nodes close the ports of this Service, because its label {label} hides it from kube-proxy"
         yield Event("PortsClosed", f"{message}. Remove the label")

@@ -24,7 +24,7 @@ from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import other_controllers, patches, shared_addresses, topics
 from weaveipam.controller.services.address_table import PREFIX
 from weaveipam.controller.services.allocator import ServiceAllocator
-from weaveipam.controller.services.assignment import DRAINING, ServicePlan, decide, homes, in_order
+from weaveipam.controller.services.assignment import DRAINING, ServicePlan, decide, in_order, sources_of
 from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.external import BusyError
 from weaveipam.controller.services.inventory import Inventory
@@ -141,7 +141,7 @@ class ServiceReconciler:
 
     def _is_served(self, service: Service) -> bool:
         """Returns whether this controller is responsible for the Service's addresses."""
-        if not service.is_balancer or "deletionTimestamp" in service.about:
+        if not service.is_load_balancer or "deletionTimestamp" in service.about:
             return False
         return service.class_name in self._classes
 
@@ -149,11 +149,11 @@ class ServiceReconciler:
         """Returns whether another controller assigned the Service's addresses, and we cannot adopt them."""
         if service.is_marked or service.is_replaced or not service.ingress or patches.was_assigned(service):
             return False
-        found = homes(service, self._inventory.state_for(service).catalog)
+        found = sources_of(service, self._inventory.state_for(service).catalog)
         ours = {ip for ip, source in found.items() if source}
         if requested := parse_ips(service.asked):
             # ServiceLB writes the nodes' addresses, whatever the Service requests. A pool may contain them.
-            ours -= self._table.of_nodes.keys() - requested
+            ours -= self._table.node_addresses.keys() - requested
         return not ours
 
     async def _handle_foreign_status(self, service: Service) -> Result:
@@ -184,7 +184,7 @@ class ServiceReconciler:
     @staticmethod
     def _needs_cleanup(service: Service) -> bool:
         """Returns whether a Service that we no longer serve has our addresses, conditions or finalizer."""
-        if service.is_balancer:
+        if service.is_load_balancer:
             is_terminating = service.has_finalizer and "deletionTimestamp" in service.about
             return is_terminating or service.is_replaced or _is_overtaken(service)
         return service.is_marked or service.has_finalizer or patches.has_condition(service)
@@ -272,7 +272,7 @@ class ServiceReconciler:
                     service = await self._request_from_manager(service, plan, new)
             except WaitError as error:
                 service = self._refreshed(service)
-                plan.fail(error, homes(service, self._inventory.state.catalog))
+                plan.fail(error, sources_of(service, self._inventory.state.catalog))
             return service, plan
         if len(self._table.blocked) <= blocked:
             raise RetryError
@@ -281,7 +281,7 @@ class ServiceReconciler:
     def _await_previous_pool(self, service: Service, plan: ServicePlan) -> None:
         """Delays a new address for a restored Service, because its previous pool may be restored next."""
         catalog, now = self._inventory.state.catalog, self._clock.now()
-        missing = [ip for ip in service.previous if catalog.home_of(ip, service) is None]
+        missing = [ip for ip in service.previous if catalog.source_of(ip, service) is None]
         if not missing or not plan.addresses:
             self._restored_at.pop(service.key, None)
         elif now < self._restored_at.setdefault(service.key, now) + RESTORE_S:
@@ -443,7 +443,7 @@ class ServiceReconciler:
         for ip, source in plan.addresses.items():
             if source is None or source.manager or self._allocator.is_allocated(ip):
                 continue
-            if self._inventory.state.is_away(ip):
+            if self._inventory.state.is_unavailable(ip):
                 after_s = REALLOCATE_S
                 continue
             try:
@@ -471,4 +471,4 @@ def _result(plan: ServicePlan, after_s: float | None = None) -> Result:
 def _is_overtaken(service: Service) -> bool:
     """Returns whether a Service that we no longer serve still has our condition that it awaits an address."""
     waits = patches.has_condition(service) and not patches.was_assigned(service)
-    return service.is_balancer and waits and not (service.is_marked or service.has_finalizer)
+    return service.is_load_balancer and waits and not (service.is_marked or service.has_finalizer)

@@ -133,7 +133,9 @@ class Service:
         self.annotations: Mapping[str, str] = self.about.get("annotations") or {}
         written = self.written
         assigned = (
-            parse_ips(entry.address for entry in service_status.recorded(item)) if self.is_balancer else ()
+            parse_ips(entry.address for entry in service_status.recorded(item))
+            if self.is_load_balancer
+            else ()
         )
         self.is_replaced = bool(assigned) and (
             set(assigned) != set(written) or len(written) != len(self.ingress)
@@ -173,7 +175,7 @@ class Service:
         return ((self.item.get("status") or {}).get("loadBalancer") or {}).get("ingress") or ()
 
     @property
-    def is_balancer(self) -> bool:
+    def is_load_balancer(self) -> bool:
         """Whether the Service is of type LoadBalancer."""
         return self.spec.get("type") == "LoadBalancer"
 
@@ -238,7 +240,7 @@ class Service:
 
         They come from an annotation, so users can forge them.
         """
-        if self.addresses or self.asked or not self.is_balancer:
+        if self.addresses or self.asked or not self.is_load_balancer:
             return ()
         try:
             entries = json.loads(self.annotations.get(service_status.ANNOTATION, "[]"))
@@ -255,7 +257,8 @@ class Service:
     def _may_hold(self) -> bool:
         """Whether addresses are held for the Service. One that a pool has rejected must not block any."""
         return (
-            self.is_balancer and condition_of(self.item, service_status.ASSIGNED).get("reason") not in DENIED
+            self.is_load_balancer
+            and condition_of(self.item, service_status.ASSIGNED).get("reason") not in DENIED
         )
 
     def unused_annotations(self, ips: Collection[AddressRange]) -> list[str]:
@@ -325,7 +328,7 @@ class Service:
         return annotated
 
     @property
-    def asks_anew(self) -> bool:
+    def request_changed(self) -> bool:
         """Whether the request has changed since the addresses were assigned, or re-evaluation is forced."""
         return bool(self.switch(RE_EVALUATE)) or self.served_request != self.request
 
@@ -361,7 +364,7 @@ class Service:
         return {ip: name for ip, name in found.items() if ip in self.addresses}
 
     @property
-    def has_home_record(self) -> bool:
+    def has_source_record(self) -> bool:
         """Whether the `AnnounceAs` condition shows that the addresses came from a known group or pool."""
         return any(entry.subnet or entry.mode != "auto" for entry in service_status.recorded(self.item))
 

@@ -134,7 +134,7 @@ def _yields_to(service: Service, other: Service, ip: AddressRange, table: Addres
 
     def rank(user: Service) -> tuple[bool, bool, str, str]:
         is_allocated = table.allocated.get(ip) == key_for(user, ip)
-        return not is_allocated, user.asks_anew, user.about.get("creationTimestamp", ""), user.name
+        return not is_allocated, user.request_changed, user.about.get("creationTimestamp", ""), user.name
 
     return rank(other) < rank(service)
 

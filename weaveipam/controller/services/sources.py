@@ -142,7 +142,7 @@ class AddressSource:
         )
 
 
-def of_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
+def source_from_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
     """Converts a pool into a source. `draining` has the addresses that are being removed from the pool."""
     subranges = []
     for entry in pool.ranges:
@@ -175,7 +175,7 @@ def of_pool(pool: Pool, draining: AddressSet | None = None) -> AddressSource:
     )
 
 
-def of_group(item: Object) -> AddressSource:
+def source_from_group(item: Object) -> AddressSource:
     """
     Converts a ServiceGroup of either API version into a source.
 

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 VALID = timedelta(days=90)
-RENEWED = timedelta(days=30)
+RENEW_BEFORE = timedelta(days=30)
 """How long before its expiry a certificate is renewed."""
 SKEW = timedelta(hours=1)
 """The tolerated clock skew between hosts. A new certificate is backdated by this much."""
@@ -62,7 +62,7 @@ def is_good(certificate: str, hosts: Iterable[str], now: datetime) -> bool:
         names = found.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (ValueError, x509.ExtensionNotFound):
         return False
-    return set(names) == {_name_of(host) for host in hosts} and now < found.not_valid_after_utc - RENEWED
+    return set(names) == {_name_of(host) for host in hosts} and now < found.not_valid_after_utc - RENEW_BEFORE
 
 
 def join_valid(certificates: Iterable[str], now: datetime) -> str:

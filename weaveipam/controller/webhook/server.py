@@ -26,7 +26,7 @@ REFRESH_S = 60.0
 """Seconds between two reloads of the certificate."""
 REVIEW_BYTES_MAX = 8 << 20
 """The size limit for a review, which contains both the old and the new object, each of at most 1.5 MiB."""
-AT_ONCE_MAX = 8
+CONCURRENT_REVIEWS_MAX = 8
 """The limit on concurrent reviews, because anyone who can reach the port can send one. The rest wait."""
 
 
@@ -62,7 +62,7 @@ class Webhook:
         self._decide = decide
         self._log = manager.log
         self._endpoint = host, port
-        self._review_slots = asyncio.Semaphore(AT_ONCE_MAX)
+        self._review_slots = asyncio.Semaphore(CONCURRENT_REVIEWS_MAX)
         self._context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._loaded: Certificate | None = None
         self._server = AsyncExitStack()

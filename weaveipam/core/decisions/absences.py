@@ -37,7 +37,7 @@ The number of members for which one more check is required.
 
 Larger clusters wait longer, because every member announces its renewed tokens to all others.
 """
-LOOKS_MAX = 40
+CHECKS_MAX = 40
 """The maximum number of required checks, however large the cluster is."""
 
 
@@ -111,7 +111,7 @@ class AbsenceWatch:
 
     def count(self, unreachable: Collection[Peer], member_count: int) -> None:
         """Records which members a housekeeping check has found unreachable, and updates `overdue`."""
-        needed = min(CHECKS_MIN + member_count // MEMBERS_PER_CHECK, LOOKS_MAX)
+        needed = min(CHECKS_MIN + member_count // MEMBERS_PER_CHECK, CHECKS_MAX)
         self._missed_checks = {member: self._missed_checks.get(member, 0) + 1 for member in unreachable}
         self.overdue = frozenset(member for member, checks in self._missed_checks.items() if checks >= needed)
 

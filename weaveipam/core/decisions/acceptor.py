@@ -568,7 +568,7 @@ class Acceptor:
             del self._heard_at[next(iter(self._heard_at))]
         self._heard_at[sender] = now
 
-    def heard_lately(self, peers: Collection[Peer], now: float) -> list[Peer]:
+    def heard_recently(self, peers: Collection[Peer], now: float) -> list[Peer]:
         """Returns the `peers` that have sent a packet within the last `recently_heard_s`, sorted."""
         since = now - self._settings.recently_heard_s
         return sorted(peer for peer in peers if self.heard_at(peer) > since)
@@ -582,7 +582,7 @@ class Acceptor:
         uses = self._local.uses(request.vacates)
         foreign_uses = self._local.foreign_uses(request.spans)
         reply = promise_reply(self.state, self.rings, request, self.digest, uses, foreign_uses)
-        heard = still_running(self.heard_lately(self.state.ignored, now), request)
+        heard = still_running(self.heard_recently(self.state.ignored, now), request)
         return replace(reply, owned=self._local.received(request.vacates), heard=heard)
 
     def _change_state(self, state: AcceptorState, now: float) -> Persist:

@@ -353,7 +353,7 @@ class Proposal:
 
     # Further rounds of phase 1 within the same ballot
 
-    def with_next_question(self, rules: Rules = RULES) -> Proposal | None:
+    def with_next_round(self, rules: Rules = RULES) -> Proposal | None:
         """Returns the ballot in its next `Prepare` round, or None if the promises suffice for a command."""
         more = self.with_more_spans() if self._takes_addresses(rules) else None
         # Members withhold addresses until the decision, so repeating a proposal needs no new promises.
@@ -418,7 +418,7 @@ class Proposal:
         )
         return replace(self, command=command, names=names, listed=())
 
-    def with_names_question(self, rules: Rules = RULES) -> Proposal | None:
+    def with_names_round(self, rules: Rules = RULES) -> Proposal | None:
         """
         Returns a round that asks for the names in use, or None if they are not needed or already known.
 

@@ -106,7 +106,9 @@ class ChangeQueue:
         """Moves the first change to the end of the queue."""
         self._queue = [*self._queue[1:], *self._queue[:1]]
 
-    def let_pass(self, config: ClusterConfig, can_begin: Callable[[DecisionRequest], bool]) -> QueuedChange:
+    def skip_draining(
+        self, config: ClusterConfig, can_begin: Callable[[DecisionRequest], bool]
+    ) -> QueuedChange:
         """Lets changes that can begin overtake the draining first change. Returns the new first change."""
         draining = self._queue[0]
         draining.is_draining = True
@@ -133,7 +135,7 @@ class ChangeQueue:
         requests = (queued.request(config) for queued in self._queue)
         return [request for request in requests if isinstance(request, DecisionRequest)]
 
-    def answered(
+    def remove_finished(
         self,
         config: ClusterConfig,
         explain: Callable[[DecisionRequest], str],

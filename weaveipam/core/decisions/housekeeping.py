@@ -43,8 +43,8 @@ from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.settings import AllocationSettings
 
 CHECKS_FOR_PROPOSER = 1
-LOOKS_OF_FIRST_ELECTOR = 2
-LOOKS_OF_ANYBODY = 6
+CHECKS_FOR_FIRST_ELECTOR = 2
+CHECKS_FOR_OTHERS = 6
 """The number of checks that must find the same unfinished ballot before a member finishes it, by role."""
 CHECKS_BEFORE_REPLACEMENT = 2
 """The number of checks that must find an elector unreachable before it is replaced. A restart is quicker."""
@@ -93,7 +93,7 @@ class Housekeeping:
 
     @property
     def wake_at(self) -> float:
-        """When to call `look_later` and then `look`, in seconds on the monotonic clock."""
+        """When to call `schedule_check` and then `run_check`, in seconds on the monotonic clock."""
         return self._next_check.at
 
     def start(self, now: float) -> None:
@@ -101,17 +101,17 @@ class Housekeeping:
         if not self._acceptor.state.config.by_majority:
             self._next_check.first_s = self._settings.repeat_s / 2
         self.schedule_return(now)
-        self.look_later(now)
+        self.schedule_check(now)
 
     def schedule_return(self, now: float) -> None:
         """Schedules or postpones the ballot that clears this member's mark, if it is marked as absent."""
         self.absences.schedule_return(self._acceptor.me, self._acceptor.state.config, now)
 
-    def look_later(self, now: float) -> None:
+    def schedule_check(self, now: float) -> None:
         """Schedules the next check. The interval doubles up to `member_check_s`, and has random jitter."""
         self._next_check.again(now, stretch=self._rng.uniform(1, 2))
 
-    def look_soon(self, now: float) -> None:
+    def check_soon(self, now: float) -> None:
         """
         Brings the next check forward, so that the electors are reconsidered soon.
 
@@ -125,7 +125,7 @@ class Housekeeping:
         self._candidacies.forget_gone()
         had_asked, self._has_asked = self._has_asked, self._is_first_elector()
         if self._has_asked and not had_asked:
-            self.look_soon(now)
+            self.check_soon(now)
         return self._candidacies.ask(self._participants()) if self._has_asked else []
 
     def would_change_electors(self, now: float) -> bool:
@@ -144,7 +144,7 @@ class Housekeeping:
         )
         return (state.electors - state.fenced).intersection(overdue)
 
-    def look(self, now: float, *, busy: bool) -> DecisionRequest | None:
+    def run_check(self, now: float, *, busy: bool) -> DecisionRequest | None:
         """
         Runs one check, and returns the request to propose now, or None if there is nothing to decide.
 
@@ -224,7 +224,7 @@ class Housekeeping:
         return None if promised is None else promised.proposer
 
     def _checks_needed(self, present: Collection[Peer], *, first: bool) -> int:
-        return LOOKS_OF_FIRST_ELECTOR if first or self._proposer not in present else LOOKS_OF_ANYBODY
+        return CHECKS_FOR_FIRST_ELECTOR if first or self._proposer not in present else CHECKS_FOR_OTHERS
 
     def _is_first_elector(self) -> bool:
         """Returns whether this member is the first of the reachable electors."""
@@ -259,7 +259,7 @@ class Housekeeping:
         is_elector = self._acceptor.me in state.electors
         left = self.left(state.roster.difference(present)) if is_elector else frozenset()
         self._left_checks = self._left_checks + 1 if left else 0
-        return left if first or self._left_checks >= LOOKS_OF_ANYBODY else frozenset()
+        return left if first or self._left_checks >= CHECKS_FOR_OTHERS else frozenset()
 
     def left(self, members: Collection[Peer]) -> frozenset[Peer]:
         """Returns the `members` that have announced that they left the cluster, and own no addresses."""

@@ -23,7 +23,7 @@ from weaveipam.core.protocol.effects import Durability, Persist, Report, Step
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.newest_record import drop_outdated, is_same, rivals_of
+from weaveipam.core.state.newest_record import conflicting_allocations, drop_outdated, is_same
 from weaveipam.core.state.replicas import as_inherited, is_durable_record, record_place
 from weaveipam.core.state.rings import RingChange
 from weaveipam.core.state.sticky_names import can_keep, has_name, lose_name
@@ -125,7 +125,7 @@ def keep_newest(
     for index, record in kept.items():
         if local.is_earlier(_former_holder(record, owners, removed)) and not _is_stored(local, record):
             # `others` are the conflicting local allocations that are newer, or that are not comparable.
-            older, others = rivals_of(local, record, is_comparable)
+            older, others = conflicting_allocations(local, record, is_comparable)
             if any(is_comparable(allocation) and is_durable_record(allocation) for allocation in others):
                 # The record is stale: its allocation was released, but the electors missed the release.
                 # Schedule an update of the electors instead of adopting the record.

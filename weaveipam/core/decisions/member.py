@@ -53,7 +53,7 @@ from weaveipam.core.state.settings import AllocationSettings
 
 NOTICE_INTERVAL_S = 1.0
 """The minimum number of seconds between two notices to removed daemons that still send packets."""
-SHARED_AT_ONCE_MAX = 32
+EAGER_SHARE_POOLS_MAX = 32
 """The maximum number of pools for which a member gets the configuration as soon as it appears to lag."""
 
 
@@ -196,7 +196,7 @@ class DecisionMember:
         """Notifies the electors if this member's candidacy has changed."""
         announcements = self.candidacies.announce(now)
         if announcements is not None and self.candidacies.own(now) != Candidacy():
-            self.proposer.housekeeping.look_soon(now)
+            self.proposer.housekeeping.check_soon(now)
         return [*(announcements or ())]
 
     def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
@@ -274,7 +274,7 @@ class DecisionMember:
         if isinstance(message, CandidacyQuery):
             return [*self.candidacies.answer(header, message, now)]
         if self.candidacies.hear(header.sender, message):
-            self.proposer.housekeeping.look_soon(now)
+            self.proposer.housekeeping.check_soon(now)
         return []
 
     def learns_from(self, sender: Peer) -> bool:
@@ -307,7 +307,7 @@ class DecisionMember:
         if self.acceptor.state.has_accepted(request.number - 1):
             # A proposer starts the next decision only after the previous one is complete.
             steps += self._complete(now)
-        heard = self.acceptor.heard_lately(request.fenced, now)
+        heard = self.acceptor.heard_recently(request.fenced, now)
         after, declined = self.acceptor.state.promise(request, heard)
         if declined is not None:
             return [*steps, *self._decline(header, declined)]
@@ -351,14 +351,14 @@ class DecisionMember:
         if request.earlier is not None and request.earlier.name == header.sender.name:
             self.proposer.housekeeping.replaced[header.sender.name] = request.earlier
         busy = state.promised is not None and now < self._promised_at + 2 * self._settings.inquiry_s
-        busy = busy or now < self._lists.pages.moves_until
+        busy = busy or now < self._lists.pages.progressing_until
         is_new = header.sender not in state.roster
         after, on_roster = state.add_to_roster(header.sender)
         # Admitting a new member during a ballot would force the ballot to restart.
         if not on_roster or (busy and is_new):
             return []
         if is_new:
-            self.proposer.housekeeping.look_soon(now)
+            self.proposer.housekeeping.check_soon(now)
         return [
             *self.acceptor.save(after, now),
             SendMessage(header.endpoint, AdmissionVote(request.number, header.sender)),
@@ -411,7 +411,7 @@ class DecisionMember:
         When decisions follow each other quickly, most such members have caught up in the meantime. So a large
         configuration is sent only to a member that reports the same number twice.
         """
-        is_large = len(self.acceptor.state.pools) > SHARED_AT_ONCE_MAX
+        is_large = len(self.acceptor.state.pools) > EAGER_SHARE_POOLS_MAX
         if not is_large or self._lagging.get(header.sender.name) == number:
             return self._config_for(header)
         if len(self._lagging) >= HEARD_MAX:

@@ -28,7 +28,7 @@ from weaveipam.core.protocol.fields import encode_ahead
 from weaveipam.core.protocol.messages.voting import Accept, NamePage, Prepare, Promise
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView
-from weaveipam.core.state.name_store import ListIntake, NameList, NameStore, in_pages
+from weaveipam.core.state.name_store import ListReceiver, NameList, NameStore, in_pages
 from weaveipam.core.state.sticky_names import own_names
 
 MERGED_PAGES = 8
@@ -129,7 +129,7 @@ class NameLists:
         lists, proposer = self._lists, request.ballot.proposer
         if lists.proposed:
             return lists.pages.remind(proposer)
-        lists.proposed, intake = request.offer, ListIntake(self._local.names, request.number)
+        lists.proposed, intake = request.offer, ListReceiver(self._local.names, request.number)
 
         def take(page: NamePage, _now: float) -> list[Step]:
             if page.is_last:
@@ -189,7 +189,7 @@ class NameLists:
             if len(names) > self._page_size:
                 lists.proposed = lists.pages.offer(map(NameList, in_pages(names, self._page_size)))
             if proposal.accept(acceptor.me).lists_names:
-                intake = ListIntake(self._local.names, proposal.number)
+                intake = ListReceiver(self._local.names, proposal.number)
                 yield from map(intake.add, in_pages(names, self._page_size))
                 yield from intake.finish(self._page_size)
             assert proposal.command is not None, "it was just chosen"

@@ -65,7 +65,7 @@ class NamePages:
         self._stalled: dict[Peer, _Fetch] = {}
         """The fetches that have timed out, by sender. They resume if the missing page arrives."""
         self._work: tuple[Iterator[Sequence[Step]], Callable[[float], list[Step]]] | None = None
-        self.moves_until = -math.inf
+        self.progressing_until = -math.inf
         """The time until which the ballot counts as making progress."""
 
     @property
@@ -74,8 +74,8 @@ class NamePages:
         return bool(self._fetches) or self._work is not None
 
     def note_progress(self, now: float) -> None:
-        """Records that the ballot has made progress, which extends `moves_until`."""
-        self.moves_until = now + PAGE_TIMEOUT * self._repeat_s
+        """Records that the ballot has made progress, which extends `progressing_until`."""
+        self.progressing_until = now + PAGE_TIMEOUT * self._repeat_s
 
     def offer(self, pages: Iterator[NameList]) -> int:
         """Offers a list, and returns the number under which members can fetch it. Pages are read lazily."""

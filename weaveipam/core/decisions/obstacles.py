@@ -21,7 +21,7 @@ from weaveipam.core.protocol.name_pools import range_in_words
 from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.requests.membership import Quorum
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.core.protocol.wording import REMOVAL_RISK, cut_off_by, listed, short_count
+from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, short_count, unreachable_causes
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.membership_view import MembershipView, display_name, is_present
 
@@ -57,7 +57,9 @@ def still_running(daemons: Collection[Peer]) -> str:
     return f"{named} are still running, or have only just stopped. Stop them before you remove them"
 
 
-def owners_away(owners: Mapping[Peer, Iterable[RingRanges]], membership: MembershipView) -> str:
+def describe_unreachable_owners(
+    owners: Mapping[Peer, Iterable[RingRanges]], membership: MembershipView
+) -> str:
     """Lists each unreachable owner with the addresses that a change waits for; empty if there is none."""
     sentences = []
     for owner in sorted(owners):
@@ -109,11 +111,11 @@ def removal_command(gone: Collection[Peer], state: AcceptorState, membership: Me
     fenced = state.fenced.union(gone, left)
     if RULES.electors_suffice(fenced, state.electors):
         return command
-    survivors = answering_names(state, membership, besides=fenced)
+    survivors = reachable_names(state, membership, besides=fenced)
     return f"{command} --survivors {shlex.quote(','.join(sorted(survivors)))}"
 
 
-def answering_names(
+def reachable_names(
     state: AcceptorState, membership: MembershipView, *, besides: Collection[Peer]
 ) -> set[str]:
     """Returns the names to suggest as survivors: this daemon, and the members that are not even suspected."""
@@ -219,7 +221,7 @@ class RemovalAdvisor:
     def _causes(self, down: Collection[Peer]) -> list[str]:
         members = filter(None, (self.membership.get(peer.name) for peer in down))
         ports = sorted({str(member.endpoint.port) for member in members})
-        causes = cut_off_by(listed(ports)) if ports else cut_off_by()
+        causes = unreachable_causes(listed(ports)) if ports else unreachable_causes()
         return [
             f"if the daemon is running there, look for {causes}",
             "if it is not running, start it",

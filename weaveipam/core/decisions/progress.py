@@ -10,9 +10,9 @@ from weaveipam.core.decisions.attendance import Attendance
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.decisions.change_queue import ChangeQueue
 from weaveipam.core.decisions.obstacles import (
-    answering_names,
     ask_for_survivors,
-    owners_away,
+    describe_unreachable_owners,
+    reachable_names,
     wrong_survivors,
 )
 from weaveipam.core.protocol.decisions import RingRanges
@@ -65,7 +65,7 @@ class Progress:
         state = self._acceptor.state
         self._missing_survivors = frozenset()
         if survivors is None:
-            why = ask_for_survivors(answering_names(state, self._membership, besides=fenced))
+            why = ask_for_survivors(reachable_names(state, self._membership, besides=fenced))
         else:
             present = self._attendance.present() - fenced - state.config.former_peers
             members = present.intersection((*state.roster, *state.electors, *self._attendance.owners()))
@@ -91,7 +91,7 @@ class Progress:
     def obstacles(self, proposal: Proposal | None, now: float) -> str:
         """Returns all reasons why the members cannot decide, in one message; empty if there are none."""
         objections = (self.objections[member] for member in sorted(self.objections))
-        owners = owners_away(self._awaited_owners(now), self._membership)
+        owners = describe_unreachable_owners(self._awaited_owners(now), self._membership)
         return "; ".join(filter(None, dict.fromkeys((survivors_problem(proposal), *objections, owners))))
 
     def awaited(self, proposal: Proposal | None, now: float) -> tuple[str, ...]:
@@ -143,7 +143,7 @@ class Progress:
         """
         if owners:
             advice = self._advise(owners) or "if this lasts, run weaveipam check"
-            return f"{owners_away(owners, self._membership)}; {advice}"
+            return f"{describe_unreachable_owners(owners, self._membership)}; {advice}"
         if proposal is not None and proposal.uses:
             return f"{in_use(proposal.uses)}; release them, or wait longer"
         needed = _blocking_members(proposal, electors)

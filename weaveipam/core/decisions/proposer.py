@@ -219,7 +219,7 @@ class Proposer:
         """Replies to the clients whose change is in effect, has become impossible, or has timed out."""
         config, first = self._acceptor.state.config, self.changes.first
         explain = partial(self.progress.why_late, self.proposal, now)
-        replies = self.changes.answered(config, explain, now, besides=self._accepted_change)
+        replies = self.changes.remove_finished(config, explain, now, besides=self._accepted_change)
         return [*replies, *self._withdraw(first, now)]
 
     @property
@@ -273,7 +273,11 @@ class Proposer:
     def _start_ballot(self, now: float) -> list[Step]:
         """Starts a ballot that is higher than any ballot that this member knows."""
         state = self._acceptor.state
-        if state.promised and state.promised.proposer != state.me and now < self._lists.pages.moves_until:
+        if (
+            state.promised
+            and state.promised.proposer != state.me
+            and now < self._lists.pages.progressing_until
+        ):
             self.proposal, self._retry.at = None, now + self._settings.repeat_s
             return []  # preempting the other ballot would keep its long name list from ever arriving
         ballot_round = max(self._round, _round_of(state.promised)) + 1
@@ -306,7 +310,7 @@ class Proposer:
         """Makes this member's own promise, and sends `Prepare` to all other members."""
         assert self.proposal is not None, "there is something to ask"
         request = self.proposal.prepare(self._acceptor.digest)
-        heard = {*self._acceptor.heard_lately(self._not_yet_fenced(), now), *self._still_present()}
+        heard = {*self._acceptor.heard_recently(self._not_yet_fenced(), now), *self._still_present()}
         state, declined = self._acceptor.state.promise(request, heard)
         if declined is not None and declined.why is not Objection.HEARD:
             return self._back_off_and_retry(now)  # this member has since promised another ballot
@@ -425,7 +429,7 @@ class Proposer:
         if self._lists.pages.is_busy or self._waits_for_more(proposal, now):
             return []
         self.attendance.note(proposal, now)
-        next_round = proposal.with_next_question()
+        next_round = proposal.with_next_round()
         if next_round is not None:
             self.proposal = next_round
             return self._send_prepare(now)
@@ -436,7 +440,7 @@ class Proposer:
             self.changes.postpone_first()
             self.proposal, self._retry.at = None, now + self._settings.repeat_s
             return []
-        if (next_round := proposal.with_names_question()) is not None:
+        if (next_round := proposal.with_names_round()) is not None:
             self.proposal = next_round
             return self._send_prepare(now)
         return self._lists.choose(proposal, self._send_accept, now)
@@ -459,7 +463,7 @@ class Proposer:
         if self.changes.drains:
             self._retry.late(now)
             draining = self.changes.first
-            following = self.changes.let_pass(self._acceptor.state.config, partial(self._is_ready, now))
+            following = self.changes.skip_draining(self._acceptor.state.config, partial(self._is_ready, now))
             if following is not draining:
                 # Draining changes take turns slowly, because each ballot causes a write at every member.
                 pause_s = self._settings.repeat_s * PAUSE_MAX if following.is_draining else 0.0
@@ -483,7 +487,7 @@ class Proposer:
             return []
         if proposal.is_overtaken(self._acceptor.state):
             return self._back_off_and_retry(now)
-        if self._lists.is_awaited(proposal) and now < self._lists.pages.moves_until:
+        if self._lists.is_awaited(proposal) and now < self._lists.pages.progressing_until:
             return []  # completing now would leave an elector without the name records
         steps = [*self._acceptor.complete(now), *self.completed(now)]
         decided = Decided(self._acceptor.state.config.number, proposal.ballot)
@@ -592,7 +596,7 @@ class Proposer:
             else:
                 steps += self._retransmit(self.proposal, now)
         if self.housekeeping.wake_at <= now:
-            self.housekeeping.look_later(now)
+            self.housekeeping.schedule_check(now)
             steps += [*self._run_housekeeping(now), *self.housekeeping.ask_for_candidacies(now)]
         if self.housekeeping.absences.return_at <= now:
             self.housekeeping.schedule_return(now)
@@ -611,7 +615,7 @@ class Proposer:
         me, command = self._acceptor.me, proposal.command
         if self._lists.is_dropped(proposal):
             return self._back_off_and_retry(now)
-        is_progressing = now < self._lists.pages.moves_until
+        is_progressing = now < self._lists.pages.progressing_until
         if self._lists.is_awaited(proposal) and not is_progressing:
             # An elector may have been downgraded to a release without pagination, which only its next promise
             # would reveal.
@@ -640,7 +644,7 @@ class Proposer:
         if not self.busy:
             self.progress.objections.clear()
         can_finish = self.busy and not self._is_stuck() and not self._only_reclaims(now)
-        request, left = self.housekeeping.look(now, busy=can_finish), self._left_during_ballot(now)
+        request, left = self.housekeeping.run_check(now, busy=can_finish), self._left_during_ballot(now)
         if request is None and not left:
             return []
         if self.busy:
@@ -660,7 +664,7 @@ class Proposer:
     def _left_during_ballot(self, now: float) -> frozenset[Peer]:
         """Returns the awaited members that have left during the ballot. Only its proposer can remove them."""
         left = self.housekeeping.left(() if self.proposal is None else self.proposal.awaited)
-        return left.difference(self._acceptor.heard_lately(left, now))
+        return left.difference(self._acceptor.heard_recently(left, now))
 
 
 def _round_of(ballot: Ballot | None) -> int:

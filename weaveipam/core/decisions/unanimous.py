@@ -44,7 +44,7 @@ class UnanimousProposal(Proposal):
     def needs_all(self, rules: Rules = RULES) -> bool:  # noqa: ARG002 - as in `Proposal`
         return True
 
-    def with_next_question(self, rules: Rules = RULES) -> Proposal | None:
+    def with_next_round(self, rules: Rules = RULES) -> Proposal | None:
         """
         Returns the next `Prepare` round, or None if the promises suffice for a command.
 
@@ -81,7 +81,7 @@ class UnanimousProposal(Proposal):
         """Returns whether the proposal removes addresses in use, even if it is a repeated proposal."""
         return not rules.may_vacate(in_use=bool(self.uses))
 
-    def with_names_question(self, rules: Rules = RULES) -> Proposal | None:  # noqa: ARG002 - as above
+    def with_names_round(self, rules: Rules = RULES) -> Proposal | None:  # noqa: ARG002 - as above
         """Returns a round that asks all members for their names, because the electors have no records yet."""
         is_needed = self.request.name_space and not self.asks_names
         return replace(self.again(), asks_names=True) if is_needed else None

@@ -54,7 +54,7 @@ class FounderElection:
         """The number of votes that win the election: more than half of N."""
         return self.expected // 2 + 1
 
-    def vote_again(self, others: Mapping[Peer, Peer | None]) -> bool:
+    def update_vote(self, others: Mapping[Peer, Peer | None]) -> bool:
         """Casts or updates this daemon's vote, and returns whether the vote has changed."""
         before = self.vote
         if len(others) + 1 >= self.quorum and not self.has_won(others):

@@ -293,7 +293,7 @@ class Formation:
         if (
             not self._options.init.consensus
             or self._why_no_vote()
-            or not self._election.vote_again(self._votes())
+            or not self._election.update_vote(self._votes())
         ):
             return []
         assert self._election.vote is not None, "a vote is only changed"
@@ -390,7 +390,7 @@ class Formation:
         init = self._options.init
         if init.consensus:
             why = self._why_no_vote() or self._election.why(self._votes())
-            return f"{why}{self._others.unlike(init)}"
+            return f"{why}{self._others.describe_conflicting_options(init)}"
         if not init.seeds:
             endpoints = ", ".join(map(str, self.endpoints())) or "nobody: give --join"
             return f"waiting for a member of a cluster to answer; asking {endpoints}"
@@ -417,6 +417,6 @@ class Formation:
         ]
 
 
-def is_sound(genesis: ClusterGenesis) -> bool:
+def is_valid_genesis(genesis: ClusterGenesis) -> bool:
     """Returns whether a genesis is valid: it has at least one seed, and its pools do not conflict."""
     return bool(genesis.seeds) and not clashes(genesis.pools)

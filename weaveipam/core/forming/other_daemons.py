@@ -112,7 +112,7 @@ class OtherDaemons:
             "--advertise the public address; if they are permanently gone, --join a running member"
         )
 
-    def unlike(self, init: Init) -> str:
+    def describe_conflicting_options(self, init: Init) -> str:
         """Returns a message suffix that lists any daemons with conflicting options, and otherwise ""."""
         named = [
             f"{name} with {other.init}"

@@ -48,11 +48,11 @@ WITNESSES_ASKED = 2 * WITNESSES
 """
 The number of members to query after a restart. Some witnesses may have been down when the mark was sent.
 """
-NOTED_MAX = 20_000
+MARKS_MAX = 20_000
 """The maximum number of other daemons whose marks are stored."""
 REPEAT_S = 5.0
 """Seconds until a mark is retransmitted to a witness that has not responded."""
-LOOK_S = 10.0
+WITNESS_CHECK_S = 10.0
 """Seconds between two checks of whether the witnesses have changed."""
 
 
@@ -91,7 +91,7 @@ class RollbackWitness:
 
         After a power failure, the first members to come back may not know that mark.
         """
-        self._weight = lru_cache(NOTED_MAX)(partial(_weight, me.name))
+        self._weight = lru_cache(MARKS_MAX)(partial(_weight, me.name))
         """
         Returns the rendezvous weight of a member name. Cached, because startup needs each one repeatedly.
         """
@@ -149,7 +149,7 @@ class RollbackWitness:
             else frozenset()
         )
 
-    def write_off(self, gone: Iterable[Peer]) -> None:
+    def stop_waiting_for(self, gone: Iterable[Peer]) -> None:
         """Stops waiting if all awaited electors are being removed, because they will never respond."""
         if self._is_in_doubt and not self.unheard.difference(gone):
             self.doubt_until = -math.inf
@@ -196,7 +196,7 @@ class RollbackWitness:
         if self._send_at <= now:
             requests = self.ask()
             repeat_s = self._settings.inquiry_s if self._is_in_doubt else REPEAT_S
-            self._send_at = now + (repeat_s if requests else LOOK_S)
+            self._send_at = now + (repeat_s if requests else WITNESS_CHECK_S)
             steps += requests
         return steps
 
@@ -267,7 +267,7 @@ class RollbackWitness:
         stored = self._stored_marks.get(peer.name)
         if request.witness != self._me.name or (stored is not None and stored.peer > peer):
             return []  # the request is for another member, or from an earlier identity
-        if stored is None and len(self._stored_marks) >= NOTED_MAX:
+        if stored is None and len(self._stored_marks) >= MARKS_MAX:
             return [Report.warning("marks-full", peer=str(peer))]
         known = RollbackMark(peer, 0, 0, request.process)
         if stored is not None and stored.peer == peer:

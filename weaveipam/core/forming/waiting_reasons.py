@@ -29,7 +29,7 @@ class WaitingReasons:
         self._last_logged = ""
         self._repeat_at = -math.inf
 
-    def say(self, now: float) -> list[Report]:
+    def report_if_due(self, now: float) -> list[Report]:
         """Returns the log line that is due, if any. Call it whenever the node wakes."""
         if self._readiness.serving and self._readiness.admitted:
             return []

@@ -44,7 +44,7 @@ QUERIES_MAX = 64
 """The most queries that await a reply. Beyond that, the oldest query is dropped."""
 HOLD_S = 12.0
 """Seconds for which a daemon does not serve clients after a member has reported a duplicate."""
-CALL_INTERVAL_S = 1.0
+QUERY_INTERVAL_S = 1.0
 """The minimum seconds between two queries to an endpoint that appears to have this daemon's identity."""
 REPORT_INTERVAL_S = 60.0
 """The minimum seconds between two reports of a duplicate, so that packets cannot flood the log."""
@@ -100,8 +100,8 @@ class DuplicateIdentity:
     def holder_of(self, name: str, endpoint: Endpoint) -> Member | None:
         """Returns the live or suspect member that has `name` at another endpoint, or None."""
         member = self._members.get(name)
-        is_elsewhere = member is not None and member.present and member.endpoint != endpoint
-        return member if is_elsewhere else None
+        is_for_other_node = member is not None and member.present and member.endpoint != endpoint
+        return member if is_for_other_node else None
 
     def refuse(self, header: Header, holder: Member, process: int, *, serves: bool) -> list[SendMessage]:
         """Rejects a process whose name `holder` is using, and checks whether `holder` is still running."""
@@ -116,7 +116,7 @@ class DuplicateIdentity:
 
     def query_endpoint(self, endpoint: Endpoint, now: float) -> list[SendMessage]:
         """Asks whether another process with this identity is running at `endpoint`. This is rate-limited."""
-        if now < self._queried_at + CALL_INTERVAL_S:
+        if now < self._queried_at + QUERY_INTERVAL_S:
             return []
         self._queried_at = now
         self._own_query = self._rng.getrandbits(63)

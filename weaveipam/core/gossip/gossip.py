@@ -58,7 +58,7 @@ RUMOURS_PER_PACKET = 16
 WIDE_BURST = 4
 """A burst of rumours goes to at most this many times `fan_out` members."""
 
-TELLINGS_MAX = 2048
+TRANSMISSIONS_MAX = 2048
 """
 The limit for the number of queued rumours times the transmissions of each, which is about 80 kB.
 
@@ -67,7 +67,7 @@ later transmissions would reach members that already know the rumour, and anti-e
 cheaply.
 """
 
-TIMES_MIN = 3
+TRANSMISSIONS_MIN = 3
 """
 The minimum transmissions of each rumour when many are queued. About one member in 20 then misses it.
 
@@ -238,7 +238,11 @@ class Gossip:
                 self.members.note_hints(header.sender, message.hints)
                 response = self._probe.answer(header, message, digest)
                 summary = self.profiles.summary(header)
-                return [response, *summary, *self._compare(header, message.fingerprint, digest, now)]
+                return [
+                    response,
+                    *summary,
+                    *self._compare_fingerprints(header, message.fingerprint, digest, now),
+                ]
             case Ack():
                 subject = message.subject or header.sender
                 self.members.note_hints(subject, message.hints)
@@ -253,9 +257,9 @@ class Gossip:
             case _:
                 assert_never(message)
 
-    def probe_at_once(self, peers: Iterable[Peer], now: float) -> None:
+    def start_bulk_probe(self, peers: Iterable[Peer], now: float) -> None:
         """Pings these members in every round until they respond or are dead. `wake` may become due."""
-        self._probe.probe_at_once(peers, now)
+        self._probe.start_bulk_probe(peers, now)
 
     def push(self, message: Ownership) -> list[Report]:
         """
@@ -406,7 +410,7 @@ class Gossip:
         Dead members count towards the cluster size, because many of them may be about to return.
         """
         limit = self._settings.retransmissions(1 + self.members.alive_count + self.members.gone_count)
-        return min(limit, max(TIMES_MIN, TELLINGS_MAX // max(1, len(self._rumours))))
+        return min(limit, max(TRANSMISSIONS_MIN, TRANSMISSIONS_MAX // max(1, len(self._rumours))))
 
     @property
     def _has_left(self) -> bool:
@@ -503,7 +507,9 @@ class Gossip:
             self._probe.ping_soon(name, now)
         return [SendMessage(header.endpoint, rumour)]
 
-    def _compare(self, header: Header, fingerprint: int, digest: Digest, now: float) -> list[Effect]:
+    def _compare_fingerprints(
+        self, header: Header, fingerprint: int, digest: Digest, now: float
+    ) -> list[Effect]:
         """
         Starts anti-entropy with the sender if the fingerprints differ, unless an exchange started recently.
 

@@ -206,7 +206,7 @@ class Members:
         if rumour.refutation > REFUTATIONS_MAX:
             return None
         if rumour.peer.name == self._me.peer.name:
-            return self._hear_of_me(rumour)
+            return self._apply_own_rumour(rumour)
         if rumour.state is MemberState.LEFT:
             self._left[rumour.peer.name] = max(rumour.peer, self._left.get(rumour.peer.name, rumour.peer))
         before = self._others.get(rumour.peer.name)
@@ -264,7 +264,7 @@ class Members:
         """Permanently sets this daemon's state to left."""
         self._me = replace(self._me, state=MemberState.LEFT, since=now)
 
-    def _hear_of_me(self, rumour: Rumour) -> MemberChange | None:
+    def _apply_own_rumour(self, rumour: Rumour) -> MemberChange | None:
         """Refutes a rumour about this daemon, unless it concerns another identity, is outdated or is true."""
         before = self._me
         if rumour.peer != before.peer or not supersedes(rumour, before):

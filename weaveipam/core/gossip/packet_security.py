@@ -25,7 +25,7 @@ The minimum seconds between two notices to the senders of packets that could not
 A notice makes the problem appear in the log of the daemon that has the wrong key. Notices are rate-limited
 because source addresses can be forged.
 """
-LOUD_INTERVAL_S: Final = 60.0
+WARNING_INTERVAL_S: Final = 60.0
 """
 The minimum seconds between two warnings of one kind. Packets in between are counted and logged as `debug`.
 """
@@ -78,7 +78,7 @@ class PacketSecurity(Seal):
         """
         if event == "replayed-packet" or now < self._next_warning_at.get(event, -math.inf):
             return Level.DEBUG
-        self._next_warning_at[event] = now + LOUD_INTERVAL_S
+        self._next_warning_at[event] = now + WARNING_INTERVAL_S
         return Level.WARNING
 
     def heard(self, member: str, key: Key) -> None:

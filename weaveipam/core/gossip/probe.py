@@ -51,7 +51,7 @@ The fraction of the probe timeout after which a helper that has no ack sends a n
 The nack then arrives before the requester's round ends (Lifeguard, section IV-A).
 """
 
-UNDOUBTED_EXTRA = 8
+EXTRA_HELPER_CANDIDATES = 8
 """How many extra members are sampled when choosing helpers, because some of them may be suspects."""
 
 HEALING_ROUNDS = 3
@@ -214,9 +214,9 @@ class FailureDetector:
         self._extra_pings[name] = None
         self._extra_pings_at = now
 
-    def probe_at_once(self, peers: Iterable[Peer], now: float) -> None:
+    def start_bulk_probe(self, peers: Iterable[Peer], now: float) -> None:
         """Starts a bulk probe of those `peers` that are currently alive or suspect."""
-        self.bulk.begin((member.peer for member in self._present(peers)), now)
+        self.bulk.begin((member.peer for member in self._present_members(peers)), now)
 
     def detect_stall(self, now: float) -> float:
         """
@@ -240,7 +240,7 @@ class FailureDetector:
         due = self.suspicions.due(now, ill=self._health > 0 or self.lateness.seconds > 0)
         rumours = [
             Rumour(member.peer, member.endpoint, MemberState.DEAD, member.refutation)
-            for member in (*map(self._members.get, due), *self._present(self.bulk.finish_round(now)))
+            for member in (*map(self._members.get, due), *self._present_members(self.bulk.finish_round(now)))
             if member is not None
         ]
         if self._pending is not None and self._is_excused(self._pending, now):
@@ -362,7 +362,7 @@ class FailureDetector:
         me = self._members.me.peer.name
         return [Rumour(member.peer, member.endpoint, MemberState.SUSPECT, member.refutation, me)]
 
-    def _present(self, peers: Iterable[Peer]) -> Iterator[Member]:
+    def _present_members(self, peers: Iterable[Peer]) -> Iterator[Member]:
         """Yields the other members that have these identities and are alive or suspect."""
         for peer in peers:
             member = self._members.get(peer.name)
@@ -377,7 +377,7 @@ class FailureDetector:
         detours = dict(self.bulk.next_round((helper.peer for helper in helpers), now + interval_s))
         for helper in helpers:
             yield from self._ping(helper, self._next_number(), digest)
-        for target in self._present(detours):
+        for target in self._present_members(detours):
             number = self._next_number()
             yield from self._ping(target, number, digest)
             if detours[target.peer]:
@@ -490,7 +490,7 @@ class FailureDetector:
 
     def _choose_helpers(self, target: Peer) -> list[Member]:
         """Returns random live members other than the target. There may be few if most are suspects."""
-        candidates = self._members.sample(self._rng, self._settings.helpers + UNDOUBTED_EXTRA)
+        candidates = self._members.sample(self._rng, self._settings.helpers + EXTRA_HELPER_CANDIDATES)
         eligible = [
             member for member in candidates if member.state is MemberState.ALIVE and member.peer != target
         ]

@@ -36,7 +36,7 @@ NOTICES = 8
 """How many members are notified directly when this daemon's profile changes."""
 PUSHES_MAX = 16
 """The most profiles of other members to forward per probe interval. Beyond that, pulling is cheaper."""
-ANSWER_BYTES_MAX = 1 << 18
+RESPONSE_BYTES_MAX = 1 << 18
 """The most bytes of profiles to send in response to queries per probe interval."""
 VERSION_MAX = 1 << 48
 """The highest version that is accepted, so that a bad version cannot make the next too large to encode."""
@@ -178,7 +178,7 @@ class Profiles:
 
         It starts at a random part, so that every part gets its turn even if responses are truncated.
         """
-        if len(query.fingerprints) != PARTS or self._response_bytes >= ANSWER_BYTES_MAX:
+        if len(query.fingerprints) != PARTS or self._response_bytes >= RESPONSE_BYTES_MAX:
             return []
         own, first = self._fingerprints(), self._rng.randrange(PARTS)
         entries = [
@@ -186,7 +186,7 @@ class Profiles:
         ]
         found = []
         for entry in sorted(entries, key=lambda entry: (entry.part - first) % PARTS):
-            if self._response_bytes >= ANSWER_BYTES_MAX:
+            if self._response_bytes >= RESPONSE_BYTES_MAX:
                 break
             self._response_bytes += _ENTRY_BYTES + len(entry.profile.content)
             found.append(entry.profile)

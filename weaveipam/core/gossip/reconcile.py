@@ -27,7 +27,12 @@ from itertools import accumulate, pairwise
 from random import Random
 from typing import Protocol, TypeAlias
 
-from weaveipam.core.protocol.messages.anti_entropy import PRINT_BYTES, MemberShare, RingShare, TableDigest
+from weaveipam.core.protocol.messages.anti_entropy import (
+    FINGERPRINT_BYTES,
+    MemberShare,
+    RingShare,
+    TableDigest,
+)
 from weaveipam.core.protocol.values import RingId
 
 PARTS = 16
@@ -133,14 +138,14 @@ def _digest(name: Name, table: SharedTable, bounds: Sequence[int]) -> TableDiges
 
 
 def _fingerprint(table: SharedTable, low: int, high: int) -> bytes:
-    return table.total(low, high).to_bytes(8, "big")[-PRINT_BYTES:]
+    return table.total(low, high).to_bytes(8, "big")[-FINGERPRINT_BYTES:]
 
 
 def _differing_parts(digest: TableDigest, table: SharedTable) -> Iterator[tuple[int, int]]:
     """Yields the parts of a digest in which the table differs, clipped to the table's places."""
     bounds = accumulate(digest.lengths, initial=digest.low)
     for index, (low, high) in enumerate(pairwise(bounds)):
-        remote_fingerprint = digest.prints[index * PRINT_BYTES : (index + 1) * PRINT_BYTES]
+        remote_fingerprint = digest.prints[index * FINGERPRINT_BYTES : (index + 1) * FINGERPRINT_BYTES]
         if low < table.places and _fingerprint(table, low, min(high, table.places)) != remote_fingerprint:
             yield low, min(high, table.places)
 

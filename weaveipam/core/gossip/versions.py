@@ -20,9 +20,9 @@ from weaveipam.core.protocol.values import Endpoint
 
 KNOWN_MAX = 1 << 14
 """The most endpoints whose version is remembered. Beyond that, the oldest is dropped."""
-ANSWER_INTERVAL_S = 1.0
+REPLY_INTERVAL_S = 1.0
 """The interval in which each name gets at most one reply to an unreadable packet, in seconds."""
-ANSWERS_MAX = 64
+REPLIES_MAX = 64
 """The most replies per interval. At about 20 kB/s, forged names are of little use to an attacker."""
 REPORT_INTERVAL_S = 60.0
 """The interval in which each name is reported at most once, in seconds."""
@@ -38,7 +38,7 @@ class Versions:
     def __init__(self, wire: Wire) -> None:
         self._wire = wire
         self._dialects: dict[Endpoint, Dialect] = {}
-        self._may_reply = _rate_limiter(ANSWER_INTERVAL_S, ANSWERS_MAX)
+        self._may_reply = _rate_limiter(REPLY_INTERVAL_S, REPLIES_MAX)
         self._may_report = _rate_limiter(REPORT_INTERVAL_S, REPORTS_MAX)
 
     def dialect(self, target: Endpoint) -> Dialect:

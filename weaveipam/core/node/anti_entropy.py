@@ -31,7 +31,7 @@ from weaveipam.core.protocol.messages.voting import Decided
 from weaveipam.core.protocol.values import Endpoint, RingId
 from weaveipam.core.requests.address_manager import AddressManager
 
-SPARE = 4096
+REPLY_MARGIN = 4096
 """How many statements and fingerprints one packet may trigger in reply, beyond twice the tables' size."""
 RINGS_IN_TURN = 32
 """The number of unchanged rings that a comparison includes, in rotation, while other rings are changing."""
@@ -196,7 +196,7 @@ class AntiEntropy:
         This caps the traffic that one packet can cause. A truncated reply to a `Sync` does not end with
         `Synced`, and the next fingerprint mismatch starts a new comparison.
         """
-        excess = self._reply_size - SPARE
+        excess = self._reply_size - REPLY_MARGIN
         if excess > 0 and self._statements is None:
             self._statements = sum(table.count(0, table.places) for _, table in self._tables())
         return excess > 2 * (self._statements or 0)

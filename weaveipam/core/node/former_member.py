@@ -35,8 +35,8 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.core.settings import NodeSettings
 
-WHAT_HELPS = "run `weaveipam join` to join again"
-WHY = f"this node has left the cluster: {WHAT_HELPS}"
+REJOIN_HINT = "run `weaveipam join` to join again"
+WHY = f"this node has left the cluster: {REJOIN_HINT}"
 
 StateMachine: TypeAlias = "Node | FormerMember"
 """The object to which the daemon's driver passes packets, requests and timer events."""
@@ -113,7 +113,7 @@ class FormerMember:
     def _respond(self, request: Request) -> Response:
         match request:
             case _ if isinstance(request, GetStatus | Setting):  # the next node rereads the settings
-                return self._status("left", WHAT_HELPS)
+                return self._status("left", REJOIN_HINT)
             case GetLeaveProgress() | Leave():
                 return LeaveProgress(self._left, "left", "", (), 0, 0, (), (), ())
             case Release() | Collect():
@@ -128,7 +128,7 @@ class FormerMember:
             case GetKeyring():
                 return self._security.show(())
             case GetCheck():
-                return Check((Problem("not-ready", f"left: {WHAT_HELPS}"),))
+                return Check((Problem("not-ready", f"left: {REJOIN_HINT}"),))
             case _:
                 return Refusal(Reason.NOT_READY, WHY)
 

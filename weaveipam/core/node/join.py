@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from weaveipam.core.forming.formation import Formation, InitOptions, is_sound
+from weaveipam.core.forming.formation import Formation, InitOptions, is_valid_genesis
 from weaveipam.core.forming.other_daemons import Init
 from weaveipam.core.gossip.gossip import Gossip
 from weaveipam.core.node.anti_entropy import AntiEntropy
@@ -60,7 +60,7 @@ class Joiner:
         """The genesis of this node's cluster, or None if the node does not belong to a cluster yet."""
         self.cluster_id = UNFORMED
 
-    def is_fellow(self, header: Header) -> bool:
+    def is_same_cluster(self, header: Header) -> bool:
         """Returns whether the sender of a packet belongs to the same cluster as this node."""
         return self.genesis is not None and header.cluster_id == self.cluster_id
 
@@ -68,7 +68,7 @@ class Joiner:
         """Rejoins the stored cluster after a restart."""
         self._bind(genesis)
         others = bool(self._formation.endpoints()) or len(genesis.seeds) > 1
-        self._startup.come_back(now, others=others)
+        self._startup.resume_membership(now, others=others)
 
     def try_to_form(self, now: float) -> list[Step]:
         """Forms a cluster, if this node has none and may form one now."""
@@ -78,7 +78,7 @@ class Joiner:
         announcements = self._formation.announce(genesis)
         return [*self._enter(genesis, now), *announcements, *self._startup.serve(now)]
 
-    def hear_stranger(
+    def receive_from_outside(
         self, header: Header, source: Endpoint, messages: Iterable[Message], now: float
     ) -> list[Step]:
         """Handles a packet from outside this node's cluster, or any packet while the node has no cluster."""
@@ -98,7 +98,7 @@ class Joiner:
     def _receive_reply(self, header: Header, reply: InquiryReply, now: float) -> list[Step]:
         if reply.genesis is None:
             return [*self._formation.receive_reply(header, reply, now), *self.try_to_form(now)]
-        if not is_sound(reply.genesis):
+        if not is_valid_genesis(reply.genesis):
             why = "it describes a cluster that cannot exist"
             return [Report.warning("bad-packet", source=str(header.endpoint), why=why)]
         before, why = self._formation.refused, self._formation.check_name(reply, now)
@@ -120,7 +120,7 @@ class Joiner:
         steps: list[Step] = [*self._formation.known.store(header.sender, header.endpoint)]
         steps += self._enter(genesis, now)
         if self._me in genesis.seeds:
-            self._startup.come_back(now, others=True)
+            self._startup.resume_membership(now, others=True)
             return steps
         return [*steps, *self._startup.ask_for_all(header.endpoint)]
 

@@ -243,8 +243,8 @@ class Node:
             return self._security.refused(error, source, now)
         if header.sender == self.me:
             return self._finish(self._receive_from_own_identity(header, messages, now), now)
-        if not self._joiner.is_fellow(header):
-            return self._finish(self._joiner.hear_stranger(header, source, messages, now), now)
+        if not self._joiner.is_same_cluster(header):
+            return self._finish(self._joiner.receive_from_outside(header, source, messages, now), now)
         steps: list[Step] = []
         if self._gossip.duplicates.holder(header) is None:
             steps += self._formation.known.store(header.sender, header.endpoint)
@@ -333,7 +333,7 @@ class Node:
             if self._adoption.is_pending:
                 break
             steps += self._with_consequences(part.wake(now), now)
-        steps += self._waiting_reasons.say(now)
+        steps += self._waiting_reasons.report_if_due(now)
         if self._manager.leaver.left and self._gossip.members.me.state is not MemberState.LEFT:
             steps += self._anti_entropy.follow(self._gossip.leave(now))
         return self._finish(steps, now, earlier)
@@ -392,7 +392,7 @@ class Node:
         if isinstance(message, FormingMessage):
             return ()  # sent before its sender had joined
         if isinstance(message, Prepare):
-            self._manager.rollback.write_off(message.fenced)
+            self._manager.rollback.stop_waiting_for(message.fenced)
         return [
             *self._packets.check_release(header, message, now),
             *self._splits.receive(header, message, now),
@@ -471,7 +471,7 @@ class Node:
         removed = self._queries.identities_to_remove(request, now)
         if isinstance(removed, Refusal):
             return [Reply(request_id, removed)]
-        self._gossip.probe_at_once(removed, now)
+        self._gossip.start_bulk_probe(removed, now)
         if self._manager.rollback.unheard.difference(removed):
             return [Reply(request_id, self._queries.not_ready(now))]
         survivors = None if request.survivors is None else frozenset(request.survivors)
@@ -510,7 +510,7 @@ class Node:
 
     def _wake_gossip(self, now: float) -> list[Step]:
         steps = self._anti_entropy.follow(self._gossip.wake(self._digest(), now))
-        self._manager.follow_lateness(self._gossip.lateness.round_trip_s)
+        self._manager.set_round_trip(self._gossip.lateness.round_trip_s)
         return steps
 
     def _digest(self) -> Digest:

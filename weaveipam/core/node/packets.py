@@ -27,7 +27,7 @@ from weaveipam.core.protocol.values import Endpoint
 
 BULK_BYTES = 8 * DATAGRAM_BYTES_MAX
 """The total size above which messages to one target use a stream, for flow control and retransmission."""
-AT_ONCE = 200
+ENCODE_BATCH = 200
 """The number of pools in a configuration, or of messages after it, that are encoded in one increment."""
 UNFINISHED_MAX = 64
 """The most packets that can await incremental encoding. Further ones are dropped, and requested again."""
@@ -116,7 +116,7 @@ class Packets:
             messages: The messages to send.
             stream: Whether to use a stream. Messages that exceed `BULK_BYTES` in total always use one.
         """
-        if any(type(each) is ConfigShare and len(each.config.pools) > AT_ONCE for each in messages):
+        if any(type(each) is ConfigShare and len(each.config.pools) > ENCODE_BATCH for each in messages):
             if len(self._unfinished) < UNFINISHED_MAX:
                 self._unfinished.setdefault(
                     (target, len(messages)), self._encode_incrementally(target, messages)
@@ -168,10 +168,10 @@ class Packets:
         dialect, entries = self._versions.dialect(target), []
         for count, message in enumerate(messages, 1):
             if isinstance(message, ConfigShare):
-                entries.append((yield from dialect.encode_slowly(message, AT_ONCE)))
+                entries.append((yield from dialect.encode_slowly(message, ENCODE_BATCH)))
             else:
                 entries.append(dialect.encode_message(message))
-            if count % AT_ONCE == 0 or len(entries[-1]) > BULK_BYTES:
+            if count % ENCODE_BATCH == 0 or len(entries[-1]) > BULK_BYTES:
                 yield None
         yield [*self._pack(target, dialect, list(filter(None, entries)), stream=True)]
 

@@ -56,7 +56,7 @@ from weaveipam.core.requests.allocation_list import AllocationLister
 from weaveipam.core.requests.replica_list import list_replicas
 from weaveipam.core.requests.routing import Routing
 from weaveipam.core.rules import RULES
-from weaveipam.core.state.audit import audit, owned_away
+from weaveipam.core.state.audit import audit, unreachable_owners
 from weaveipam.core.state.membership_view import display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
@@ -330,7 +330,7 @@ class Queries:
         problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
         if state == "ready":
             problems += quorum_problems(self._decisions.proposer.attendance.quorum(), self._gossip.members)
-            problems += self._advisor().problems(owned_away(self._local, self._reachable()))
+            problems += self._advisor().problems(unreachable_owners(self._local, self._reachable()))
         if state == "ready" and not self._local.readiness.voting:
             problems.append(Problem("not-voting", self._why_no_vote(now)))
         problems += [

@@ -71,7 +71,7 @@ RELEASES_MAX = 1024
 HERE = -1
 """The request ID under which this daemon serves its own share of a forwarded request. No client has it."""
 
-AnswerHere: TypeAlias = Callable[[int, QuickRequest, float], list[Step]]
+LocalHandler: TypeAlias = Callable[[int, QuickRequest, float], list[Step]]
 """A function that serves a request immediately. Its steps include a `Reply` with the given request ID."""
 
 
@@ -117,7 +117,7 @@ class RemoteRequests:
         names: NameClaims,
         releases: NameReleases,
         rng: Random,
-        answer_here: AnswerHere,
+        answer_here: LocalHandler,
     ) -> None:
         self._members = members
         self._local = local

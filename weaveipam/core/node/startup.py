@@ -43,7 +43,7 @@ from weaveipam.core.state.settings import AllocationSettings
 
 SYNC_PEERS = 3
 """The number of members that are sent a `Sync` in each attempt."""
-CALLED = 512
+PROBED_MAX = 512
 """The number of members that are probed with a small datagram per attempt, while no `Sync` gets a reply."""
 WITNESS_S = 10.0
 """Seconds to wait for a witness that knows this node's last mark, while other members are responding."""
@@ -54,7 +54,7 @@ AUDIT_S = 10.0
 
 
 class Startup:
-    """The component that decides when a node starts serving. Call `begin` or `come_back` to activate it."""
+    """Decides when a node starts serving. Call `begin` or `resume_membership` to activate it."""
 
     def __init__(
         self,
@@ -94,7 +94,7 @@ class Startup:
         """Schedules the first `Sync`. Call it when this node has joined or formed a cluster."""
         self._sync.at = now + self._settings.inquiry_s
 
-    def come_back(self, now: float, *, others: bool) -> None:
+    def resume_membership(self, now: float, *, others: bool) -> None:
         """
         Starts syncing with a cluster that this node may have belonged to, and sets when it serves alone.
 
@@ -235,8 +235,8 @@ class Startup:
             # Most known members may be gone. Probe them all, and sync next time with those that reply.
             self._unprobed = self._unprobed or self._rng.sample(known, len(known))
             messages += [
-                SendMessage(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._unprobed[:CALLED]
+                SendMessage(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._unprobed[:PROBED_MAX]
             ]
-            del self._unprobed[:CALLED]
+            del self._unprobed[:PROBED_MAX]
         self._saw_no_member = not alive
         return [*messages]

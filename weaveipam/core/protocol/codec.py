@@ -43,7 +43,7 @@ from weaveipam.core.protocol.fields import (
     U64_MAX,
     Codec,
     Style,
-    UnsayableError,
+    UnencodableError,
     codec_of,
     marked,
     versions_of,
@@ -377,7 +377,7 @@ class Dialect:
             return b""
         try:
             return _pack([tag, *self._codecs[tag].encode(message)])
-        except UnsayableError:
+        except UnencodableError:
             return b""
 
     def _decode(self, entry: bytes) -> Message | None:

@@ -304,7 +304,7 @@ def _tuple(inner: Codec, where: str) -> Codec:
     return Codec(for_tuples(inner.encode), for_tuples(inner.decode), "{0} == ()")
 
 
-class UnsayableError(ValueError):
+class UnencodableError(ValueError):
     """A value cannot be encoded, because it uses a `Mark.NEEDED` field that the wire version lacks."""
 
 
@@ -316,7 +316,7 @@ class Style(NamedTuple):
     terse: bool = False
     """Whether to also omit trailing fields that have their default values."""
     needed: frozenset[str] = frozenset()
-    """The fields in `lacking` that must have their defaults. Any other value raises `UnsayableError`."""
+    """The fields in `lacking` that must have their defaults. Any other value raises `UnencodableError`."""
 
 
 FULL = Style()
@@ -446,12 +446,12 @@ def _terse(codec: Codec, required: int, default_values: tuple[Any, ...]) -> Code
 
 
 def _requiring_defaults(cls: type, codec: Codec, default_values: Mapping[str, Any]) -> Codec:
-    """Wraps a codec so that it raises `UnsayableError` if an omitted field does not have its default."""
+    """Wraps a codec so that it raises `UnencodableError` if an omitted field does not have its default."""
 
     def encode(value: Any) -> Any:
         for name, default in default_values.items():
             if getattr(value, name, default) != default:
-                raise UnsayableError(f"{cls.__name__}.{name} is not left out")
+                raise UnencodableError(f"{cls.__name__}.{name} is not left out")
         return codec.encode(value)
 
     return Codec(encode, codec.decode)

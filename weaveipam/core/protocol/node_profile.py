@@ -30,7 +30,7 @@ Network: TypeAlias = IPv4Network | IPv6Network
 LinkState: TypeAlias = Literal["up", "recovering", "down", "unused"]
 """An interface's state. `recovering` was down a moment ago, and `unused` never gets Service addresses."""
 
-TROUBLES_MAX = 64
+CONFLICTS_MAX = 64
 """The most conflicts in a published profile. The same limit applies to failures."""
 
 
@@ -217,8 +217,8 @@ def content_of(profile: NodeProfile, bytes_max: int) -> bytes:
     published = profile._replace(
         held=frozenset(),
         probe_results=profile.probe_results._replace(isolated=(), is_deaf=False, has_lost_gateway=False),
-        conflicts=dict(islice(profile.conflicts.items(), TROUBLES_MAX)),
-        failures=dict(islice(profile.failures.items(), TROUBLES_MAX)),
+        conflicts=dict(islice(profile.conflicts.items(), CONFLICTS_MAX)),
+        failures=dict(islice(profile.failures.items(), CONFLICTS_MAX)),
     )
     if len(_encode(published)) > bytes_max:
         links = sorted(map(_shorten_link, published.links), key=lambda link: not link.is_default)

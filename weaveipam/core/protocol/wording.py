@@ -21,7 +21,7 @@ _SECONDS = re.compile(r"\d+(\.\d+)? s\b")
 REMOVAL_RISK = "Removing a node whose pods are still running causes duplicate IPs"
 
 
-def cut_off_by(port: str = "6783") -> str:
+def unreachable_causes(port: str = "6783") -> str:
     """Returns the possible reasons why a running daemon is unreachable, as a phrase for a message."""
     return (
         f"a firewall that blocks port {port} (UDP and TCP), two hosts with the same address, a full "

@@ -74,7 +74,7 @@ from weaveipam.core.transfer.peer_requests import PeerRequests
 from weaveipam.core.transfer.reclaim import Reclaimer
 from weaveipam.core.transfer.refill import Refiller
 from weaveipam.core.transfer.search import Searches
-from weaveipam.core.transfer.space_query import SpaceQuery, helps
+from weaveipam.core.transfer.space_query import SpaceQuery, may_satisfy
 from weaveipam.core.transfer.waiting_clients import WaitingClient, WaitingClients
 
 
@@ -177,7 +177,7 @@ class AddressManager:
         turns_s = self.local.settings.turns_s(1 + len(self._membership.alive()))
         self.local.renew_tokens(now + turns_s * self._rng.random())
 
-    def follow_lateness(self, round_trip_s: float) -> None:
+    def set_round_trip(self, round_trip_s: float) -> None:
         """Sets the extra seconds to wait for a donor's reply. Any value above 0 pauses defragmentation."""
         self._peer_requests.round_trip_s = round_trip_s
 
@@ -236,7 +236,11 @@ class AddressManager:
         queries = {client.query for client in self.waiting} if changes.gained else ()
         retryable = {
             *ended,
-            *(query for query in queries if not query or any(helps(*new, query) for new in changes.gained)),
+            *(
+                query
+                for query in queries
+                if not query or any(may_satisfy(*new, query) for new in changes.gained)
+            ),
         }
         confirms = changes.confirmed or changes.gained
         return [
@@ -396,7 +400,11 @@ class AddressManager:
             return reclaimed
         # The owner of a name does not transfer it while it is in use, and reports its allocation instead.
         held = refusal.held
-        steps = [] if held is None else self._cluster_keys.hear_holder(header.sender, refusal.request, held)
+        steps = (
+            []
+            if held is None
+            else self._cluster_keys.receive_from_holder(header.sender, refusal.request, held)
+        )
         return [*steps, *self._peer_requests.receive(header.sender, refusal, now)]
 
     def hints(self) -> tuple[FreeHint, ...]:

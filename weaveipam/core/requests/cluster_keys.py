@@ -101,13 +101,13 @@ class ClusterKeys:
                 steps.append(persist)
         return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]
 
-    def hear_holder(self, holder: Peer, number: int, allocation: Allocation) -> list[Step]:
+    def receive_from_holder(self, holder: Peer, number: int, allocation: Allocation) -> list[Step]:
         """
         Passes an allocation that `holder` has reported to the clients that were waiting for its reply.
 
         `number` identifies the request that this daemon sent to `holder`.
         """
-        clients = self._waiting.of_answer(holder, number)
+        clients = self._waiting.of_response(holder, number)
         replies = join(self._local, self._waiting, clients, allocation)
         for client in clients:
             request = client.request

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests.replication import PAIR
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, is_present
-from weaveipam.core.state.newest_record import drop_outdated, is_same, rivals_of
+from weaveipam.core.state.newest_record import conflicting_allocations, drop_outdated, is_same
 from weaveipam.core.state.replicas import (
     as_inherited,
     inherited_from,
@@ -118,16 +118,16 @@ class Comparison:
             local.allocations.marks.set(on_disk, local.allocations.marks.of(on_disk) or self._unproven)
             return []
         if local.names.has_ended(record):
-            return self._end(record) if is_earlier else []
+            return self._end_record(record) if is_earlier else []
         if not kept.name:
             kept = kept._replace(key=self._key_for(kept, record.origin, is_earlier=is_earlier))
-        older, others = rivals_of(local, kept, local.foreign.includes)
+        older, others = conflicting_allocations(local, kept, local.foreign.includes)
         if others:
             has_newer = any(
                 is_durable_record(allocation) and local.foreign.includes(allocation) for allocation in others
             )
             is_outdated = is_earlier and has_newer and not kept.name
-            return self._end(record) if is_outdated else []
+            return self._end_record(record) if is_outdated else []
         steps = drop_outdated(local, older, self._now, record.place)
         if kept.name or any(local.rings.owns(ring, addresses) for ring, addresses in kept.ranges):
             return steps
@@ -150,7 +150,7 @@ class Comparison:
             key = renamed_key(key, origin or name)
         return key
 
-    def _end(self, record: NameRecord) -> list[Step]:
+    def _end_record(self, record: NameRecord) -> list[Step]:
         """Stores and queues the tombstone that an earlier identity failed to send for a record."""
         self._local.allocations.mark_changed(record.place)
         return [*self._local.names.end([NameRecord(record.ring, record.address, record.token)])]

@@ -187,7 +187,7 @@ def why_unshared(local: LocalState, query: AddressQuery, request: Allocate) -> R
     return None
 
 
-def why_unused(local: LocalState, kept: Allocation) -> Refusal | None:
+def why_over_node_limit(local: LocalState, kept: Allocation) -> Refusal | None:
     """Returns a `Refusal` if using the addresses kept for a name would exceed a `node_limit`, or None."""
     sizes: Counter[str] = Counter()
     for assigned in kept.given:
@@ -205,7 +205,7 @@ def _why_limited(local: LocalState, pools: Sequence[str]) -> Refusal:
     return Refusal(Reason.EXHAUSTED, detail, Cause.NODE_LIMIT)
 
 
-def text_of(allocation: Allocation) -> str:
+def format_allocation(allocation: Allocation) -> str:
     """Formats the addresses of an allocation, without the hidden name address."""
     return ", ".join(format_range(assigned.family, assigned.range) for assigned in allocation.given)
 
@@ -227,7 +227,7 @@ def why_unstored(waiting: WaitingClient, electors: str) -> str:
     return f"{_describe_name(waiting.request)} {electors}."
 
 
-def why_away(
+def why_name_unreachable(
     local: LocalState, waiting: WaitingClient, keeper: Peer, reachable: Iterable[Peer], *, is_certain: bool
 ) -> str:
     """
@@ -243,7 +243,7 @@ def why_away(
     return with_advice(why, local.advise((keeper,)))
 
 
-def why_no_names(request: Allocate) -> str:
+def why_no_name_pool(request: Allocate) -> str:
     """Explains that a network's first name timed out waiting for the decision to create its name pool."""
     return (
         f"{_describe_name(request)} is the first of its kind in network {request.network}, which needs a "

@@ -55,7 +55,7 @@ from weaveipam.core.state.replicas import is_name_place
 from weaveipam.core.state.sticky_names import name_place, name_record
 from weaveipam.core.transfer.waiting_clients import WaitingClients
 
-UNDER_WAY_MAX = 128
+IN_FLIGHT_MAX = 128
 """
 The most records in flight at a time, unless clients are waiting for them.
 
@@ -79,11 +79,11 @@ CHECK_PAUSE = 6
 
 
 @dataclass(slots=True)
-class _UnderWay:
+class _InFlight:
     """An entry that is being sent to the electors, and the replies received so far."""
 
     entry: NameEntry
-    answered: set[Peer] = field(default_factory=set)
+    replied: set[Peer] = field(default_factory=set)
     in_use: set[Peer] = field(default_factory=set)
     """For `LOOK`, the electors that have a record of the name."""
     has_room: bool = False
@@ -119,9 +119,9 @@ class NameClaims:
         self._local = local
         self._waiting = waiting
         self._state = AcceptorState.new(local.me, ClusterGenesis(b"", (), ()))
-        self._under_way: dict[Place, _UnderWay] = {}
+        self._in_flight: dict[Place, _InFlight] = {}
         self._places: dict[int, Place] = {}
-        """The place of each entry in `_under_way`, by the entry's request number."""
+        """The place of each entry in `_in_flight`, by the entry's request number."""
         self._stored: dict[Place, tuple[NameRecord, int]] = {}
         """
         The name records that a quorum has stored for this daemon, each with the decision number at the time.
@@ -143,7 +143,7 @@ class NameClaims:
         The places in `_ending` that have not been sent yet. They skip the queue, because clients are waiting.
         """
         self._nameless: set[Place] = set()
-        """The keys of `_under_way` that belong to allocations without a name."""
+        """The keys of `_in_flight` that belong to allocations without a name."""
         self.replication = Replication(local, membership)
         self._nameless_records = NamelessRecords(local, self.replication, self._begin)
         self.recall = Recall(local, membership, rng, self._state, self._send_request)
@@ -194,7 +194,7 @@ class NameClaims:
         if place not in self._beyond_limit:
             return None
         self._stored.pop(place, None)
-        self._end(place)
+        self._drop_entry(place)
         self._drop_wanted(place)
         detail = (
             f"the cluster has {self._local.settings.names_max:,} sticky names and cluster-wide keys, which "
@@ -209,7 +209,7 @@ class NameClaims:
         # The name's record may have been stored although the name never got addresses.
         self._local.allocations.mark_changed(place)
 
-    def may_answer(self, place: Place, now: float) -> bool:
+    def may_respond(self, place: Place, now: float) -> bool:
         """Returns whether a client may be told the addresses of a local name. If not, starts storing them."""
         record, (stored, _) = name_record(self._local, place), self._stored.get(place, (None, 0))
         if not self._state.config.by_majority or (stored is not None and stored.kept == record.kept):
@@ -242,7 +242,7 @@ class NameClaims:
         if self._state.config.by_majority and is_unused and (was_here or place not in self._ending):
             self._ending[place] = name_record(self._local, place)
             self._stored.pop(place, None)
-            self._end(place)
+            self._drop_entry(place)
             self._released.append(place)
 
     def is_ending(self, place: Place) -> bool:
@@ -280,10 +280,10 @@ class NameClaims:
 
     def why_waiting(self, place: Place) -> str:
         """Returns the end of a sentence that lists the electors that a name waits for, or "" if none."""
-        under_way = self._under_way.get(place)
-        if under_way is None or under_way.is_concluded or place in self._in_use:
+        in_flight = self._in_flight.get(place)
+        if in_flight is None or in_flight.is_concluded or place in self._in_use:
             return ""
-        silent = sorted(self._state.electors - under_way.answered)
+        silent = sorted(self._state.electors - in_flight.replied)
         names = listed([display_name(elector, self._membership) for elector in silent])
         return f"needs a majority of the electors, and {names} did not answer. Run weaveipam check"
 
@@ -297,7 +297,7 @@ class NameClaims:
             return
         self.stale_records.number = state.config.number
         if state.config.by_majority and before.electors != state.electors:
-            self.stale_records.look()
+            self.stale_records.start_scan()
         self._local.changes.confirmed = True
         self.replication.follow(state.electors)
         has_skipped = state.config.number - before.config.number >= SURVIVORS_SKIP
@@ -311,8 +311,8 @@ class NameClaims:
             for place in self.replication.pending:
                 self._stored.pop(place, None)
                 self._local.allocations.mark_changed(place)
-        records = [(sent.entry.action, sent.entry.record) for sent in self._under_way.values()]
-        self._under_way, self._places = {}, {}  # replies from different sets of electors must not be combined
+        records = [(sent.entry.action, sent.entry.record) for sent in self._in_flight.values()]
+        self._in_flight, self._places = {}, {}  # replies from different sets of electors must not be combined
         self._nameless.clear()
         for action, record in records:
             # Do not store a record whose address has moved. Its new owner may have sent a tombstone, and a
@@ -388,49 +388,49 @@ class NameClaims:
         reports: list[Step] = [
             losses.lose(had)
             for had in new
-            if not self._is_used(had.name_place) and losses.untold(had.name_place) is None
+            if not self._is_used(had.name_place) and losses.unreported(had.name_place) is None
         ]
         in_use = frozenset(reply.in_use)
         for number in reply.done:
             place = self._places.get(number)
             if place is None:
                 continue
-            under_way = self._under_way[place]
+            in_flight = self._in_flight[place]
             if reply.keeps_durable or is_name_place(place):
-                under_way.answered.add(elector)
-                under_way.has_room |= not reply.is_full
+                in_flight.replied.add(elector)
+                in_flight.has_room |= not reply.is_full
                 if number in in_use:
-                    under_way.in_use.add(elector)
-            self._advance_entry(under_way, now)
+                    in_flight.in_use.add(elector)
+            self._advance_entry(in_flight, now)
         return [
             *reports,
             *self.recall.hear(elector, reply, now),
             *self.stale_records.hear(elector, reply, now),
         ]
 
-    def _advance_entry(self, under_way: _UnderWay, now: float) -> None:
+    def _advance_entry(self, in_flight: _InFlight, now: float) -> None:
         """Acts on an entry once a quorum has replied, and retires it once all reachable receivers have."""
-        electors, entry = self._state.electors, under_way.entry
-        if not RULES.is_name_stored(electors, under_way.answered):
+        electors, entry = self._state.electors, in_flight.entry
+        if not RULES.is_name_stored(electors, in_flight.replied):
             return
-        silent = self._receivers(entry) - under_way.answered
-        waited = (now - under_way.sent_at) / self._local.settings.donor_timeout_s
+        silent = self._receivers(entry) - in_flight.replied
+        waited = (now - in_flight.sent_at) / self._local.settings.donor_timeout_s
         is_awaited = any(map(self._is_present, silent))
-        is_only_here = under_way.answered == {self._local.me}
+        is_only_here = in_flight.replied == {self._local.me}
         if is_only_here and is_awaited and waited < 1 and _needs_second_disk(entry):
             # This daemon is a quorum on its own, as the only elector or the first of two. Wait briefly for
             # the copy on a second disk.
             return
         if self.replication.standby in silent and waited >= STANDBY_PATIENCE:
             is_awaited = False  # a 0.3.0 daemon never responds as a standby
-        if not under_way.is_concluded:
-            under_way.is_concluded = True
-            self._conclude(under_way)
+        if not in_flight.is_concluded:
+            in_flight.is_concluded = True
+            self._conclude(in_flight)
         if _is_replica(entry) and not is_only_here:
             self.replication.note_done(entry.record.place)
-            self.replication.mark(entry.record, under_way.answered, self._state.config.number)
+            self.replication.mark(entry.record, in_flight.replied, self._state.config.number)
         if entry.action is NameAction.LOOK or not is_awaited:
-            self._end(entry.record.place)
+            self._drop_entry(entry.record.place)
             if _needs_second_disk(entry):
                 self.replication.note_skipped(silent)
 
@@ -439,9 +439,9 @@ class NameClaims:
             return self.replication.all_holders
         return self.replication.holders if _is_replica(entry) else self._state.electors
 
-    def _conclude(self, under_way: _UnderWay) -> None:
+    def _conclude(self, in_flight: _InFlight) -> None:
         """Applies the result of an entry that a quorum has replied to."""
-        record, action = under_way.entry.record, under_way.entry.action
+        record, action = in_flight.entry.record, in_flight.entry.action
         if not is_name_place(record.place):
             return
         if action is not NameAction.LOOK:
@@ -450,12 +450,12 @@ class NameClaims:
             if action is NameAction.STORE:
                 self._stored[record.place] = record, self._state.config.number
                 if (
-                    not under_way.has_room
+                    not in_flight.has_room
                     and record.place in self._wanted
                     and not self._is_used(record.place)
                 ):
                     self._beyond_limit.add(record.place)
-        elif under_way.in_use == under_way.answered:
+        elif in_flight.in_use == in_flight.replied:
             self._in_use.add(record.place)
         else:
             # If only some electors have a record, it may be outdated. The ballot determines that, and informs
@@ -483,8 +483,8 @@ class NameClaims:
         """Returns the queues of changed names and changed nameless allocations, each with its free slots."""
         allocations, nameless = self._local.allocations, len(self._nameless)
         return (
-            (allocations.changed_names, UNDER_WAY_MAX - len(self._under_way) + nameless),
-            (allocations.changed_durable, UNDER_WAY_MAX - nameless),
+            (allocations.changed_names, IN_FLIGHT_MAX - len(self._in_flight) + nameless),
+            (allocations.changed_durable, IN_FLIGHT_MAX - nameless),
         )
 
     def wake(self, now: float) -> list[Step]:
@@ -493,7 +493,7 @@ class NameClaims:
             self._check_wanted(now)
         if self.replication.needs_resync(now):
             self._store_all()
-            self.stale_records.look()
+            self.stale_records.start_scan()
         steps = self._present_records(now)
         due, self._released = self._released, []
         for place in due:
@@ -565,8 +565,8 @@ class NameClaims:
 
     def _reconcile(self, place: Place, now: float) -> list[Step]:
         """Stores or ends the record of a name whose allocation has changed."""
-        under_way = self._under_way.get(place)
-        action = None if under_way is None else under_way.entry.action
+        in_flight = self._in_flight.get(place)
+        action = None if in_flight is None else in_flight.entry.action
         is_used = self._is_used(place)
         if not (is_used and self._local.has_received(*place)):
             self.replication.note_done(place)
@@ -575,10 +575,10 @@ class NameClaims:
             if place in self._ending:  # the transfer has raised the token
                 self._begin(NameAction.END, self._ending[place])
             elif action is NameAction.LOOK and place not in self._wanted:
-                self._end(place)
+                self._drop_entry(place)
             return []
         record, (stored, _) = name_record(self._local, place), self._stored.get(place, (None, 0))
-        latest = stored if under_way is None else under_way.entry.record
+        latest = stored if in_flight is None else in_flight.entry.record
         if is_used and record.kept is None and action is not NameAction.END and latest and latest.kept:
             return []  # a cluster-wide key that is about to become durable
         is_current = stored is not None and stored.kept == record.kept and action is None
@@ -587,40 +587,40 @@ class NameClaims:
         if is_used or (place in self._wanted and place not in self._ending):
             return []
         self._stored.pop(place, None)
-        self._begin(NameAction.END, replace(record, kept=self._local.lost_names.untold(place)))
+        self._begin(NameAction.END, replace(record, kept=self._local.lost_names.unreported(place)))
         return self._local.restate(*place, now)
 
     def _begin(self, action: NameAction, record: NameRecord) -> None:
         """Queues an entry for sending, replacing any different entry for the same place."""
-        before = self._under_way.get(record.place)
+        before = self._in_flight.get(record.place)
         if before is not None and (before.entry.action, before.entry.record) == (action, record):
             if before.is_concluded:
                 self._conclude(before)
             return
-        self._end(record.place)
+        self._drop_entry(record.place)
         entry = NameEntry(self._rng.getrandbits(63), action, record)
-        self._under_way[record.place], self._places[entry.request] = _UnderWay(entry), record.place
+        self._in_flight[record.place], self._places[entry.request] = _InFlight(entry), record.place
         if not is_name_place(record.place):
             self._nameless.add(record.place)
         self._send_at = -math.inf
 
-    def _end(self, place: Place) -> None:
+    def _drop_entry(self, place: Place) -> None:
         """Stops sending the entry for a place, if there is one. This does not send a tombstone."""
-        if (under_way := self._under_way.pop(place, None)) is not None:
-            del self._places[under_way.entry.request]
+        if (in_flight := self._in_flight.pop(place, None)) is not None:
+            del self._places[in_flight.entry.request]
             self._nameless.discard(place)
 
     def _send(self, now: float) -> list[Step]:
         """Sends the new entries, and also the unacknowledged ones if a retransmission is due."""
         repeats = self._repeat.at <= now
         if repeats:
-            for under_way in list(self._under_way.values()):
-                self._advance_entry(under_way, now)  # an elector may have become unreachable
-        due = [under_way for under_way in self._under_way.values() if repeats or now < under_way.sent_at]
-        for under_way in due:
-            under_way.sent_at = min(under_way.sent_at, now)
-            if _is_replica(under_way.entry) and not under_way.is_concluded:
-                self.replication.note_sent(under_way.entry.record.place, now)
+            for in_flight in list(self._in_flight.values()):
+                self._advance_entry(in_flight, now)  # an elector may have become unreachable
+        due = [in_flight for in_flight in self._in_flight.values() if repeats or now < in_flight.sent_at]
+        for in_flight in due:
+            in_flight.sent_at = min(in_flight.sent_at, now)
+            if _is_replica(in_flight.entry) and not in_flight.is_concluded:
+                self.replication.note_sent(in_flight.entry.record.place, now)
         self._send_at = math.inf
         if repeats and not self._wanted:
             self._repeat.again(now)
@@ -630,12 +630,12 @@ class NameClaims:
             self._repeat.at = min(self._repeat.at, latest)
         steps: list[Step] = []
         missing = [
-            (under_way.entry, self._receivers(under_way.entry) - under_way.answered) for under_way in due
+            (in_flight.entry, self._receivers(in_flight.entry) - in_flight.replied) for in_flight in due
         ]
         for holder in sorted(self.replication.all_holders):
             if entries := tuple(entry for entry, silent in missing if holder in silent):
                 steps += self._send_request(holder, NameRequest(self._state.config.number, entries), now)
-        if not self._under_way:
+        if not self._in_flight:
             self._repeat.stop()
         return steps
 

@@ -17,7 +17,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import lacks_name_pool
 from weaveipam.core.transfer.waiting_clients import WaitingClients
 
-AGAIN_S = 1.0
+RECHECK_S = 1.0
 """Seconds between checks whether clients are still waiting for a name pool."""
 
 
@@ -42,7 +42,7 @@ class NamePools:
         self._waiting.needs_name_pool = False
         requests = (client.request for client in self._waiting)
         networks = {request.network for request in requests if lacks_name_pool(request, self._local.pools)}
-        self._again_at = now + AGAIN_S if networks else math.inf
+        self._again_at = now + RECHECK_S if networks else math.inf
         if not (self._local.readiness.voting and self._local.readiness.admitted):
             return []
         changes = (ChangePool(pool.name, None, pool) for pool in map(automatic_pool, sorted(networks)))

@@ -95,7 +95,7 @@ class NewNames:
         """Restricts the queries like `Supply.allowed`, and prepends `own`, the query for the name address."""
         if isinstance(own, Refusal):
             return own
-        if own is not None and self._shortage.is_elsewhere(own):
+        if own is not None and self._shortage.is_for_other_node(own):
             # Request only the name address. Its grant brings all addresses of the name, even those from pools
             # that do not serve this node.
             return (own,)

@@ -31,7 +31,7 @@ POD_NAME_LABEL = "io.kubernetes.pod.name"
 """The label by which Cilium's pools select a pod's name. weaveipam implies it for every pod."""
 
 TO_LIST = "To list the pools: weaveipam pools"
-WHYS_SHOWN = 3
+EXPLAINED_MAX = 3
 """The most pools whose mismatch an error message explains. The remaining pools are only counted."""
 _UNKNOWN = "the request does not contain its label"
 
@@ -273,8 +273,12 @@ def _selecting_pools(
     # Explain pools with selectors first, because a manual pool is rarely meant for a request that does not
     # name it.
     nearest = sorted((name for name in reasons if name in related), key=lambda name: pools[name].manual)
-    explanations = [f"{name} {reasons[name]}" for name in nearest[:WHYS_SHOWN]]
-    more = f" and {len(nearest) - WHYS_SHOWN} other pools do not either" if len(nearest) > WHYS_SHOWN else ""
+    explanations = [f"{name} {reasons[name]}" for name in nearest[:EXPLAINED_MAX]]
+    more = (
+        f" and {len(nearest) - EXPLAINED_MAX} other pools do not either"
+        if len(nearest) > EXPLAINED_MAX
+        else ""
+    )
     detail = (
         f"no pool of network {request.network} serves this request: {', '.join(explanations)}{more}. "
         "Name a pool in the request, or create one without selectors."

@@ -10,7 +10,7 @@ from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
-from weaveipam.core.requests.explain import text_of
+from weaveipam.core.requests.explain import format_allocation
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.name_releases import released_place
 from weaveipam.core.requests.replies import Replies
@@ -129,6 +129,6 @@ class Releases:
             return []
         steps = self._allocation_manager.release((*expired, *lost), now, Ending.EXPIRED)
         for allocation in expired:
-            key, network, text = allocation.key, allocation.network, text_of(allocation)
+            key, network, text = allocation.key, allocation.network, format_allocation(allocation)
             steps.append(Report.info("lease-expired", key=key, network=network, addresses=text))
         return steps

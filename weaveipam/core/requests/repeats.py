@@ -13,7 +13,7 @@ from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests import shared_allocations
 from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
-from weaveipam.core.requests.explain import text_of, why_unused
+from weaveipam.core.requests.explain import format_allocation, why_over_node_limit
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.new_names import NewNames
 from weaveipam.core.requests.replies import Attempt, Replies
@@ -113,9 +113,8 @@ class Repeats:
         ):
             return self._new_names.allocate(waiting, queries, now, existing)
         if not fits or sticky_name_of(request) not in {"", existing.name}:
-            detail = (
-                f"key {existing.key} already has {text_of(existing)}. Release it first, or use another key."
-            )
+            addresses = format_allocation(existing)
+            detail = f"key {existing.key} already has {addresses}. Release it first, or use another key."
             return self._replies.refuse(waiting, Refusal(Reason.CONFLICT, detail))
         if existing.shared:
             allocation, persist = existing, None
@@ -130,9 +129,9 @@ class Repeats:
                 boot=request.boot,
                 labels=request.labels,
             )
-        elif (refusal := why_unused(self._local, existing)) is not None:
+        elif (refusal := why_over_node_limit(self._local, existing)) is not None:
             return self._replies.refuse(waiting, refusal)
-        elif is_reserved(existing) and not self._names.may_answer(existing.name_place, now):
+        elif is_reserved(existing) and not self._names.may_respond(existing.name_place, now):
             return self._replies.wait_for_electors(waiting)
         else:
             allocation = allocation_for(request, existing.addresses, existing.name)

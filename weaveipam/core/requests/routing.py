@@ -14,7 +14,7 @@ from weaveipam.core.requests.pool_choice import TO_LIST
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.node_blocks import ranges_of
 
-KEPT_MAX = 4
+CACHED_MAX = 4
 """The most cached responses. The clients on one node rarely ask for different sets of pools."""
 
 _RINGS = tuple(RingId(DEFAULT_NETWORK, family) for family in Family)
@@ -62,7 +62,7 @@ class Routing:
             return view
         unknown = RoutingView(self._name, state, False, (), (), ())
         fresh = self._view(query, local, borrowed, state) if known else unknown
-        if view is None and len(self._cache) >= KEPT_MAX:
+        if view is None and len(self._cache) >= CACHED_MAX:
             self._cache.clear()
         view = view if view == fresh else fresh
         self._cache[query] = basis, view

@@ -23,7 +23,7 @@ from weaveipam.core.protocol.effects import Durability, Persist, Reply, Step
 from weaveipam.core.protocol.keys import kept_key, shared_key
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.requests.explain import text_of, why_unused
+from weaveipam.core.requests.explain import format_allocation, why_over_node_limit
 from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import sticky_name_of
@@ -119,7 +119,7 @@ def join(
     in_use = any(allocations.within(ring, addresses) for ring, addresses in allocation.ranges)
     if not allocation.shared or not joining or in_use:
         return []
-    refusal = why_unused(local, allocation)
+    refusal = why_over_node_limit(local, allocation)
     if refusal is not None:
         refused = [client for client in joining if waiting.drop(client.request_id)]
         return [Reply(client.request_id, refusal) for client in refused]
@@ -143,5 +143,5 @@ def users_elsewhere(local: LocalState, allocation: Allocation) -> tuple[Peer, ..
 def why_elsewhere(allocation: Allocation, users: Iterable[Peer]) -> str:
     """Returns the error message for a name whose addresses are in use by containers on other nodes."""
     where = ", ".join(user.name for user in users)
-    addresses = text_of(allocation)
+    addresses = format_allocation(allocation)
     return f"name {allocation.name} has {addresses}, which containers at {where} use. Delete these first."

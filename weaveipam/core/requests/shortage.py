@@ -9,7 +9,13 @@ from ring.ring import Peer
 from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import RingId
-from weaveipam.core.requests.explain import why_away, why_late, why_no_names, why_none, why_unstored
+from weaveipam.core.requests.explain import (
+    why_late,
+    why_name_unreachable,
+    why_no_name_pool,
+    why_none,
+    why_unstored,
+)
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.replies import Replies
@@ -54,7 +60,7 @@ class Shortage:
                 return self._searches.start(wanted, now)
         reachable, failed = self._searches.reachable(), waiting.failed.values()
         silent = any(reachable.intersection(search.silent) for search in failed)
-        unsure = silent or self.is_elsewhere(query) or self._has_unknown_owner(query)
+        unsure = silent or self.is_for_other_node(query) or self._has_unknown_owner(query)
         if unsure and not any(search.taken for search in failed):
             # Search again after a pause, because a member that did not respond or is not known yet may have
             # addresses.
@@ -83,13 +89,15 @@ class Shortage:
             if ready and query is None and not waiting.unconfirmed:
                 why = self._block_limits.why_waiting() or why
             if ready and lacks_name_pool(waiting.request, self._local.pools):
-                why = why_no_names(waiting.request)
+                why = why_no_name_pool(waiting.request)
         else:
             is_certain = place is not None and self._names.is_in_use(place)
-            why = why_away(self._local, waiting, holder, self._searches.reachable(), is_certain=is_certain)
+            why = why_name_unreachable(
+                self._local, waiting, holder, self._searches.reachable(), is_certain=is_certain
+            )
         return Refusal(Reason.NOT_READY, why)
 
-    def is_elsewhere(self, query: AddressQuery) -> bool:
+    def is_for_other_node(self, query: AddressQuery) -> bool:
         """Returns whether a query is for a name that another node holds, or that is still in transit."""
         return self.holder_of_name(query.ring, query.within) not in {None, self._local.me}
 

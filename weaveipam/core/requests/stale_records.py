@@ -60,7 +60,7 @@ class StaleRecords:
         self._fetch: RecordFetch | None = None
         self._retry = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s)
 
-    def look(self) -> None:
+    def start_scan(self) -> None:
         """Starts a new scan of all members that store this daemon's records."""
         self._fetch = None
         self._retry.soon(-math.inf)

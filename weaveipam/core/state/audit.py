@@ -80,7 +80,7 @@ def pod_problems(local: LocalState) -> list[Problem]:
     return problems
 
 
-def owned_away(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
+def unreachable_owners(local: LocalState, reachable: Collection[Peer]) -> dict[Peer, int]:
     """Returns how many addresses each owner that is not in `reachable` has, summed over all rings."""
     sizes: dict[Peer, int] = {}
     is_any_unreachable = any(owner not in reachable for owner in local.rings.owners)

@@ -17,7 +17,7 @@ from ring.changes import coalesce
 from ring.ring import EMPTY, Peer, Ring, Run
 from weaveipam.core.protocol.values import RingId
 
-AT_ONCE_MAX = 256
+RANGES_PER_BATCH_MAX = 256
 """The most ranges to coalesce in one batch, so that a large new pool does not delay clients."""
 RUNS_MAX = 1024
 """The most runs to merge at a time on each side of a range. An heir can have two runs per name."""
@@ -56,8 +56,8 @@ class Coalescer:
             self.expect(ring, addresses, now)
 
     def take_due(self, now: float) -> Iterator[tuple[RingId, Range]]:
-        """Removes and yields the ranges that are due, one at a time and at most `AT_ONCE_MAX` of them."""
-        for _ in range(AT_ONCE_MAX):
+        """Removes and yields the ranges that are due, one at a time, up to `RANGES_PER_BATCH_MAX`."""
+        for _ in range(RANGES_PER_BATCH_MAX):
             key = next(iter(self._due), None)
             if key is None or now < self._due[key]:
                 return

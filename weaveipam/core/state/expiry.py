@@ -22,7 +22,7 @@ from weaveipam.core.protocol.values import Allocation
 AllocationKey: TypeAlias = tuple[str, str]
 """The network and key of an allocation."""
 
-LOOKS_MAX = 16
+CORRECTIONS_MAX = 16
 """
 The most heap entries that one read of `wake_at` corrects.
 
@@ -91,7 +91,7 @@ class Expirations:
         """When to call `begin` or `take_expired` next, in seconds on the monotonic clock."""
         if self._unstarted:
             return -math.inf
-        for _ in range(LOOKS_MAX):
+        for _ in range(CORRECTIONS_MAX):
             if not self._heap or self._validate_top():
                 break
         return self._heap[0][0] if self._heap else math.inf

@@ -21,7 +21,7 @@ from weaveipam.core.protocol.values import Allocation, Loan, RingId
 from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.rings import Rings
 
-Has: TypeAlias = Callable[[RingId, Range], bool]
+OwnsRange: TypeAlias = Callable[[RingId, Range], bool]
 """A function that returns whether this daemon owns a whole range, such as `LocalState.has_received`."""
 
 LOANS_MAX = 1 << 16
@@ -60,7 +60,7 @@ class ForeignAllocations:
         if self._entries.pop((allocation.network, allocation.key), None) is not None:
             self.changed = True
 
-    def drop_owned(self, owns: Has, ring: RingId, gained: Sequence[Range]) -> None:
+    def drop_owned(self, owns: OwnsRange, ring: RingId, gained: Sequence[Range]) -> None:
         """Stops tracking the allocations that this daemon fully owns again now that it has `gained`."""
         for allocation in self._candidates(ring, gained):
             if is_owned_here(allocation, owns):
@@ -183,7 +183,7 @@ class LentAddresses:
         return self._by_ring[ring]
 
 
-def is_owned_here(allocation: Allocation, owns: Has) -> bool:
+def is_owned_here(allocation: Allocation, owns: OwnsRange) -> bool:
     """Returns whether this daemon owns all addresses of an allocation."""
     return all(owns(ring, addresses) for ring, addresses in allocation.ranges)
 

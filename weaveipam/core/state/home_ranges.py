@@ -108,7 +108,7 @@ class HomeRanges:
         slices = dict.fromkeys(pool_slice for found in areas for pool_slice, _ in found)
         return [part for pool_slice in slices for part in self.of(pool_slice)]
 
-    def is_elsewhere(self, pool: str) -> bool:
+    def is_for_other_node(self, pool: str) -> bool:
         """Returns whether a pool's node selector restricts it to a single node other than this one."""
         pools = self._local.pools
         host = only_host(pools[pool].node_selector) if pool in pools else None
@@ -120,7 +120,7 @@ class HomeRanges:
         if pool_space is None or pool_slice.reserved or pools[pool_slice.pool].per_node:
             return ()
         host = only_host(pools[pool_slice.pool].node_selector)
-        if host is not None and not self.is_elsewhere(pool_slice.pool):
+        if host is not None and not self.is_for_other_node(pool_slice.pool):
             return pool_space.assignable
         found: list[Range] = []
         for within in (within for ring, within in self._requested if ring == pool_slice.ring):

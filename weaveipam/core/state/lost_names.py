@@ -58,7 +58,7 @@ class LostNames:
         """Forgets the loss of the name at `place`, if there was one."""
         self._losses.pop(place, None)
 
-    def untold(self, place: Place) -> Allocation | None:
+    def unreported(self, place: Place) -> Allocation | None:
         """Returns the allocation that a name has lost, or None if there is none or a client already knows."""
         loss = self._losses.get(place)
         return None if loss is None or loss.is_told else loss.had
@@ -66,7 +66,7 @@ class LostNames:
     def tell(self, allocation: Allocation) -> tuple[Assigned, ...]:
         """Returns the addresses that an allocation's name has lost, but only once, for its next client."""
         place = allocation.name_place if allocation.name and self._losses else None
-        if place is None or (had := self.untold(place)) is None:
+        if place is None or (had := self.unreported(place)) is None:
             return ()
         lost = tuple(assigned for assigned in had.given if assigned not in allocation.given)
         self._losses[place] = self._losses[place]._replace(is_told=True)

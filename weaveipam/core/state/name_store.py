@@ -187,7 +187,7 @@ class NameStore:
 
     def take_list(self, records: Iterable[NameRecord], number: int) -> list[Persist]:
         """Replaces the store's contents with the list from a ballot for decision `number`, in one write."""
-        intake = ListIntake(self, number)
+        intake = ListReceiver(self, number)
         return [combine(*intake.add(records), *chain(*intake.finish(None)))]
 
     def set_listed(self, number: int, put: Iterable[NameRecord], delete: Iterable[Place]) -> list[Persist]:
@@ -324,7 +324,7 @@ class NameStore:
                 self._index.insert(position, place)
 
 
-class ListIntake:
+class ListReceiver:
     """
     Replaces the records of a store with the list from a ballot, one page at a time.
 

@@ -21,7 +21,7 @@ from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.replicas import is_durable_record, record_place, renamed_key
 
 
-class Rivalry(NamedTuple):
+class ConflictingAllocations(NamedTuple):
     """The local allocations that share a key or an address with an elector's record."""
 
     older: list[Allocation]
@@ -30,7 +30,9 @@ class Rivalry(NamedTuple):
     """The allocations that are newer than the record, or that the current identity has made."""
 
 
-def rivals_of(local: LocalState, kept: Allocation, is_from_disk: Callable[[Allocation], bool]) -> Rivalry:
+def conflicting_allocations(
+    local: LocalState, kept: Allocation, is_from_disk: Callable[[Allocation], bool]
+) -> ConflictingAllocations:
     """
     Finds the local allocations that conflict with `kept`, the record of an earlier identity.
 
@@ -45,7 +47,7 @@ def rivals_of(local: LocalState, kept: Allocation, is_from_disk: Callable[[Alloc
     }
     if (same_key := local.allocations.get(kept.network, kept.key)) is not None:
         rivals[same_key.key] = same_key
-    found = Rivalry([], [])
+    found = ConflictingAllocations([], [])
     for allocation in rivals.values():
         wins_tie = is_durable_record(allocation) and not local.allocations.marks.is_doubted(allocation)
         is_older = is_from_disk(allocation) and (allocation.since, wins_tie) <= (kept.since, False)

@@ -16,7 +16,7 @@ from ring.address import Family, Range, union
 from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.protocol.values import NodeBlock, Pool
 
-LOOKS_MAX = 100_000
+BLOCKS_EXAMINED_MAX = 100_000
 """The most blocks that a search for a spare block examines. No cluster has this many nodes."""
 
 
@@ -155,7 +155,7 @@ def spare_blocks(
     examined = 0
     for area in areas:
         position = -(-area.start // size) * size
-        while position + size <= area.stop and examined < LOOKS_MAX:
+        while position + size <= area.stop and examined < BLOCKS_EXAMINED_MAX:
             examined += 1
             block = Range(position, position + size)
             position = block.stop

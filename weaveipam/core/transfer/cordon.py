@@ -33,9 +33,9 @@ from weaveipam.core.transfer.cordon_plan import bundles, idle_names, ring_neighb
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.leave import Leaver
 
-ASKED = 4
+NOTIFIED_MIN = 4
 """How many members to notify besides the owners of adjacent ranges. It doubles while none of them accepts."""
-ASKED_MAX = 32
+NOTIFIED_MAX = 32
 """The most owners of adjacent ranges, and the most other members, to notify at a time."""
 PAUSE_MAX = 32
 """The longest pause between notices while no member accepts, as a multiple of `donor_timeout_s`."""
@@ -142,7 +142,7 @@ class Cordon:
         if not is_due and (self._notices.doublings or starts == self._starts):
             return []
         if idle_names(self._local) or spare_ranges(self._local):
-            others = min(ASKED << self._notices.doublings, ASKED_MAX)
+            others = min(NOTIFIED_MIN << self._notices.doublings, NOTIFIED_MAX)
             self._notices.again(now)
             return self._notify(others)
         self._starts, self._notices.doublings = starts, 0
@@ -154,7 +154,7 @@ class Cordon:
     def _notify(self, others: int) -> list[Step]:
         """Sends the notice to the owners of adjacent ranges, and to `others` random other members."""
         adjacent_owners, alive = ring_neighbours(self._local), self._membership.alive()
-        adjacent = self._sample([member for member in alive if member.peer in adjacent_owners], ASKED_MAX)
+        adjacent = self._sample([member for member in alive if member.peer in adjacent_owners], NOTIFIED_MAX)
         distant = self._sample([member for member in alive if member.peer not in adjacent_owners], others)
         self._notified.intersection_update(member.peer for member in alive)
         self._notified.update(member.peer for member in (*adjacent, *distant))

@@ -34,7 +34,7 @@ from weaveipam.core.state.settings import AllocationSettings
 
 ISLANDS_KEPT = 2
 """How many islands an owner keeps in each pool. With more, the ring would have too many ranges."""
-GIFTS_MAX = 16
+GRANTS_MAX = 16
 """The most islands to grant at a time, which limits the damage if a receiver turns out to be unreachable."""
 FOUND_MAX = 256
 """The number of spare islands in one pool at which a ring's scan stops. A decision can leave one per name."""

@@ -38,7 +38,7 @@ from weaveipam.core.state.membership_view import MembershipView, as_identity, is
 from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.rings import combine
-from weaveipam.core.transfer.defragment import GIFTS_MAX, DefragmentTimer, islands
+from weaveipam.core.transfer.defragment import GRANTS_MAX, DefragmentTimer, islands
 from weaveipam.core.transfer.grant_contents import TransferredContents, keep_allocation, take_contents
 from weaveipam.core.transfer.grant_selection import take_donation, take_home_range
 from weaveipam.core.transfer.leave_plan import RangeBundle
@@ -306,7 +306,7 @@ class Donor:
             (ring, addresses, receiver) for ring, addresses, receiver in found if receiver is not None
         ]
         steps = [
-            step for transfer in transfers[:GIFTS_MAX] for step in self.grant(*transfer, UNSOLICITED, now)
+            step for transfer in transfers[:GRANTS_MAX] for step in self.grant(*transfer, UNSOLICITED, now)
         ]
         if receivers:
             for ring, addresses in self.shared_ranges.take_surplus():

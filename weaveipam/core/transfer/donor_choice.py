@@ -61,7 +61,7 @@ class DonorChoice:
     def size(self, search: Search) -> int:
         """Returns how many addresses to request. With `block_size`, a whole block is tried first."""
         size, block = search.query.size, self._local.pools.spaces[search.query.pool_slice].block
-        return size if search.in_parts or search.query.within else max(size, block)
+        return size if search.accepts_partial or search.query.within else max(size, block)
 
     def donors_below(self, query: SpaceQuery, bound: float) -> list[Peer]:
         """Returns the reachable owners of matching addresses below `bound`, ordered by lowest address."""

@@ -45,10 +45,16 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, with_advice
-from weaveipam.core.transfer.defragment import GIFTS_MAX
+from weaveipam.core.transfer.defragment import GRANTS_MAX
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import forget_departed, note_departing
-from weaveipam.core.transfer.leave_obstacles import obstacles, owned, why_not_begin, why_not_end, why_not_give
+from weaveipam.core.transfer.leave_obstacles import (
+    obstacles,
+    owned,
+    why_not_begin,
+    why_not_end,
+    why_not_transfer,
+)
 from weaveipam.core.transfer.leave_plan import plan
 
 WHY_LEAVING = (
@@ -191,7 +197,7 @@ class Leaver:
         """Returns the progress of the leave or, before a leave, its obstacles and planned transfers."""
         ranges = [addresses for _, addresses in owned(self._local)]
         receivers = self._receivers() if self.leaving else self._members()
-        bundles = [] if self.left else plan(self._local, receivers, GIFTS_MAX)
+        bundles = [] if self.left else plan(self._local, receivers, GRANTS_MAX)
         transfers = [
             (bundle.receiver, ring, addresses) for bundle in bundles for ring, addresses in bundle.parts
         ]
@@ -247,7 +253,7 @@ class Leaver:
                 "no member accepts this daemon's ranges: all are unreachable, are cordoned, leave too, or"
                 " are back from a leave and have allocated nothing since"
             )
-        why = why_not_give(self._local) if owned(self._local) else why_not_end(self._local)
+        why = why_not_transfer(self._local) if owned(self._local) else why_not_end(self._local)
         if why:
             return why
         if self._donor.grants:
@@ -301,7 +307,7 @@ class Leaver:
         if not self.leaving or self.left or not self._local.readiness.serving:
             return []
         steps: list[Step] = []
-        capacity = GIFTS_MAX - len(self._donor.grants)
+        capacity = GRANTS_MAX - len(self._donor.grants)
         bundles = plan(self._local, self._receivers(), capacity) if capacity > 0 else []
         for bundle in bundles:
             steps += self._donor.transfer(bundle, now)

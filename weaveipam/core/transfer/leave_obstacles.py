@@ -55,7 +55,7 @@ def why_not_end(local: LocalState) -> str:
     return f"keys here have addresses that another daemon owns: {_format_allocations(found)}. Release them"
 
 
-def why_not_give(local: LocalState) -> str:
+def why_not_transfer(local: LocalState) -> str:
     """Returns why the remaining ranges cannot be transferred to any member, or "" if they can."""
     why = why_not_end(local)
     if why or transferable(local):

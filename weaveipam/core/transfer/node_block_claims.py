@@ -40,7 +40,7 @@ from weaveipam.core.transfer.leave import Leaver
 from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.space_query import SpaceQuery
 
-LOOK_S = 5.0
+RETRY_S = 5.0
 """Seconds between two attempts to find a block, before random jitter."""
 REFUSED_S = 10.0
 """Seconds for which a block is skipped after an owner has refused its piece."""
@@ -142,7 +142,7 @@ class NodeBlockClaims:
                 steps += self._restore(pool_slice, now)
             self._checked_rings[pool_slice] = self._local.rings[pool_slice.ring]
         lacking = any(pool_slice not in self.blocks for pool_slice in self._block_sizes)
-        retry_at = now + LOOK_S * (0.5 + self._rng.random())
+        retry_at = now + RETRY_S * (0.5 + self._rng.random())
         self._retry_at = min(self._retry_at, retry_at) if lacking else math.inf
         return steps
 

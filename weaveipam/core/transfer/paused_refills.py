@@ -14,7 +14,7 @@ from itertools import count
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
-APART_MAX = 32
+UNALIGNED_MAX = 32
 """The most pool slices whose refills wake the daemon individually. A wake-up costs more than an attempt."""
 
 
@@ -39,7 +39,7 @@ class PausedRefills:
 
     def aligned(self, at: float, step_s: float) -> float:
         """Rounds `at` up to a multiple of `step_s` if many refills are paused, so they share wake-ups."""
-        return math.ceil(at / step_s) * step_s if len(self._searches) > APART_MAX else at
+        return math.ceil(at / step_s) * step_s if len(self._searches) > UNALIGNED_MAX else at
 
     def get(self, query: SpaceQuery) -> Search | None:
         """Returns the paused search for a query, or None."""

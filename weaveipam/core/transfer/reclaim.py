@@ -49,7 +49,7 @@ from weaveipam.core.state.sticky_names import can_move
 from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.donor import Donor, refuse
 
-FEW = 64
+BATCH_THRESHOLD = 64
 """The number of foreign allocations above which changes to them are handled in batches."""
 
 _ForeignAddress: TypeAlias = tuple[Loan, Peer]
@@ -91,7 +91,7 @@ class Reclaimer:
         steps: list[Step] = []
         if self._local.foreign.changed and min(self._review_at, self._retry.at) <= now:
             self._local.foreign.changed = False
-            is_costly = len(self._local.foreign) > FEW
+            is_costly = len(self._local.foreign) > BATCH_THRESHOLD
             self._review_at = now + self._local.settings.repeat_s if is_costly else -math.inf
             steps += self._send_releases()
             if not set(self._local.foreign.loans(self._local.rings)).issubset(self._requested.values()):

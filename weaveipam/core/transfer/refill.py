@@ -91,4 +91,6 @@ class Refiller:
             return False
         if pool_space.space.free_count >= refill_below(self._local, pool_slice):
             return False
-        return not self._home_ranges.is_elsewhere(pool_slice.pool)  # another node is collecting that pool
+        return not self._home_ranges.is_for_other_node(
+            pool_slice.pool
+        )  # another node is collecting that pool

@@ -197,7 +197,7 @@ class Searches:
             # Keep the search until its clients have been retried, so that they may use cooling addresses if
             # the search asked for those.
             self._to_retry[query] = None
-            search.came, search.resume_at = True, now
+            search.was_granted, search.resume_at = True, now
             return []
         self.cancel(query)
         return self._refill(self._refiller.queries(query.pool_slice), now)
@@ -215,7 +215,7 @@ class Searches:
         if search.need is not Need.REFILL and not self._waiting.awaits(query):
             self.cancel(query)
             return self._refill(self._refiller.queries(query.pool_slice), now)
-        if search.came:  # the grant did not satisfy the clients that are still waiting
+        if search.was_granted:  # the grant did not satisfy the clients that are still waiting
             self.cancel(query)
             return self.start(query, now)
         # If the ring changes during a round, free addresses may have moved to an owner that has already
@@ -227,7 +227,7 @@ class Searches:
             if requests := self._ask(search, search.queue.pop(0), now):
                 return requests
         if search.need is not Need.REFILL and self._donors.size(search) > query.size:
-            search.in_parts, search.moves = True, -1
+            search.accepts_partial, search.moves = True, -1
             return self._continue(search, now)
         need = search.need
         search.end_round(merge_count, now, self._local.settings.round_pause_s)

@@ -37,7 +37,7 @@ class SpaceQuery(NamedTuple):
         return self.size == 1 and not self.within
 
 
-def helps(ring: RingId, gained: Range, query: SpaceQuery) -> bool:
+def may_satisfy(ring: RingId, gained: Range, query: SpaceQuery) -> bool:
     """Returns whether newly gained addresses may satisfy a query."""
     return ring == query.pool_slice.ring and (not query.within or any(map(gained.meet, query.within)))
 
@@ -72,9 +72,9 @@ class Search:
     """The number of failed attempts to assemble a block, or to refill."""
     silent: list[Peer] = field(default_factory=list)
     """The owners that did not respond in this round, or were not ready."""
-    in_parts: bool = False
+    accepts_partial: bool = False
     """Whether to accept less than a whole block of a pool with `block_size`, because no owner had one."""
-    came: bool = False
+    was_granted: bool = False
     """Whether an owner has granted addresses. Waiting clients are retried before the search continues."""
     failed: bool = False
     found_none: bool = False

@@ -84,7 +84,7 @@ class WaitingClients:
         """Returns the requests that are waiting for a query."""
         return [waiting for waiting in self._waiting.values() if waiting.query == query]
 
-    def of_answer(self, owner: Peer, request: int) -> list[WaitingClient]:
+    def of_response(self, owner: Peer, request: int) -> list[WaitingClient]:
         """Returns the waiting clients to which an owner's response applies, given its request number."""
         return [waiting for waiting in self._waiting.values() if (owner, request) in waiting.asked]
 

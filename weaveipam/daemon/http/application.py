@@ -39,7 +39,14 @@ from weaveipam.daemon.http.changes import routes as change_routes
 from weaveipam.daemon.http.check import routes as check_routes
 from weaveipam.daemon.http.cluster import routes as cluster_routes
 from weaveipam.daemon.http.config import routes as config_routes
-from weaveipam.daemon.http.connections import LIMITS, Connection, ConnectionLimit, Limits, LogSink, attended
+from weaveipam.daemon.http.connections import (
+    LIMITS,
+    Connection,
+    ConnectionLimit,
+    Limits,
+    LogSink,
+    track_activity,
+)
 from weaveipam.daemon.http.documents import problem, response_document
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
@@ -88,7 +95,7 @@ _QUERIES: Mapping[str, Request] = {
     "list_conflicts": GetConflicts(),
     "get_departure": GetLeaveProgress(),
 }
-QUESTIONS: Mapping[str, Request] = {
+QUERIES_BY_PATH: Mapping[str, Request] = {
     OPERATIONS[name].path: question for name, question in {**_QUERIES, "check": GetCheck()}.items()
 }
 """The node request that each parameterless GET route makes, by URL path."""
@@ -122,7 +129,7 @@ def application(
     ask = ask if token is None else guarded(ask)
     login = None if token is None else Login(token, TOKEN_HINT, tokens=tokens)
     api = web.Application(
-        middlewares=[attended, problems, _authorization(token, tokens, public, login)],
+        middlewares=[track_activity, problems, _authorization(token, tokens, public, login)],
         client_max_size=BODY_BYTES_MAX,
     )
     api.add_routes(_common_routes(ask, metrics))
@@ -430,7 +437,7 @@ def _authorization(
                 return await tokens.audit(named.name, request, handler(request))
         if (public() and request.path in _PUBLIC) or login.admits(request):
             return await handler(request)
-        if login.greets(request):
+        if login.wants_sign_in_form(request):
             return login.form()
         detail = "send the header Authorization: Bearer TOKEN, or use the unix socket, which needs none"
         if header:

@@ -26,13 +26,13 @@ from weaveipam.daemon.http.documents import (
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import as_json, long_reply, reply
-from weaveipam.daemon.http.routes import TURNED
+from weaveipam.daemon.http.routes import WAIT_FOR_BATCH
 
 PAGE = 1000
 """The most allocation changes in one response."""
 
 CHANGES: web.AppKey[RecentChanges] = web.AppKey("changes", RecentChanges)
-"""The application key for the allocation feed. `/v1/changes` requires both this key and `TURNED`."""
+"""The application key for the allocation feed. `/v1/changes` requires both this key and `WAIT_FOR_BATCH`."""
 POOL_CHANGES: web.AppKey[RecentPools] = web.AppKey("pool changes", RecentPools)
 """The application key for the pool feed, which `/v1/changes/pools` requires."""
 
@@ -73,7 +73,7 @@ async def _changes(request: web.Request, query: Fields) -> web.Response:
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(wait_s):
                 while after == recent.position() and not recent.ended:
-                    await request.app[TURNED]()
+                    await request.app[WAIT_FOR_BATCH]()
     page = recent.after(after or recent.position(), PAGE)
     if page is None:
         detail = (

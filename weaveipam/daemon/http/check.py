@@ -16,7 +16,7 @@ from weaveipam.daemon.findings import NO_ANSWER, Audit, Find, Finding, find_noth
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import reply
-from weaveipam.daemon.network_check import inspect_here
+from weaveipam.daemon.network_check import inspect_local_host
 
 FIND: web.AppKey[Find] = web.AppKey("find")
 """The application key for the source of cluster-wide findings. If it is unset, there are none."""
@@ -36,7 +36,7 @@ def find_of(request: web.Request) -> Find:
 
 async def _check(ask: Ask, request: web.Request, _query: Fields) -> web.Response:
     """Inspects the node's network again, and then responds with all problems."""
-    _, findings = await asyncio.gather(inspect_here(ask), find_of(request)())
+    _, findings = await asyncio.gather(inspect_local_host(ask), find_of(request)())
     response = await ask(GetCheck())
     return await reply(_with_findings(response, findings) if isinstance(response, Check) else response)
 

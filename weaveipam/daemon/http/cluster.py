@@ -20,7 +20,7 @@ from ring.ring import Peer
 from weaveipam.client import responses
 from weaveipam.core.protocol.requests import Ask, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, LookupResult, Released
-from weaveipam.core.protocol.requests.history import ENDED_MAX, FOR_EVER, GetHistory, History
+from weaveipam.core.protocol.requests.history import ENDED_MAX, FOREVER, GetHistory, History
 from weaveipam.core.protocol.requests.network import Depth, Inspection
 from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.remote import (
@@ -48,13 +48,13 @@ from weaveipam.daemon.http.documents import (
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.history import gaps, logged_address, why_empty
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, answer_of, as_json, long_reply, reply
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, long_reply, reply, response_of
 from weaveipam.daemon.network_check import inspect_members, new_inspection
-from weaveipam.daemon.paging import give_way
+from weaveipam.daemon.paging import yield_to_clients
 
 PAGE = 250
 """The number of allocations that a member sends per page."""
-AT_ONCE = 16
+CONCURRENT_MEMBERS_MAX = 16
 """The number of members whose first page is requested concurrently."""
 
 
@@ -78,58 +78,60 @@ def routes(ask: Ask) -> list[web.RouteDef]:
 class _Handlers:
     ask: Ask
 
-    async def lookup(self, request: web.Request, asked: Fields) -> web.Response:
+    async def lookup(self, request: web.Request, params: Fields) -> web.Response:
         """Looks up an address, a key or a pod on all members that may have it."""
-        wanted = schema.lookup_request(request.match_info["subject"], asked.get("network"))
+        wanted = schema.lookup_request(request.match_info["subject"], params.get("network"))
         local = await self.ask(wanted)
         if wanted.address is not None:
             query = GetAllocations(address=wanted.address, network=wanted.network)
             if not isinstance(local, LookupResult):
                 return await reply(local)  # the address is in no pool
         else:
-            query = GetAllocations(key=wanted.key, network=asked.get("network"))
+            query = GetAllocations(key=wanted.key, network=params.get("network"))
             if not isinstance(local, LookupResult):
                 local = LookupResult(None, None, None)
         finding = finding_document(local, datetime.now(UTC))
-        replies = await self._members(AskMembers(query, wait_s=asked["wait"]))
+        replies = await self._members(AskMembers(query, wait_s=params["wait"]))
         found = [document for response in replies.responses for document in _allocation_documents(response)]
         return as_json(responses.ClusterFinding(**finding, found=found, unanswered=unanswered_of(replies)))
 
-    async def history(self, request: web.Request, asked: Fields) -> web.Response:
+    async def history(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with the merged allocation history of all members."""
         text = request.match_info["subject"]
         key, address = schema.lookup_request(text, None).key, logged_address(text)
-        end = next((asked[name] for name in ("until", "at") if name in asked), FOR_EVER)
-        start, end = sorted((asked["at"] or 0, end))
+        end = next((params[name] for name in ("until", "at") if name in params), FOREVER)
+        start, end = sorted((params["at"] or 0, end))
         # A subject such as 10.32.0.9:443 could be an address or a key. A key takes precedence.
         queries = [GetHistory(key, None, start, end)] if key else []
         queries += [GetHistory(None, address, start, end)] if address else []
-        names = ((await answer_of(self.ask, GetStatus(()), Status)).peer.name,) if asked["local"] else ()
-        results = await asyncio.gather(*(self._members(AskMembers(q, names, asked["wait"])) for q in queries))
-        members = None if names else await answer_of(self.ask, GetMembers(), MemberList)
+        names = ((await response_of(self.ask, GetStatus(()), Status)).peer.name,) if params["local"] else ()
+        results = await asyncio.gather(
+            *(self._members(AskMembers(q, names, params["wait"])) for q in queries)
+        )
+        members = None if names else await response_of(self.ask, GetMembers(), MemberList)
         for query, replies in zip(queries, results, strict=True):
             document = _history_document(query, replies, members)
             if document["entries"]:
                 return as_json(document)
-        pools = [use.pool for use in (await answer_of(self.ask, GetPools(), PoolList)).pools]
+        pools = [use.pool for use in (await response_of(self.ask, GetPools(), PoolList)).pools]
         document["why_empty"] = why_empty(queries[-1], pools, has_gaps=bool(document["gaps"]))
         return as_json(document)
 
-    async def release(self, request: web.Request, asked: Fields) -> web.Response:
+    async def release(self, request: web.Request, params: Fields) -> web.Response:
         """Releases an allocation on one member, by key or by address."""
-        node = asked["node"]
+        node = params["node"]
         wanted = schema.release_request(
-            request.match_info.get("key"), asked.get("address"), asked.get("network")
+            request.match_info.get("key"), params.get("address"), params.get("network")
         )
-        return as_json(released_document(await self._members(AskMembers(wanted, (node,), asked["wait"]))))
+        return as_json(released_document(await self._members(AskMembers(wanted, (node,), params["wait"]))))
 
-    async def allocations(self, request: web.Request, asked: Fields) -> web.StreamResponse:
+    async def allocations(self, request: web.Request, params: Fields) -> web.StreamResponse:
         """Streams the allocations of all members to the client while it fetches them page by page."""
-        query = replace(schema.list_request(asked.values), limit=PAGE)
+        query = replace(schema.list_request(params.values), limit=PAGE)
         if query.pool is not None:
-            await answer_of(self.ask, replace(query, limit=1), Allocations)  # rejects an unknown pool
-        peers, unanswered = await self._peers(asked["node"], everywhere="range" not in asked)
-        pages = self._pages(peers, query, asked["wait"])
+            await response_of(self.ask, replace(query, limit=1), Allocations)  # rejects an unknown pool
+        peers, unanswered = await self._peers(params["node"], everywhere="range" not in params)
+        pages = self._pages(peers, query, params["wait"])
         # Fetch the first page before the response starts, so that an unknown member can still be rejected.
         replies: MemberResponses | None = await anext(pages)
         response = web.StreamResponse(headers={"Content-Type": "application/json; charset=utf-8"})
@@ -139,27 +141,27 @@ class _Handlers:
         while replies is not None:
             unanswered += unanswered_of(replies)
             page = [document for member in replies.responses for document in _allocation_documents(member)]
-            if search := asked["search"]:
+            if search := params["search"]:
                 page = [document for document in page if _matches_search(document, search.casefold())]
             if page:
                 await response.write(separator + json.dumps(page, sort_keys=True).encode()[1:-1])
                 separator = b", "
-            await give_way()
+            await yield_to_clients()
             replies = await anext(pages, None)
         await response.write(f'], "unanswered": {json.dumps(unanswered, sort_keys=True)}}}'.encode())
         await response.write_eof()
         return response
 
-    async def pools(self, _request: web.Request, asked: Fields) -> web.Response:
+    async def pools(self, _request: web.Request, params: Fields) -> web.Response:
         """Responds with the usage of each pool, for the whole cluster and for each member."""
-        local = await answer_of(self.ask, GetReport(all_pools=True), MemberReport)
-        replies = await self._members(AskMembers(GetReport(), wait_s=asked["wait"]))
+        local = await response_of(self.ask, GetReport(all_pools=True), MemberReport)
+        replies = await self._members(AskMembers(GetReport(), wait_s=params["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
         for response in replies.responses:
             if isinstance(response.response, MemberReport):
                 for count in response.response.counts:
                     owners.setdefault((count.pool, count.family), []).append((response.peer, count))
-                await give_way()
+                await yield_to_clients()
         return long_reply(
             local.counts,
             lambda chunk: [
@@ -168,16 +170,16 @@ class _Handlers:
             responses.ClusterPools(pools=[], unanswered=unanswered_of(replies)),
         )
 
-    async def check(self, request: web.Request, asked: Fields) -> web.Response:
+    async def check(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with each member's state and problems, after a new inspection unless `cached` is set."""
-        inspection = Inspection() if asked["cached"] else new_inspection(Depth.HOST)
-        return await self._inspect_cluster(inspection, asked["wait"], find_of(request))
+        inspection = Inspection() if params["cached"] else new_inspection(Depth.HOST)
+        return await self._inspect_cluster(inspection, params["wait"], find_of(request))
 
-    async def probe(self, request: web.Request, asked: Fields) -> web.Response:
+    async def probe(self, request: web.Request, params: Fields) -> web.Response:
         """Responds like `check`, after each member has probed several other members of its own choice."""
-        return await self._inspect_cluster(new_inspection(Depth.PACKETS), asked["wait"], find_of(request))
+        return await self._inspect_cluster(new_inspection(Depth.PACKETS), params["wait"], find_of(request))
 
-    async def audit(self, request: web.Request, asked: Fields) -> web.Response:
+    async def audit(self, request: web.Request, params: Fields) -> web.Response:
         """Compares the allocations of all members with the addresses that Kubernetes reports."""
 
         async def read(query: GetAllocations) -> AsyncIterator[MemberResponses]:
@@ -186,7 +188,7 @@ class _Handlers:
                 members = (await self._members(AskMembers(None))).silent
                 peers = [member.peer for member in members if member.state <= MemberState.SUSPECT]
                 yield MemberResponses((), tuple(each for each in members if each.state > MemberState.SUSPECT))
-            async for page in self._pages(peers, replace(query, limit=PAGE), asked["wait"]):
+            async for page in self._pages(peers, replace(query, limit=PAGE), params["wait"]):
                 yield page
 
         findings = await request.app.get(AUDIT, audit_nothing)(read)
@@ -246,8 +248,8 @@ class _Handlers:
         if len(peers) <= 1:  # with a single query, a refusal can be returned to the client as it is
             yield await self._members(AskMembers(query, tuple(peer.name for peer in peers), wait_s))
             return
-        for start in range(0, len(peers), AT_ONCE):
-            chunk = peers[start : start + AT_ONCE]
+        for start in range(0, len(peers), CONCURRENT_MEMBERS_MAX):
+            chunk = peers[start : start + CONCURRENT_MEMBERS_MAX]
             for page in await asyncio.gather(*(self._page(peer, query, wait_s) for peer in chunk)):
                 yield page
 
@@ -272,7 +274,7 @@ class _Handlers:
             return MemberResponses((MemberResponse(peer, refused),), ())
 
     async def _members(self, request: AskMembers) -> MemberResponses:
-        return await answer_of(self.ask, request, MemberResponses)
+        return await response_of(self.ask, request, MemberResponses)
 
 
 def released_document(replies: MemberResponses) -> responses.ClusterReleased:
@@ -310,7 +312,7 @@ def _history_document(
     """Merges the members' histories, and keeps only the newest entries so that none is skipped in between."""
     found = {each.peer: each.response for each in replies.responses if isinstance(each.response, History)}
     entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
-    entries.sort(key=lambda pair: (pair[0].until or FOR_EVER, pair[0].allocation.since), reverse=True)
+    entries.sort(key=lambda pair: (pair[0].until or FOREVER, pair[0].allocation.since), reverse=True)
     count = ENDED_MAX + sum(entry.until is None for entry, _ in entries)
     return {
         "entries": [

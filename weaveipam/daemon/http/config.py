@@ -35,7 +35,7 @@ class _Handlers:
     async def show(self, _request: web.Request, _query: Fields) -> web.Response:
         """Responds with the value and source of each option, and with the current pools."""
         running, restart = self.reloader.running, self.reloader.restart
-        pools = await self.reloader.pools_in_force()
+        pools = await self.reloader.current_pools()
         # Build the document in a thread, because the pools may have thousands of ranges.
         return as_json(await asyncio.to_thread(config_document, running, pools, restart))
 

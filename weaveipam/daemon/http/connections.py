@@ -122,7 +122,7 @@ class Connection(web.RequestHandler):
         self._connections.present.discard(self)
         self._connection.abort()
 
-    async def attend(self, response: Awaitable[web.StreamResponse]) -> web.StreamResponse:
+    async def while_busy(self, response: Awaitable[web.StreamResponse]) -> web.StreamResponse:
         """Awaits the response to a request, and marks the connection as busy in the meantime."""
         self._cancel_deadline()
         self.idle_since = math.inf
@@ -141,9 +141,9 @@ class Connection(web.RequestHandler):
 
 
 @web.middleware
-async def attended(
+async def track_activity(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     """Marks a connection as busy while one of its requests is in progress."""
     assert isinstance(request.protocol, Connection), "`serve` makes no other connections"
-    return await request.protocol.attend(handler(request))
+    return await request.protocol.while_busy(handler(request))

@@ -128,7 +128,7 @@ _ALLOCATIONS = {
         "Watch this daemon's allocations for changes. Without `after`, the response contains only the"
         " current position. The request fails with `conflict` if the daemon has restarted, or if you"
         " are more than 10,000 changes behind.",
-        {"after": parameters.POSITION, "wait": parameters.WAIT_FOR_NEWS},
+        {"after": parameters.POSITION, "wait": parameters.WAIT_FOR_CHANGE},
         refusals=(409,),
     ),
 }
@@ -348,7 +348,7 @@ _STATE = {
         "GET /v1/events",
         responses.Events,
         "List this daemon's latest events, up to 1,000.",
-        {"after": parameters.EVENT_ID, "wait": parameters.WAIT_FOR_NEWS},
+        {"after": parameters.EVENT_ID, "wait": parameters.WAIT_FOR_CHANGE},
     ),
     "get_health": Operation(
         "GET /healthz",
@@ -371,13 +371,13 @@ _ROUTING = {
         "GET /v1/routes",
         responses.RoutingView,
         "Show which member owns which addresses, for programs that manage routes.",
-        {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "pools": parameters.POOL_NAMES},
+        {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_CHANGE, "pools": parameters.POOL_NAMES},
     ),
     "get_announcements": Operation(
         "GET /v1/announcements",
         responses.Announcements,
         "Show which node announces each Service address. Every daemon reports the whole cluster.",
-        {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_NEWS, "links": parameters.LINKS},
+        {"after": parameters.VERSION, "wait": parameters.WAIT_FOR_CHANGE, "links": parameters.LINKS},
     ),
 }
 _MEMBERSHIP = {

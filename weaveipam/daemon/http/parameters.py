@@ -69,7 +69,7 @@ WAIT_FOR_DECISION = seconds(
     "Seconds to wait for the members to agree. After a timeout, nothing is changed.", WAIT_S, WAIT_S_MAX
 )
 WAIT_FOR_MEMBERS = seconds("Seconds to wait for the members to respond.", MEMBERS_WAIT_S, WAIT_S_MAX)
-WAIT_FOR_NEWS = seconds("With `after`: seconds to wait for a change.", WAIT_S, POLL_S_MAX)
+WAIT_FOR_CHANGE = seconds("With `after`: seconds to wait for a change.", WAIT_S, POLL_S_MAX)
 LOCAL = flag("Whether to query only this daemon.")
 DRAIN = flag(
     "Whether to stop allocating the addresses that the pool loses, and wait until they are free."

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from ring.address import Family
 from weaveipam.client.documents import MEMBERS_WAIT_S
-from weaveipam.client.names import place_of
+from weaveipam.client.names import name_address_of
 from weaveipam.core.protocol.keys import OWN_PREFIXES
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal, Request, Response
 from weaveipam.core.protocol.requests.allocation import (
@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.sticky_names import sticky_name_of
-from weaveipam.daemon.http.replies import answer_of
+from weaveipam.daemon.http.replies import response_of
 from weaveipam.daemon.http.scopes import SCOPE, Scope
 from weaveipam.errors import RequestError
 
@@ -70,7 +70,7 @@ class _Guard:
         local = await self.ask(GetAllocations(key=request.key, network=request.network))
         existing = [allocation for allocation in _allocations_in(local) if allocation.key == request.key]
         if name and not existing:
-            query = GetAllocations(address=place_of(name), network=request.network)
+            query = GetAllocations(address=name_address_of(name), network=request.network)
             found = await self.ask(AskMembers(query, wait_s=MEMBERS_WAIT_S))
             if isinstance(found, MemberResponses):
                 existing = [
@@ -89,7 +89,7 @@ class _Guard:
                 raise self.scope.refusal(f"pool {name} is not allowed")
         if want.pools and not want.fallback:
             return want
-        status = await answer_of(self.ask, GetStatus(only_pools=self.scope.pools), Status)
+        status = await response_of(self.ask, GetStatus(only_pools=self.scope.pools), Status)
         labels = {use.pool.name: use.pool.labels for use in status.pools if use.pool.network == network}
         allowed = [name for name in self.scope.pools if name in labels]
         if want.selector:
@@ -105,7 +105,7 @@ class _Guard:
         return replace(want, pools=pools, selector="", fallback=False)
 
     async def release(self, request: Release) -> Response:
-        found = await answer_of(self.ask, self._query(request), Allocations)
+        found = await response_of(self.ask, self._query(request), Allocations)
         exact = self._exact_release(request, found)
         if exact is None and request.key is None:
             if not found.elsewhere:
@@ -122,7 +122,7 @@ class _Guard:
         )
 
     async def release_at(self, members: AskMembers, request: Release) -> Response:
-        found = await answer_of(self.ask, replace(members, request=self._query(request)), MemberResponses)
+        found = await response_of(self.ask, replace(members, request=self._query(request)), MemberResponses)
         responses: list[MemberResponse] = []
         silent = found.silent
         for member in found.responses:
@@ -130,7 +130,7 @@ class _Guard:
                 responses.append(member)
             elif exact := self._exact_release(request, member.response):
                 at_member = AskMembers(exact, (member.peer.name,), members.wait_s)
-                done = await answer_of(self.ask, at_member, MemberResponses)
+                done = await response_of(self.ask, at_member, MemberResponses)
                 responses += done.responses
                 silent += done.silent
         return MemberResponses(tuple(responses), silent)

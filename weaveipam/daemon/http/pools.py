@@ -41,7 +41,7 @@ HOLD = "hold"
 """The body field that replaces the pool's hold. It is not a setting, so other changes preserve the hold."""
 HELD_BLOCKS = "held_blocks"
 """The body field that replaces `Pool.held_blocks`, with entries such as `node-1=10.42.0.0/27`."""
-LOOKS_MAX = 3
+BLOCK_ATTEMPTS_MAX = 3
 """The most attempts to find a free block for a new pool. Others can take the block until the pool exists."""
 
 
@@ -66,7 +66,7 @@ class _Handlers:
         """Creates a pool. The request is idempotent."""
         wait_s, _ = query["wait"], query["drain"]  # `drain` is only read to validate it
         settings = without_unset(parse_body(await request.read()))
-        length = length_alone(settings)
+        length = bare_prefix_length(settings)
         create = self._create if length is None else functools.partial(self._create_from_parent, length)
         return await reply(await create(settings, wait_s))
 
@@ -85,15 +85,15 @@ class _Handlers:
         """Creates a pool from a free block of a parent pool, with the prefix length `length`."""
         wanted = block_request(settings, length, wait_s)
         response: Response = Refusal(Reason.IN_USE, "")
-        for _ in range(LOOKS_MAX):
+        for _ in range(BLOCK_ATTEMPTS_MAX):
             current = await self._current(wanted.key)
             if current is not None:
-                return await self._create(table_of(settings, *block_of(current, length)), wait_s)
+                return await self._create(settings_with_block(settings, *block_of(current, length)), wait_s)
             found = await self.ask(wanted)
             if not isinstance(found, Allocated):
                 return found
             (block,) = found.allocation.addresses
-            response = await self._create(table_of(settings, block.family, block.range), wait_s)
+            response = await self._create(settings_with_block(settings, block.family, block.range), wait_s)
             if not isinstance(response, Refusal) or response.reason not in {Reason.IN_USE, Reason.CONFLICT}:
                 break  # otherwise part of the block was taken in the meantime, so try again
         return response
@@ -231,7 +231,7 @@ SOURCE_KEYS = ("parent", "selector")
 """The settings that select the parent pool from which a new pool gets its block, by name or by labels."""
 
 
-def length_alone(settings: Mapping[str, Any]) -> int | None:
+def bare_prefix_length(settings: Mapping[str, Any]) -> int | None:
     """
     Returns the prefix length if `ranges` is only a length such as `/26`, and otherwise None.
 
@@ -276,7 +276,7 @@ def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Al
     return replace(allocate_request(wanted), dry_run=True, wait_s=wait_s)
 
 
-def table_of(settings: Mapping[str, Any], family: Family, block: Range) -> dict[str, Any]:
+def settings_with_block(settings: Mapping[str, Any], family: Family, block: Range) -> dict[str, Any]:
     """Returns the settings with `block` as the pool's range, and without `parent` and `selector`."""
     kept = {key: value for key, value in settings.items() if key not in SOURCE_KEYS}
     return {"kind": PrefixKind.POOL.value, **kept, "ranges": format_range(family, block)}

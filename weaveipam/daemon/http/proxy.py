@@ -18,12 +18,12 @@ from yarl import URL
 from weaveipam.client.async_transport import session_for
 from weaveipam.client.endpoint import Endpoint
 from weaveipam.daemon.http.application import problems
-from weaveipam.daemon.http.connections import attended
+from weaveipam.daemon.http.connections import track_activity
 from weaveipam.daemon.http.replies import problem_reply
 from weaveipam.daemon.http.scopes import WRITING_PARAMETER
 from weaveipam.daemon.http.web_ui import Login, routes
 
-ANSWER_S = 60.0
+RESPONSE_TIMEOUT_S = 60.0
 """Seconds to wait for the daemon to respond. This includes any time that it waits for other members."""
 HELD_BYTES = 1 << 20
 """How much of a response is buffered, so that the browser gets an error if the daemon stops within it."""
@@ -52,7 +52,7 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
             return _refusal(403, "forbidden", f"the page only reads. Leave out {WRITING_PARAMETER}")
         if login.admits(request):
             return await handler(request)
-        if login.greets(request):
+        if login.wants_sign_in_form(request):
             return login.form()
         return _refusal(401, "unauthorized", "open the address that `weaveipam ui` has printed")
 
@@ -61,7 +61,7 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
             api[_DAEMON] = daemon
             yield
 
-    api = web.Application(middlewares=[attended, problems, guard])
+    api = web.Application(middlewares=[track_activity, problems, guard])
     api[_ENDPOINT] = endpoint
     api.cleanup_ctx.append(daemon_session)
     api.add_routes([*routes(login), web.get("/v1/{path:.+}", _forward)])
@@ -71,7 +71,7 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
 async def _forward(request: web.Request) -> web.StreamResponse:
     """Forwards a request to the daemon. A long response is streamed, and truncated if the daemon stops."""
     endpoint = request.app[_ENDPOINT]
-    timeout = aiohttp.ClientTimeout(sock_connect=ANSWER_S, sock_read=ANSWER_S)
+    timeout = aiohttp.ClientTimeout(sock_connect=RESPONSE_TIMEOUT_S, sock_read=RESPONSE_TIMEOUT_S)
     # Keep the original percent-encoding, because allocation keys can contain slashes.
     address = URL(f"{endpoint.url}{request.rel_url.raw_path_qs}", encoded=True)
     try:
@@ -91,7 +91,7 @@ async def _forward(request: web.Request) -> web.StreamResponse:
     except aiohttp.ClientConnectorError as error:
         why = error.os_error.strerror or str(error)
     except TimeoutError:
-        why = f"no answer within {ANSWER_S:g} s"
+        why = f"no answer within {RESPONSE_TIMEOUT_S:g} s"
     except (aiohttp.ClientError, OSError) as error:  # also raised if the browser has disconnected
         why = f"the connection broke ({getattr(error, 'strerror', None) or type(error).__name__})"
     else:

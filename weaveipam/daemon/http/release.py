@@ -11,7 +11,7 @@ from functools import partial
 from aiohttp import web
 
 from weaveipam.client import responses
-from weaveipam.client.names import place_of
+from weaveipam.client.names import name_address_of
 from weaveipam.core.protocol.keys import cluster_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocations, Release, Released
@@ -21,7 +21,7 @@ from weaveipam.daemon.http.cluster import released_document
 from weaveipam.daemon.http.documents import allocation_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, answer_of, as_json
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, response_of
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -33,7 +33,7 @@ async def _handle(ask: Ask, request: web.Request, params: Fields) -> web.Respons
     by_key = schema.release_request(request.match_info["key"], None, params.get("network"))
     release = Release(by_key.key, params["address"], by_key.network)
     try:
-        local = (await answer_of(ask, release, Released)).allocations
+        local = (await response_of(ask, release, Released)).allocations
     except NodeRefusalError as error:
         if release.address is None or error.refusal.reason is not Reason.NOT_FOUND:
             raise
@@ -45,7 +45,7 @@ async def _handle(ask: Ask, request: web.Request, params: Fields) -> web.Respons
 
 async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> responses.ClusterReleased:
     """Finds the member that holds the allocation, by address or cluster-wide key, and releases it there."""
-    address = release.address or place_of(cluster_name(release.key or ""))
+    address = release.address or name_address_of(cluster_name(release.key or ""))
     query = GetAllocations(address=address, network=release.network)
     found = await ask(AskMembers(query, wait_s=wait_s))
     if not isinstance(found, MemberResponses):  # this daemon has not joined a cluster, or has left it
@@ -61,4 +61,4 @@ async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> respo
     if not holders:
         return {**released_document(found), "released": []}
     exact = Release(release.key, address, release.network)
-    return released_document(await answer_of(ask, AskMembers(exact, holders, wait_s), MemberResponses))
+    return released_document(await response_of(ask, AskMembers(exact, holders, wait_s), MemberResponses))

@@ -30,7 +30,7 @@ T = TypeVar("T")
 RETRY_AFTER_S = 1
 """The `Retry-After` value of a 503 response. Most causes of a 503 clear within about this time."""
 
-AT_ONCE = 100
+ITEMS_PER_CHUNK = 100
 """The number of list items that are serialized before yielding to other clients."""
 
 _PROBLEM_JSON = "application/problem+json"
@@ -45,7 +45,7 @@ class NodeRefusalError(Exception):
         self.refusal = refusal
 
 
-async def answer_of(ask: Ask, request: Request, kind: type[T]) -> T:
+async def response_of(ask: Ask, request: Request, kind: type[T]) -> T:
     """Sends a request to the node, and returns its response of type `kind`. Raises NodeRefusalError."""
     response = await ask(request)
     if isinstance(response, Refusal):
@@ -56,7 +56,7 @@ async def answer_of(ask: Ask, request: Request, kind: type[T]) -> T:
 
 async def reply(response: Response) -> web.Response:
     """Converts a response from the node to an HTTP response."""
-    if isinstance(response, Allocations) and len(response.allocations) > AT_ONCE:
+    if isinstance(response, Allocations) and len(response.allocations) > ITEMS_PER_CHUNK:
         allocations, left_s, at = response.allocations, response.expires_in_s, datetime.now(UTC)
         return long_reply(
             range(len(allocations)),
@@ -64,7 +64,7 @@ async def reply(response: Response) -> web.Response:
                 allocation_document(allocations[n], left_s[n] if left_s else None, at) for n in chunk
             ],
         )
-    if isinstance(response, Status | PoolList) and len(response.pools) > AT_ONCE:
+    if isinstance(response, Status | PoolList) and len(response.pools) > ITEMS_PER_CHUNK:
         envelope = response_document(replace(response, pools=()))
         return long_reply(response.pools, pool_documents, envelope if isinstance(envelope, dict) else None)
     if isinstance(response, Status | PoolList | PoolChanged):
@@ -84,7 +84,7 @@ def long_reply(
         convert: Converts a chunk of items to JSON documents.
         around: An object that gets the list as its `pools` field. If it is None, the body is just the list.
     """
-    if len(items) <= AT_ONCE:
+    if len(items) <= ITEMS_PER_CHUNK:
         return as_json(convert(items) if around is None else {**around, "pools": convert(items)})
     others = {name: value for name, value in (around or {}).items() if name != "pools"}
     head, _, tail = json.dumps([] if around is None else {**others, "pools": []}).rpartition("]")
@@ -92,7 +92,7 @@ def long_reply(
     async def body() -> AsyncIterator[bytes]:
         yield head.encode()
         separator = b""
-        async for chunk in pieces(items, AT_ONCE):
+        async for chunk in pieces(items, ITEMS_PER_CHUNK):
             if documents := convert(chunk):
                 yield separator + json.dumps(documents, sort_keys=True).encode()[1:-1]
                 separator = b", "

@@ -22,16 +22,16 @@ from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
 from weaveipam.daemon.http.replies import reply, versioned
 
-LOOK_S = 0.1
+POLL_INTERVAL_S = 0.1
 """The minimum interval in seconds between two queries to the node during a long poll."""
-WRITTEN_MAX = 4
+CACHED_RESPONSES_MAX = 4
 """The most serialized responses that are cached. The clients on a node rarely ask for different pools."""
 
 
-Turned: TypeAlias = Callable[[], Awaitable[None]]
+WaitForBatch: TypeAlias = Callable[[], Awaitable[None]]
 """A function that waits until the node's state may have changed."""
-TURNED: web.AppKey[Turned] = web.AppKey("turned")
-"""The application key for that function. If it is unset, the node is polled every `LOOK_S` seconds."""
+WAIT_FOR_BATCH: web.AppKey[WaitForBatch] = web.AppKey("turned")
+"""The application key for that function. Without it, the node is polled every `POLL_INTERVAL_S` seconds."""
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -55,7 +55,7 @@ class _Handlers:
     async def routes(self, request: web.Request, query: Fields) -> web.Response:
         """Responds as soon as the version differs from the client's, or when the wait time has expired."""
         wait_s, wanted = query["wait"], GetRouting(query["pools"])
-        wait_for_change = request.app.get(TURNED, _return_immediately)
+        wait_for_change = request.app.get(WAIT_FOR_BATCH, _return_immediately)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + wait_s
         while True:
@@ -74,20 +74,20 @@ class _Handlers:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout_at(deadline):
                     await wait_for_change()
-                    await asyncio.sleep(polled_at + LOOK_S - loop.time())
+                    await asyncio.sleep(polled_at + POLL_INTERVAL_S - loop.time())
 
     async def _serialize(self, wanted: GetRouting, response: RoutingView) -> _Serialized:
         """Serializes a response, and caches the result for all clients."""
         # Serialize in a thread, because formatting thousands of ranges would delay other clients.
         serialized = await asyncio.to_thread(_serialize, response)
-        if len(self._cache) >= WRITTEN_MAX:
+        if len(self._cache) >= CACHED_RESPONSES_MAX:
             self._cache.clear()
         self._cache[wanted] = serialized
         return serialized
 
 
 async def _return_immediately() -> None:
-    """Returns immediately. This is the default for `TURNED`, and makes the handler poll the node."""
+    """Returns immediately. This is the default for `WAIT_FOR_BATCH`, and makes the handler poll the node."""
 
 
 def _serialize(response: RoutingView) -> _Serialized:

@@ -88,7 +88,7 @@ class Login:
         given = request.cookies.get(self._cookie, "").encode(errors="replace")
         return request.method in {"GET", "HEAD"} and hmac.compare_digest(given, session.encode())
 
-    def greets(self, request: web.Request) -> bool:
+    def wants_sign_in_form(self, request: web.Request) -> bool:
         """Returns whether a request is a browser opening the web UI, which should get the sign-in form."""
         return request.path == "/" and "text/html" in request.headers.get("Accept", "")
 

@@ -80,7 +80,7 @@ TICK_S = 0.1
 """Seconds between the would-be founder's checks of whether all daemons have replied."""
 PAUSE_S = 1.0
 """Seconds between two reads of the entry or the daemon list while a daemon waits, in a small cluster."""
-LOOKS_PER_S = 20.0
+POLLS_PER_S = 20.0
 """The limit on polling requests per second from all daemons together, which matters in a large cluster."""
 COMPLETE_S = 60.0
 """Seconds for which the first formation waits for DaemonSet pods that have no address yet."""
@@ -227,7 +227,7 @@ class FormationPlanner:
 
     def endpoints(self, node: Forming) -> tuple[Endpoint, ...]:
         """Returns the peers that the node should contact to find a cluster. Empty if none are listed."""
-        if self.founds(node):
+        if self.is_would_be_founder(node):
             chosen = self.agents
         else:
             founder = "" if self.entry is None else self.entry.founder.partition("#")[0]
@@ -240,9 +240,9 @@ class FormationPlanner:
     @property
     def _pause_s(self) -> float:
         """Seconds between two polls of data that changes slowly. It grows with the number of daemons."""
-        return max(PAUSE_S, len(self.agents) / LOOKS_PER_S)
+        return max(PAUSE_S, len(self.agents) / POLLS_PER_S)
 
-    def founds(self, node: Forming) -> bool:
+    def is_would_be_founder(self, node: Forming) -> bool:
         """Returns whether this daemon is the would-be founder: listed first, while the entry is unclaimed."""
         if not self._may_form or self.entry is None or self.entry.founder or self.entry.cluster:
             return False
@@ -252,7 +252,7 @@ class FormationPlanner:
         """Returns the next step for a daemon that belongs to no cluster."""
         self.since = min(self.since, node.now)
         self._seen_at = math.inf
-        will_found, me = self.founds(node), str(node.peer)
+        will_found, me = self.is_would_be_founder(node), str(node.peer)
         is_founder = self.entry is not None and self.entry.founder == me
         assert self._entry_at is not None
         if will_found:

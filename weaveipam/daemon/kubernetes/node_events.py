@@ -23,7 +23,7 @@ POLL_S = 15.0
 """Seconds between two polls of the daemon's status. After a normal start, the first poll finds it ready."""
 
 
-async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = POLL_S) -> None:
+async def report_wait_reason(client: Client, name: str, ask: Ask, poll_s: float = POLL_S) -> None:
     """
     Writes a warning event whenever the daemon's wait reason changes, and returns once it is ready.
 
@@ -33,11 +33,11 @@ async def tell_why_waiting(client: Client, name: str, ask: Ask, look_s: float = 
         client: The API client. If it lacks permission to write events, the reason appears only in the log.
         name: The name of the Node.
         ask: Sends a request to the daemon's node.
-        look_s: Seconds between two polls of the daemon's status.
+        poll_s: Seconds between two polls of the daemon's status.
     """
     last_message, repeat_at = "", -math.inf
     while True:
-        await asyncio.sleep(look_s)
+        await asyncio.sleep(poll_s)
         status = await ask(GetStatus(only_pools=()))
         if not isinstance(status, Status):
             continue

@@ -84,7 +84,7 @@ class Pod:
     """`Pending`, `Running`, `Succeeded`, `Failed` or `Unknown`."""
     deleted_at: str
     """When the pod's deletion was requested, in RFC 3339 format. Empty if it is not being deleted."""
-    name_returns: bool = True
+    has_stable_name: bool = True
     """Whether a later pod can have the same name, as in a StatefulSet."""
     is_stateful: bool = False
     """Whether the pod belongs to a built-in (`apps/v1`) StatefulSet."""

@@ -27,7 +27,7 @@ from weaveipam.core.protocol.requests.settings import SetKeyring, SetWaitReason
 from weaveipam.core.protocol.requests.status import Forming, GetForming
 from weaveipam.core.retry import Retry
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
-from weaveipam.daemon.kubernetes.formation import LOOKS_PER_S, PAUSE_S
+from weaveipam.daemon.kubernetes.formation import PAUSE_S, POLLS_PER_S
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client, ConflictError, ForbiddenError, NotFoundError
 from weaveipam.kube.discovery import OBJECT, Discovery
@@ -99,7 +99,7 @@ class SharedKeys:
             if member is None or member.checked_at >= idle_since or member.now >= idle_since + IDLE_S:
                 idle_since = -math.inf
                 try:
-                    await self.look(client, ask, is_member=member is not None)
+                    await self.sync_once(client, ask, is_member=member is not None)
                     self._last_error = ""
                 except ConflictError:
                     continue  # another daemon was faster
@@ -110,10 +110,10 @@ class SharedKeys:
                 is_lasting = self._last_error == ForbiddenError.__name__ and retry.pause_s >= self._read_s
                 if member is not None and (is_lasting or not self._last_error):
                     idle_since = member.now
-            await asyncio.sleep(max(retry.pause_s, node.others_alive / LOOKS_PER_S if node else 0))
+            await asyncio.sleep(max(retry.pause_s, node.others_alive / POLLS_PER_S if node else 0))
             retry.slow_down()
 
-    async def look(self, client: Client, ask: Ask, *, is_member: bool) -> None:
+    async def sync_once(self, client: Client, ask: Ask, *, is_member: bool) -> None:
         """
         Reads the Secret once, updates it if necessary, and switches to its keys.
 

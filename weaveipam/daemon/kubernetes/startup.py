@@ -18,7 +18,7 @@ from weaveipam.daemon.kubernetes.bootstrap import Bootstrap
 from weaveipam.daemon.kubernetes.check.address_audit import AddressAudit
 from weaveipam.daemon.kubernetes.check.checker import Checker
 from weaveipam.daemon.kubernetes.node_address import addresses_in_pools
-from weaveipam.daemon.kubernetes.node_events import tell_why_waiting
+from weaveipam.daemon.kubernetes.node_events import report_wait_reason
 from weaveipam.daemon.kubernetes.node_watch import NodeWatch, stored_node_uid
 from weaveipam.daemon.kubernetes.pod_cache import PodCache
 from weaveipam.daemon.kubernetes.registration import keep_registered
@@ -28,7 +28,7 @@ from weaveipam.daemon.kubernetes.services.election_loop import ElectionLoop
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.metrics import Metrics
 from weaveipam.daemon.reload import Reloader
-from weaveipam.daemon.tasks import Work, run_beside
+from weaveipam.daemon.tasks import Work, run_in_background
 from weaveipam.kube.access import from_pod
 from weaveipam.kube.client import Client
 
@@ -89,15 +89,15 @@ async def start_kubernetes(
     )
     services.calico = lambda: _calico_detections(node, pods)
     node.on_change = pods.on_change = services.wake
-    advertised.is_of_service = services.has
+    advertised.is_service_address = services.has
     metrics.count_unannounced = services.outages
     checker = Checker(client, keys, ask, services.announcing, is_quick=config.preset == "test")
     stack.callback(checker.close)
     metrics.count_findings = checker.counts
     pledge = ServicePledge(client, ask)
     metrics.allocate = pledge.allocate
-    run_beside(stack, pods.follow(), "pods of kubernetes")
-    run_beside(stack, services.follow(), "services of kubernetes")
+    run_in_background(stack, pods.follow(), "pods of kubernetes")
+    run_in_background(stack, services.follow(), "services of kubernetes")
 
     def findings() -> list[Problem]:
         return addresses_in_pools(node.addresses, advertised.endpoint.host, config.socket)
@@ -109,7 +109,7 @@ async def start_kubernetes(
             "registration": keep_registered(client, last_uid, ask),
             "node": node.run(),
             "service pledge": pledge.run(),
-            "node events": tell_why_waiting(client, config.name, ask),
+            "node events": report_wait_reason(client, config.name, ask),
         }
 
     def note_revision() -> None:

@@ -81,7 +81,7 @@ def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, 
     agents = formation.agents
     if not agents:
         return f"waiting for Service {namespace}/{SERVICE} to list this daemon and the others"
-    if not formation.founds(node):
+    if not formation.is_would_be_founder(node):
         return (
             f"waiting for {_format_agents(agents[:1])} to begin the cluster. Its log says what it waits for"
         )

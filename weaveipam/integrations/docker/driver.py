@@ -137,7 +137,7 @@ class Driver:
         if options.get(TYPE_OPTION) == GATEWAY_TYPE or (is_auxiliary and await self._is_creating(subnet)):
             pool = await self._client.pool(subnet.pool)
             address = address or default_gateway(pool, subnet)
-            await self._gateways.keep_out(pool, address)
+            await self._gateways.protect_address(pool, address)
             return {"Address": subnet.with_length(address), "Data": {}}
         # Drain the release queue first, or a queued release could free a new allocation of the same address.
         await self._releases.wait(DAEMON_S)
@@ -256,7 +256,7 @@ class Driver:
             # created, and has since transferred the address to this daemon.
             pool = await self._client.pool(subnet.pool)
             await self._client.release(allocation)
-            await self._gateways.keep_out(pool, address)
+            await self._gateways.protect_address(pool, address)
 
     async def _claim(self, subnet: Subnet, mac: str, name: str, address: IPAddress, *, static: bool) -> None:
         wait_s = None if static else WAIT_S

@@ -41,7 +41,7 @@ class Gateways:
         """Records that a Docker network no longer uses an address. It stays allocated for other hosts."""
         self._protected.discard((network, address))
 
-    async def keep_out(self, pool: Pool, address: IPAddress) -> None:
+    async def protect_address(self, pool: Pool, address: IPAddress) -> None:
         """
         Allocates an address, unless the pool's settings or a durable allocation already protect it.
 

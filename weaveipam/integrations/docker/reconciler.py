@@ -168,7 +168,7 @@ class Reconciler:
             try:
                 pool, subnet = choose(pools, network.options, 0, config.subnet)
                 for address in (config.gateway or default_gateway(pool, subnet), *config.auxiliary):
-                    await self._gateways.keep_out(pool, address)
+                    await self._gateways.protect_address(pool, address)
             except CallError as error:
                 problems.append(str(error))
         for endpoint, name in network.endpoints.items():

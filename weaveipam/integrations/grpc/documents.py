@@ -12,10 +12,10 @@ from weaveipam.integrations.grpc.schemas import DESCRIPTORS, Message
 
 def document_of(message: Message) -> dict[str, Any]:
     """Returns the fields that are set in a request message, as a JSON document. Enums become numbers."""
-    return {field.name: _plain(value) for field, value in message.ListFields()}
+    return {field.name: _to_json(value) for field, value in message.ListFields()}
 
 
-def _plain(value: Any) -> object:
+def _to_json(value: Any) -> object:
     """Converts a protobuf field value to the equivalent JSON value."""
     if isinstance(value, str | int | float):
         return value

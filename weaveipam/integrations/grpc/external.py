@@ -15,12 +15,12 @@ import grpc
 
 from ring.address import Family, format_address, parse_address
 from weaveipam.integrations.address_manager import (
-    AbsentError,
+    AddressRequest,
     FullError,
     Manager,
     ManagerError,
+    ManagerUnavailableError,
     Usage,
-    Wanted,
 )
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.schemas import Message
@@ -74,7 +74,7 @@ class ExternalManager(Manager):
         self._methods = schemas.purelb().methods
         self._channel: grpc.aio.Channel | None = None
 
-    async def allocate(self, wanted: Wanted) -> Sequence[str]:
+    async def allocate(self, wanted: AddressRequest) -> Sequence[str]:
         """Returns the requested addresses in request order, ignoring any others in the server's response."""
         exact = _parse(wanted.addresses, "the Service asks for")
         families = {"want_ipv4": Family.V4 in wanted.families, "want_ipv6": Family.V6 in wanted.families}
@@ -149,21 +149,27 @@ class ExternalManager(Manager):
                     raise self._convert_error(error) from None  # the server itself returned UNAVAILABLE
                 if time.monotonic() - started > RECONNECT_S:
                     advice = "Start it, or correct the socket in the service group"
-                    raise AbsentError(f"no address manager answers at {self._socket}. {advice}") from None
+                    raise ManagerUnavailableError(
+                        f"no address manager answers at {self._socket}. {advice}"
+                    ) from None
                 continue
             if response is None:  # grpcio returns None for a response that it cannot decode
-                raise AbsentError(f"{self._server} has sent an invalid answer to {name}. See its log")
+                raise ManagerUnavailableError(
+                    f"{self._server} has sent an invalid answer to {name}. See its log"
+                )
             return response
 
     def _convert_error(self, error: grpc.aio.AioRpcError) -> ManagerError:
         code = error.code()
         detail = (error.details() or "it gives no reason")[:DETAIL_CHARACTERS_MAX]
         if code == grpc.StatusCode.DEADLINE_EXCEEDED:
-            return AbsentError(f"{self._server} did not answer within {self._deadline_s:g} s. See its log")
+            return ManagerUnavailableError(
+                f"{self._server} did not answer within {self._deadline_s:g} s. See its log"
+            )
         if code == grpc.StatusCode.RESOURCE_EXHAUSTED:
             return FullError(f"{self._server} has no free address in pool {self._pool}: {detail}")
         if code in _UNCERTAIN_CODES:
-            return AbsentError(f"{self._server} has failed ({code.name}): {detail}")
+            return ManagerUnavailableError(f"{self._server} has failed ({code.name}): {detail}")
         return ManagerError(f"{self._server} has refused ({code.name}): {detail}")
 
 

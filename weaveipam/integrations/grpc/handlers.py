@@ -65,7 +65,7 @@ def time_left_s() -> float | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class ServiceImplementation:
     """A service's schema, together with the function that implements each method."""
 
     service: ServiceSchema
@@ -84,7 +84,7 @@ class Handlers:
     authenticate: Authenticate | None = None
     admit: Admit | None = None
 
-    def of(self, served: Served) -> grpc.GenericRpcHandler:
+    def of(self, served: ServiceImplementation) -> grpc.GenericRpcHandler:
         """Returns the handler for a service, to be passed to `grpc.aio.server`."""
         methods = {
             name: self._stream(method, served.streams[name])

@@ -14,12 +14,12 @@ from weaveipam.client.errors import DaemonError, RefusedError
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.handlers import Fields, Served
+from weaveipam.integrations.grpc.handlers import Fields, ServiceImplementation
 from weaveipam.integrations.grpc.schemas import DESCRIPTORS, Message
 
 FRESH_S = 0.5
 """Seconds for which the daemon's readiness is cached, so that health checks share one request."""
-ANSWER_S = 5.0
+READY_TIMEOUT_S = 5.0
 """Seconds after which a daemon that has not responded counts as not ready."""
 
 
@@ -36,7 +36,7 @@ class DaemonHealth:
         async with self._lock:
             if time.monotonic() - self._checked_at >= FRESH_S:
                 try:
-                    async with asyncio.timeout(ANSWER_S):
+                    async with asyncio.timeout(READY_TIMEOUT_S):
                         await self._daemon.require_ready()
                     self._status = "SERVING"
                 except (DaemonError, TimeoutError):
@@ -45,7 +45,9 @@ class DaemonHealth:
             return self._status
 
 
-def with_standard(services: Sequence[Served], readiness: DaemonHealth) -> list[Served]:
+def with_health_and_reflection(
+    services: Sequence[ServiceImplementation], readiness: DaemonHealth
+) -> list[ServiceImplementation]:
     """Returns the given services, followed by the health and reflection services that describe them."""
     names = [served.service.name for served in services]
     health = _health(names, readiness)
@@ -54,7 +56,7 @@ def with_standard(services: Sequence[Served], readiness: DaemonHealth) -> list[S
     return [*services, health, reflection, replace(reflection, service=alpha_schema)]
 
 
-def _health(names: Collection[str], readiness: DaemonHealth) -> Served:
+def _health(names: Collection[str], readiness: DaemonHealth) -> ServiceImplementation:
     async def status_of(name: str) -> str:
         return await readiness.status() if not name or name in names else "SERVICE_UNKNOWN"
 
@@ -75,10 +77,10 @@ def _health(names: Collection[str], readiness: DaemonHealth) -> Served:
             await asyncio.sleep(FRESH_S)
 
     service = schemas.load("health.proto", "grpc.health.v1.Health")
-    return Served(service, {"Check": check}, {"Watch": watch}, limited=False)
+    return ServiceImplementation(service, {"Check": check}, {"Watch": watch}, limited=False)
 
 
-def _reflection(names: Sequence[str]) -> Served:
+def _reflection(names: Sequence[str]) -> ServiceImplementation:
     service = schemas.load("reflection.proto", "grpc.reflection.v1.ServerReflection")
 
     async def info(request: Message) -> AsyncGenerator[Fields, None]:
@@ -91,7 +93,7 @@ def _reflection(names: Sequence[str]) -> Served:
             }
         yield {"valid_host": request.host, "original_request": request, **response}
 
-    return Served(service, {}, {"ServerReflectionInfo": info})
+    return ServiceImplementation(service, {}, {"ServerReflectionInfo": info})
 
 
 def _reflection_response(request: Message, names: Sequence[str]) -> Fields:
@@ -108,7 +110,7 @@ def _reflection_response(request: Message, names: Sequence[str]) -> Fields:
             file = _file_of(request.file_containing_symbol)
         case other:
             raise KeyError(other)
-    return {"file_descriptor_response": {"file_descriptor_proto": schemas.described(file)}}
+    return {"file_descriptor_response": {"file_descriptor_proto": schemas.serialized_descriptors(file)}}
 
 
 def _file_of(symbol: str) -> str:

@@ -17,7 +17,7 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.documents import document_of, fields_of
-from weaveipam.integrations.grpc.handlers import Fields, Served, time_left_s
+from weaveipam.integrations.grpc.handlers import Fields, ServiceImplementation, time_left_s
 from weaveipam.integrations.grpc.schemas import Message
 from weaveipam.integrations.grpc.watch import Selection, Watchers
 
@@ -38,7 +38,7 @@ _DUAL = 10
 _COUNTS = ("size", "used", "cooling", "free", "set_apart", "unreachable")
 
 
-def served(daemon: InternalClient, watchers: Watchers) -> Served:
+def served(daemon: InternalClient, watchers: Watchers) -> ServiceImplementation:
     """Returns the service's implementation, to be registered with a gRPC server."""
     calls = _Calls(daemon, watchers)
     unary = {
@@ -48,7 +48,7 @@ def served(daemon: InternalClient, watchers: Watchers) -> Served:
         "ListPools": calls.pools,
         "GetUsage": calls.usage,
     }
-    return Served(schemas.ipam(), unary, {"List": calls.allocations, "Watch": calls.watch})
+    return ServiceImplementation(schemas.ipam(), unary, {"List": calls.allocations, "Watch": calls.watch})
 
 
 class _Calls:
@@ -88,7 +88,7 @@ class _Calls:
         if request.pool:
             name = (await self._daemon.status())["name"]
             await self._daemon.listing(
-                pool=_short("pool", request.pool), node=name, label="weaveipam.io/none="
+                pool=_check_length("pool", request.pool), node=name, label="weaveipam.io/none="
             )
         selection = Selection(request.pool, request.network, dict(request.labels))
         async with aclosing(self._watchers.watch(selection)) as events:
@@ -116,14 +116,16 @@ def _query(request: Message, *, members: bool) -> dict[str, Any]:
     If the request goes to other `members`, the result includes a `wait_s` that ends before the call's
     deadline.
     """
-    query = {name: _short(name, value) for name, value in document_of(request).items() if name != "cluster"}
+    query = {
+        name: _check_length(name, value) for name, value in document_of(request).items() if name != "cluster"
+    }
     wait_s, left_s = query.pop("wait", MEMBERS_WAIT_S), time_left_s()
     if members:
         query["wait_s"] = min(wait_s, WAIT_S_MAX, WAIT_S_MAX if left_s is None else left_s / 2)
     return query
 
 
-def _short(name: str, value: Any) -> Any:
+def _check_length(name: str, value: Any) -> Any:
     """Returns a field's value, or raises `RefusedError` if it is too long for a URL."""
     if isinstance(value, str) and len(value.encode()) > TEXT_BYTES_MAX:
         raise RefusedError(Reason.INVALID, f"{name}: too long, with {len(value.encode())} bytes")

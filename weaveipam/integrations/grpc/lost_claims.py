@@ -25,7 +25,7 @@ from weaveipam.integrations.nephio.errors import PlanError
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import Holding, InstanceName, Owner
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 """Seconds between checks for changed prefixes."""
 SWEEP_S = 30.0
 """Seconds between full checks of all claims, which find expired claims and manually released addresses."""
@@ -91,7 +91,7 @@ class LostClaims:
         """Polls for lost claims until cancelled. A failed check is retried, and its error is logged once."""
         failure = ""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             previous_failure, failure = failure, ""
             try:
                 await self._check_claims()

@@ -17,8 +17,14 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.integrations.grpc import ipam, nephio, purelb
 from weaveipam.integrations.grpc.call_limit import CALLS_MAX, CallLimit
 from weaveipam.integrations.grpc.callers import Callers
-from weaveipam.integrations.grpc.handlers import REQUEST_BYTES_MAX, Admit, Authenticate, Handlers, Served
-from weaveipam.integrations.grpc.health_and_reflection import DaemonHealth, with_standard
+from weaveipam.integrations.grpc.handlers import (
+    REQUEST_BYTES_MAX,
+    Admit,
+    Authenticate,
+    Handlers,
+    ServiceImplementation,
+)
+from weaveipam.integrations.grpc.health_and_reflection import DaemonHealth, with_health_and_reflection
 from weaveipam.integrations.grpc.lost_claims import LostClaims
 from weaveipam.integrations.grpc.server import listen_tcp, listen_unix
 from weaveipam.integrations.grpc.tls import Credentials, TlsPort
@@ -72,7 +78,7 @@ class _Servers:
 
     async def start(
         self,
-        services: Sequence[Served],
+        services: Sequence[ServiceImplementation],
         listen: Callable[[grpc.aio.Server], None],
         authenticate: Authenticate | None = None,
         admit: Admit | None = None,
@@ -82,7 +88,7 @@ class _Servers:
         guarded = replace(handlers, admit=admit)
         service_handlers = [
             (guarded if served in services else handlers).of(served)
-            for served in with_standard(services, self._readiness)
+            for served in with_health_and_reflection(services, self._readiness)
         ]
         server = grpc.aio.server(handlers=service_handlers, options=OPTIONS)
         listen(server)

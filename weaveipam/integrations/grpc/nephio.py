@@ -21,7 +21,7 @@ from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import TTL_MAX_S
 from weaveipam.errors import RequestError
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.handlers import Fields, Served
+from weaveipam.integrations.grpc.handlers import Fields, ServiceImplementation
 from weaveipam.integrations.grpc.lost_claims import LostClaims
 from weaveipam.integrations.grpc.schemas import Message
 from weaveipam.integrations.nephio.documents import read_claim, read_instance, read_names, read_query
@@ -31,7 +31,7 @@ from weaveipam.integrations.nephio.values import GROUP, VERSION, Holding, Instan
 NEVER = "never"
 
 
-def served(planner: Planner, lost: LostClaims, *, expires: bool) -> Served:
+def served(planner: Planner, lost: LostClaims, *, expires: bool) -> ServiceImplementation:
     """
     Returns the service's implementation, to be registered with a gRPC server.
 
@@ -49,7 +49,7 @@ def served(planner: Planner, lost: LostClaims, *, expires: bool) -> Served:
         "GetClaim": calls.get_claim,
         "DeleteClaim": calls.delete_claim,
     }
-    return Served(schemas.nephio(), unary, {"WatchClaim": calls.watch})
+    return ServiceImplementation(schemas.nephio(), unary, {"WatchClaim": calls.watch})
 
 
 class _Calls:

@@ -16,7 +16,7 @@ from weaveipam.client.internal_client import InternalClient
 from weaveipam.core.protocol.refusals import Reason
 from weaveipam.core.protocol.values import LABEL_BYTES_MAX
 from weaveipam.integrations.grpc import schemas
-from weaveipam.integrations.grpc.handlers import Fields, Served
+from weaveipam.integrations.grpc.handlers import Fields, ServiceImplementation
 from weaveipam.integrations.grpc.keys import Keys
 from weaveipam.integrations.grpc.purelb_store import PoolService, ServiceStore
 from weaveipam.integrations.grpc.schemas import Message
@@ -25,10 +25,10 @@ UINT64_MAX = (1 << 64) - 1
 _SERVICE = re.compile(r"([^/\s]{1,63})/([^/\s]{1,253})")
 
 
-def served(daemon: InternalClient) -> Served:
+def served(daemon: InternalClient) -> ServiceImplementation:
     """Returns the service's implementation, to be registered with a gRPC server."""
     calls = _Calls(daemon)
-    return Served(
+    return ServiceImplementation(
         schemas.purelb(), {"Allocate": calls.allocate, "Release": calls.release, "Stats": calls.stats}
     )
 

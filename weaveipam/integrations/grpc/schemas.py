@@ -78,7 +78,7 @@ def nephio() -> ServiceSchema:
     return load("resource.proto", "resource.Resource")
 
 
-def described(file: str) -> list[bytes]:
+def serialized_descriptors(file: str) -> list[bytes]:
     """
     Returns the serialized descriptor of a loaded file, with comments, followed by those of its imports.
 

@@ -23,7 +23,7 @@ from weaveipam.core.protocol.values import Endpoint
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.grpc.status import UNAUTHORIZED
 
-LOOK_S = 1.0
+CHECK_INTERVAL_S = 1.0
 """Seconds between checks of the files for changes."""
 
 
@@ -85,7 +85,7 @@ class Credentials:
         """Reloads changed files until cancelled. Invalid files are logged once and ignored."""
         last_error = ""
         while True:
-            await asyncio.sleep(LOOK_S)
+            await asyncio.sleep(CHECK_INTERVAL_S)
             try:
                 contents = self._read()
                 if contents != self._contents:

@@ -58,7 +58,7 @@ class _Watcher:
         self._arrived = asyncio.Event()
         self._error: Exception | None = None
 
-    def tell(self, old: Document | None, new: Document | None) -> None:
+    def notify(self, old: Document | None, new: Document | None) -> None:
         """Queues an event if an allocation's change is visible through the client's filter."""
         old, new = self._selection.of(old), self._selection.of(new)
         if old == new or self._error is not None:
@@ -147,7 +147,7 @@ class _Mirror:
         if allocation is not None:
             new = self.allocations[network, key] = {**allocation, **self._node, **_VOLATILE}
         for watcher in self.watchers:
-            watcher.tell(old, new)
+            watcher.notify(old, new)
 
 
 class Watchers:

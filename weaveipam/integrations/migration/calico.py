@@ -26,9 +26,9 @@ from weaveipam.integrations.migration.cluster import (
     SourceCluster,
     SourcePool,
     SpecKeys,
+    group_by_kind,
     items,
     name_of,
-    sorted_by_kind,
     subnet,
     table,
     texts,
@@ -107,7 +107,7 @@ def read_calico(objects: Iterable[Object]) -> SourceCluster:
     Raises:
         FormatError: there is neither a pool nor a block, or a kind, API version or key is misspelt.
     """
-    found, facts = sorted_by_kind(objects, PLACES, KINDS)
+    found, facts = group_by_kind(objects, PLACES, KINDS)
     if not found["IPPool"] and not found["IPAMBlock"]:
         raise FormatError("there is no IPPool and no IPAMBlock of Calico")
     faults: list[Fault] = []

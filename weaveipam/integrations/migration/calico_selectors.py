@@ -64,7 +64,7 @@ def translate(text: str) -> str | None:
         ValueError: the selector is invalid, or has no Kubernetes equivalent. The message gives the reason.
     """
     parser = _Parser(text)
-    found = _to_requirements(parser.whole())
+    found = _to_requirements(parser.parse())
     if found is None:
         return None
     for condition in found:
@@ -111,7 +111,7 @@ class _Parser:
         self.text = text
         self.at = 0
 
-    def whole(self) -> _Expression:
+    def parse(self) -> _Expression:
         """Parses the entire selector. An empty selector matches everything."""
         if self.take("end") is not None:
             return _ALWAYS
@@ -144,7 +144,7 @@ class _Parser:
             raise self.unexpected()
         if word in {"all", "has", "global"} and self.sign("("):
             return self.function(word)
-        return self.compared(word)
+        return self.comparison(word)
 
     def function(self, name: str) -> _Expression:
         if name == "global":
@@ -158,7 +158,7 @@ class _Parser:
         self.expect(")")
         return found
 
-    def compared(self, label: str) -> _Expression:
+    def comparison(self, label: str) -> _Expression:
         """Parses the operator and the values that follow the label in a comparison."""
         for sign, operator in (("==", Operator.IN), ("!=", Operator.NOT_IN)):
             if self.sign(sign):

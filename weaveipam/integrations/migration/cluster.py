@@ -101,7 +101,7 @@ class SpecKeys(NamedTuple):
     """The keys that are valid, but do not affect addresses."""
 
 
-def sorted_by_kind(
+def group_by_kind(
     objects: Iterable[Object], versions: Sequence[str], kinds: Mapping[str, SpecKeys]
 ) -> tuple[dict[str, list[Object]], dict[str, str]]:
     """

@@ -81,22 +81,22 @@ class _Stream:
             size_bytes = self.unsigned()
             end = self.at + size_bytes
             if end > len(self.content):
-                raise self.wrong("a message is longer than the data")
+                raise self.format_error("a message is longer than the data")
             kind = self.signed()
             if kind >= 0:
                 if not isinstance(self.types.get(kind), _Struct) and self.unsigned() != 0:
-                    raise self.wrong("expected a zero before a value that is not a structure")
+                    raise self.format_error("expected a zero before a value that is not a structure")
                 return self._read_value(kind)
             if -kind < _FIRST_DEFINED:
-                raise self.wrong(f"type {-kind} cannot be defined in a stream")
+                raise self.format_error(f"type {-kind} cannot be defined in a stream")
             self.types[-kind] = _parse_type(self._read_value(_WIRE_TYPE), self)
             if self.at != end:
-                raise self.wrong("a type's definition and its message differ in length")
+                raise self.format_error("a type's definition and its message differ in length")
 
     def _read_value(self, kind: int, depth: int = 0) -> Value:
         """Reads a value whose type has the ID `kind`."""
         if depth > DEPTH_MAX:
-            raise self.wrong(f"values are nested more than {DEPTH_MAX} deep")
+            raise self.format_error(f"values are nested more than {DEPTH_MAX} deep")
         if kind in _BASIC_READERS:
             return _BASIC_READERS[kind](self)
         match self.types.get(kind):
@@ -107,7 +107,7 @@ class _Stream:
             case _Map(key, element) if key in _BASIC_READERS:
                 pairs = range(self._read_count())
                 return {_BASIC_READERS[key](self): self._read_value(element, depth + 1) for _ in pairs}
-        raise self.wrong(f"type {kind} is not defined, or not supported")
+        raise self.format_error(f"type {kind} is not defined, or not supported")
 
     def _read_fields(self, fields: tuple[tuple[str, int], ...], depth: int) -> dict[str, Value]:
         found: dict[str, Value] = {}
@@ -115,7 +115,7 @@ class _Stream:
         while step := self.unsigned():
             number += step
             if number >= len(fields):
-                raise self.wrong(f"a structure of {len(fields)} fields has no field {number}")
+                raise self.format_error(f"a structure of {len(fields)} fields has no field {number}")
             name, kind = fields[number]
             found[name] = self._read_value(kind, depth + 1)
         return found
@@ -124,13 +124,13 @@ class _Stream:
         """Reads an element count, and checks that the remaining data has at least one byte per element."""
         count = self.unsigned()
         if count > len(self.content) - self.at:
-            raise self.wrong(f"{count} elements do not fit into the data")
+            raise self.format_error(f"{count} elements do not fit into the data")
         return count
 
     def take(self, size_bytes: int) -> bytes:
         taken = self.content[self.at : self.at + size_bytes]
         if len(taken) < size_bytes:
-            raise self.wrong("the data ends too early")
+            raise self.format_error("the data ends too early")
         self.at += size_bytes
         return taken
 
@@ -140,7 +140,7 @@ class _Stream:
             return first
         count = 256 - first
         if count > _COUNT_BYTES_MAX:
-            raise self.wrong(f"an integer of {count} bytes")
+            raise self.format_error(f"an integer of {count} bytes")
         return int.from_bytes(self.take(count), "big")
 
     def signed(self) -> int:
@@ -150,7 +150,7 @@ class _Stream:
     def text(self) -> str:
         return self.take(self.unsigned()).decode(errors="backslashreplace")
 
-    def wrong(self, problem: str) -> FormatError:
+    def format_error(self, problem: str) -> FormatError:
         return FormatError(f"byte {self.at} of the value: {problem}")
 
 
@@ -172,4 +172,4 @@ def _parse_type(definition: Mapping[str, Any], stream: _Stream) -> _Type:
             return _Slice(fields.get("element", 0))
         case {"map": dict(fields)}:
             return _Map(fields.get("key", 0), fields.get("element", 0))
-    raise stream.wrong("expected a type that is a structure, slice or map")
+    raise stream.format_error("expected a type that is a structure, slice or map")

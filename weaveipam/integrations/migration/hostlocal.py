@@ -27,7 +27,7 @@ _LINE_COUNTS = (1, 2)
 _NAME = re.compile(r"[!-~]+")
 
 
-def is_note(name: str) -> bool:
+def is_bookkeeping_file(name: str) -> bool:
     """Returns whether a file name is one of host-local's bookkeeping files, which reserve no address."""
     return name in {"lock", "last_reserved_ip"} or name.startswith("last_reserved_ip.")
 
@@ -42,7 +42,7 @@ def read_directory(files: Iterable[tuple[str, str, bytes]]) -> Findings:
     entries: list[SourceEntry] = []
     faults: list[Fault] = []
     for name, where, content in sorted(files):
-        if is_note(name):
+        if is_bookkeeping_file(name):
             continue
         try:
             address = parse_address(name.replace("_", ":"))

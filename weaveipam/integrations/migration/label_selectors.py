@@ -68,7 +68,7 @@ def label_text(value: object) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
-def joined(selectors: Sequence[Selector]) -> tuple[Selector, list[Selector]]:
+def merge_alternatives(selectors: Sequence[Selector]) -> tuple[Selector, list[Selector]]:
     """
     Merges the first selector with as many alternatives as possible. Returns the result and the rest.
 

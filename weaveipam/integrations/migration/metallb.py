@@ -20,9 +20,9 @@ from weaveipam.integrations.migration.cluster import (
     Object,
     SpecKeys,
     errors_of,
+    group_by_kind,
     items,
     name_of,
-    sorted_by_kind,
     subnet,
     table,
     texts,
@@ -31,8 +31,8 @@ from weaveipam.integrations.migration.entries import FormatError, short
 from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.label_selectors import (
     LabelIndex,
-    joined,
     label_text,
+    merge_alternatives,
     one_of,
     read_selectors,
 )
@@ -104,7 +104,7 @@ def read_metallb(objects: Sequence[Object]) -> Conversion:
         FormatError: there is no pool, or an object is invalid. MetalLB also rejects its entire configuration
             if one object is invalid.
     """
-    found, facts = sorted_by_kind(objects, VERSIONS, _KINDS)
+    found, facts = group_by_kind(objects, VERSIONS, _KINDS)
     pools = _by_name(found[POOL])
     if not pools:
         raise FormatError(f"there is no {POOL}. MetalLB has this kind since version 0.13")
@@ -318,7 +318,7 @@ def _announcement_settings(
 
 def _merge_selectors(selectors: Sequence[Selector], name: str, setting: str, gaps: list[Gap]) -> str:
     """Merges alternative selectors into one string, and adds a gap for any that cannot be merged."""
-    found, left_out = joined(selectors)
+    found, left_out = merge_alternatives(selectors)
     if left_out:
         others = " or ".join(f"'{selector}'" for selector in left_out)
         detail = (

@@ -73,23 +73,23 @@ def _read_store(content: bytes, name: str) -> Findings:
     values = {key: gob.decode(stored[key]) for key in (_OWNED, _RING, _PEER) if key in stored}
     entries = tuple(
         SourceEntry(f"{name}: {short(str(ident))}", (Family.V4, _address(cidr)), _holder(str(ident)))
-        for ident, container in _fields(values.get(_OWNED)).items()
-        for cidr in _listed(_fields(container).get("Cidrs"))
+        for ident, container in _as_dict(values.get(_OWNED)).items()
+        for cidr in _as_list(_as_dict(container).get("Cidrs"))
     )
-    return Findings(entries, (), _ring_facts(_fields(values.get(_RING)), values.get(_PEER, 0)))
+    return Findings(entries, (), _ring_facts(_as_dict(values.get(_RING)), values.get(_PEER, 0)))
 
 
 def _address(cidr: object) -> int:
-    return _whole(_fields(cidr).get("Addr", 0), Family.V4.size)
+    return _as_int(_as_dict(cidr).get("Addr", 0), Family.V4.size)
 
 
 def _ring_facts(ring: Mapping[Any, Any], peer: object) -> dict[str, str]:
     """Returns facts about the range and the peers in Weave Net's ring, or {} if the ring is empty."""
-    start, stop = (_whole(ring.get(key, 0), Family.V4.size + 1) for key in ("Start", "End"))
-    owners = [_whole(_fields(entry).get("Peer", 0), 1 << 64) for entry in _listed(ring.get("Entries"))]
+    start, stop = (_as_int(ring.get(key, 0), Family.V4.size + 1) for key in ("Start", "End"))
+    owners = [_as_int(_as_dict(entry).get("Peer", 0), 1 << 64) for entry in _as_list(ring.get("Entries"))]
     if start >= stop or not owners:
         return {}
-    mac = _whole(peer, 1 << 64).to_bytes(8, "big")[2:].hex(":")
+    mac = _as_int(peer, 1 << 64).to_bytes(8, "big")[2:].hex(":")
     return {"peer": mac, "peers": str(len(set(owners))), **_range_facts(Range(start, stop))}
 
 
@@ -100,26 +100,26 @@ def _range_facts(addresses: Range) -> dict[str, str]:
 
 def _read_json(text: str, name: str) -> Findings:
     """Parses the response to `GET /ip`, or the output of `weave report`."""
-    document = _fields(json.loads(text))
+    document = _as_dict(json.loads(text))
     if isinstance(document.get("IPAM"), dict):
         return Findings((), (), _report_facts(document["IPAM"]))
     if "owned" not in document:
         raise FormatError("expected the answer of GET /ip or `weave report`, with a field owned or IPAM")
     found: list[tuple[str, Attachment | str, str]] = []
-    for entry in map(_fields, _listed(document["owned"])):
-        ident = _text(entry.get("containerid"))
+    for entry in map(_as_dict, _as_list(document["owned"])):
+        ident = _as_str(entry.get("containerid"))
         if "addrs" not in entry:
             raise FormatError(f"an entry of owned has no field addrs, only {short(', '.join(entry))}")
         where, holder = f"{name}: {short(ident)}", _holder(ident)
-        found += [(where, holder, _text(text)) for text in _listed(entry.get("addrs"))]
+        found += [(where, holder, _as_str(text)) for text in _as_list(entry.get("addrs"))]
     return _parse_entries(found)
 
 
 def _report_facts(ipam: Mapping[Any, Any]) -> dict[str, str]:
-    family, addresses = parse_range(_text(ipam.get("Range")))
+    family, addresses = parse_range(_as_str(ipam.get("Range")))
     if family is not Family.V4:
         raise FormatError("the range is IPv6, which Weave Net does not support")
-    peers = {_text(_fields(entry).get("Peer")) for entry in _listed(ipam.get("Entries"))}
+    peers = {_as_str(_as_dict(entry).get("Peer")) for entry in _as_list(ipam.get("Entries"))}
     return {"peers": str(len(peers)), **_range_facts(addresses)}
 
 
@@ -173,15 +173,15 @@ def _holder(ident: str) -> Attachment | str:
     return PREFIX + ident
 
 
-def _fields(value: object) -> Mapping[Any, Any]:
+def _as_dict(value: object) -> Mapping[Any, Any]:
     return _check_type(value, dict)
 
 
-def _listed(value: object) -> list[Any]:
+def _as_list(value: object) -> list[Any]:
     return _check_type(value, list)
 
 
-def _text(value: object) -> str:
+def _as_str(value: object) -> str:
     return _check_type(value, str)
 
 
@@ -192,7 +192,7 @@ def _check_type(value: object, kind: type[T]) -> T:
     return kind() if value is None else value
 
 
-def _whole(value: object, stop: int) -> int:
+def _as_int(value: object, stop: int) -> int:
     """Returns the value after checking that it is an integer in `range(stop)`."""
     if type(value) is not int or not 0 <= value < stop:
         raise FormatError(f"{short(str(value))} where a number below {stop} was expected")

@@ -25,9 +25,9 @@ from weaveipam.integrations.migration.cluster import (
     SourceCluster,
     SourcePool,
     SpecKeys,
+    group_by_kind,
     items,
     name_of,
-    sorted_by_kind,
     subnet,
     table,
 )
@@ -142,7 +142,7 @@ def read_whereabouts(objects: Sequence[Object], read_nad: NadReader) -> SourceCl
         FormatError: there is no range or no pod, or a kind, API version or key is misspelt.
     """
     faults: list[Fault] = []
-    found, facts = sorted_by_kind(objects, (_VERSION,), KINDS)
+    found, facts = group_by_kind(objects, (_VERSION,), KINDS)
     index = _build_index(objects, read_nad, faults)
     if not (found["IPPool"] or index.subnets or faults):
         raise FormatError("there is no IPPool of whereabouts, and no NetworkAttachmentDefinition of its type")
@@ -187,7 +187,7 @@ def _build_index(objects: Iterable[Object], read_nad: NadReader, faults: list[Fa
     return index
 
 
-def shortened(found: dict[str, Any]) -> dict[str, Any]:
+def strip_pod(found: dict[str, Any]) -> dict[str, Any]:
     """
     Strips a pod down to the fields that the importer needs, because a full pod takes many kilobytes.
 

@@ -27,7 +27,7 @@ async def fits(store: PlanStore, plan: InstancePlan, claim: Claim, held: Address
     if claim.is_prefix or held.labels.get(names.KIND) != claim.kind:
         return False
     if not held.is_reference:
-        return placement.suits(plan, claim, held.block)
+        return placement.satisfies(plan, claim, held.block)
     if claim.static is not None or not plan.around(held.ip):
         return False
     target = await store.user(plan.instance, held.ip)
@@ -46,7 +46,9 @@ async def is_dangling(store: PlanStore, plan: InstancePlan, held: Address) -> bo
     return target is None or names.STATIC not in target.labels
 
 
-def _stored(claim: Claim, labels: Mapping[str, str], refers_to: Ip | None = None) -> dict[str, str]:
+def _allocation_labels(
+    claim: Claim, labels: Mapping[str, str], refers_to: Ip | None = None
+) -> dict[str, str]:
     """Returns the labels to store with a claim's allocation: `labels` plus the planner's own."""
     stored = {**labels, names.KIND: claim.kind.value}
     if claim.static is not None:
@@ -58,7 +60,7 @@ async def update(
     store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str], held: Address
 ) -> Address:
     """Changes an address's labels by releasing and reallocating it, because labels are immutable."""
-    stored = _stored(claim, labels, held.ip if held.is_reference else None)
+    stored = _allocation_labels(claim, labels, held.ip if held.is_reference else None)
     if stored == held.labels:
         return held
     if names.STATIC not in stored:
@@ -71,10 +73,10 @@ async def update(
 
 async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> Address:
     """Allocates an address, or a reference to one, for a claim that has no allocation."""
-    stored = _stored(claim, labels)
+    stored = _allocation_labels(claim, labels)
     if claim.static is not None:
         return await _allocate_at(store, plan, claim, stored, claim.static.ip)
-    if claim.hint is not None and placement.suits(plan, claim, ip_network(claim.hint.ip)):
+    if claim.hint is not None and placement.satisfies(plan, claim, ip_network(claim.hint.ip)):
         try:
             return await _allocate_at(
                 store, plan, claim, stored, claim.hint.ip, placement.hint_kinds(plan, claim)
@@ -140,20 +142,25 @@ async def _create_reference(
     if not selected:
         raise placement.no_source(plan, claim)
     address = claim.hint.ip if claim.hint is not None and claim.hint.ip in selected else selected[0]
-    return await store.allocate(plan.instance, names.key_of(claim.owner), _stored(claim, labels, address), ())
+    return await store.allocate(
+        plan.instance, names.key_of(claim.owner), _allocation_labels(claim, labels, address), ()
+    )
 
 
-async def note_gateway(store: PlanStore, plan: InstancePlan, held: Address, *, goes: bool = False) -> None:
+async def record_gateway(
+    store: PlanStore, plan: InstancePlan, held: Address, *, is_releasing: bool = False
+) -> None:
     """
     Records in a network prefix's labels whether an address is the network's gateway.
 
-    This saves other claims from searching for the gateway. Set `goes` if the address is about to be released.
+    This saves other claims from searching for the gateway. Set `is_releasing` if the address is about to be
+    released.
     """
     around = plan.around(held.ip)
     if held.is_reference or not around or around[0].kind is not PrefixKind.NETWORK:
         return
     host, recorded = str(int(held.ip) - int(around[0].block[0])), around[0].labels.get(names.GATEWAY)
-    is_gateway = held.labels.get(GATEWAY_LABEL) == "true" and not goes
+    is_gateway = held.labels.get(GATEWAY_LABEL) == "true" and not is_releasing
     if recorded == (None if is_gateway else host):
         await store.label(around[0], names.GATEWAY, host if is_gateway else None)
 
@@ -161,7 +168,7 @@ async def note_gateway(store: PlanStore, plan: InstancePlan, held: Address, *, g
 async def delete(store: PlanStore, plan: InstancePlan, held: Address) -> None:
     """Releases an address. Raises PlanError if other claims refer to it."""
     await _check_unreferenced(store, plan, held)
-    await note_gateway(store, plan, held, goes=True)
+    await record_gateway(store, plan, held, is_releasing=True)
     await store.release(plan.instance, [held])
 
 
@@ -171,7 +178,7 @@ async def restore(store: PlanStore, plan: InstancePlan, held: Address) -> None:
         await store.allocate(plan.instance, held.key, held.labels, ())
     else:
         await store.allocate(plan.instance, held.key, held.labels, plan.around(held.ip)[:1], held.ip)
-        await note_gateway(store, await store.plan(plan.instance), held)
+        await record_gateway(store, await store.plan(plan.instance), held)
 
 
 async def _check_unreferenced(store: PlanStore, plan: InstancePlan, held: Address) -> None:

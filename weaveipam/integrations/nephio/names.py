@@ -71,17 +71,17 @@ def network_of(instance: InstanceName) -> str:
     The name is `NAMESPACE.NAME` if that is valid and unambiguous, and otherwise ends with a hash.
     """
     name = f"{instance.namespace}.{instance.name}"
-    return _named(name, instance) if value_problem(name) or "." in instance.namespace else name
+    return _hashed_name(name, instance) if value_problem(name) or "." in instance.namespace else name
 
 
 def pool_of(instance: InstanceName, owner: Owner) -> str:
     """Returns the name of the pool that stores an owner's prefix."""
-    return _named(owner.name, instance, owner)
+    return _hashed_name(owner.name, instance, owner)
 
 
 def records_pool_of(instance: InstanceName) -> str:
     """Returns the name of an instance's pool for the `RECORDS` range."""
-    return _named("records", instance)
+    return _hashed_name("records", instance)
 
 
 def own_pools_of(instance: InstanceName) -> list[tuple[str, Block, Mapping[str, str]]]:
@@ -92,7 +92,7 @@ def own_pools_of(instance: InstanceName) -> list[tuple[str, Block, Mapping[str, 
     """
     return [
         (records_pool_of(instance), RECORDS, {}),
-        (_named("names", instance), _NAMES, instance_labels(instance)),
+        (_hashed_name("names", instance), _NAMES, instance_labels(instance)),
     ]
 
 
@@ -172,7 +172,7 @@ def subnet_name(subnet: Block) -> str:
     return str(subnet).replace("/", "-").replace(":", "-")
 
 
-def _named(text: str, *identity: object) -> str:
+def _hashed_name(text: str, *identity: object) -> str:
     """Returns a valid name that consists of a readable form of `text` and a hash of `identity`."""
     readable = re.sub(r"[^a-z0-9]+", "-", text.lower())[:40].strip("-")
     return f"{readable}-{digest(*identity)}".lstrip("-")

@@ -192,7 +192,7 @@ def best_fit(
     return type(space)((min(free)[1], length)) if free else None
 
 
-def suits(plan: InstancePlan, claim: Claim, block: Block) -> bool:
+def satisfies(plan: InstancePlan, claim: Claim, block: Block) -> bool:
     """Returns whether a block or address satisfies a claim, so that the claim may keep or regain it."""
     if claim.static is not None:
         return block == (claim.static.network if claim.is_prefix else ip_network(claim.static.ip))

@@ -120,7 +120,7 @@ def order(block: Block) -> tuple[int, int, int]:
     return block.version, int(block.network_address), block.prefixlen
 
 
-def _place(prefix: PlanPrefix) -> tuple[int, int, int]:
+def _sort_key(prefix: PlanPrefix) -> tuple[int, int, int]:
     return order(prefix.block)
 
 
@@ -134,7 +134,7 @@ class InstancePlan:
 
     def __init__(self, instance: InstanceName, prefixes: Iterable[PlanPrefix]) -> None:
         self.instance = instance
-        self.prefixes = sorted(prefixes, key=_place)
+        self.prefixes = sorted(prefixes, key=_sort_key)
         self._by_pool = {prefix.pool: prefix for prefix in self.prefixes}
         self._by_block = {order(prefix.block): prefix for prefix in self.prefixes}
         self._lengths = sorted({prefix.block.prefixlen for prefix in self.prefixes}, reverse=True)
@@ -162,18 +162,18 @@ class InstancePlan:
         return plan
 
     def _remove(self, prefix: PlanPrefix) -> None:
-        del self._by_pool[prefix.pool], self._by_block[_place(prefix)]
+        del self._by_pool[prefix.pool], self._by_block[_sort_key(prefix)]
         for found in (self.prefixes, *self._matching.values()):
-            index = bisect_left(found, _place(prefix), key=_place)
+            index = bisect_left(found, _sort_key(prefix), key=_sort_key)
             if index < len(found) and found[index] is prefix:
                 del found[index]
 
     def _add(self, prefix: PlanPrefix) -> None:
-        self._by_pool[prefix.pool] = self._by_block[_place(prefix)] = prefix
-        insort(self.prefixes, prefix, key=_place)
+        self._by_pool[prefix.pool] = self._by_block[_sort_key(prefix)] = prefix
+        insort(self.prefixes, prefix, key=_sort_key)
         for selector, found in self._matching.items():
             if selector.matches(self.labels_of(prefix)):
-                insort(found, prefix, key=_place)
+                insort(found, prefix, key=_sort_key)
         for block, gaps in self._gaps.items():
             if block != prefix.block and covers(block, prefix.block):
                 self._gaps[block], _ = spliced(gaps, [range_of(prefix.block)], ())
@@ -200,7 +200,7 @@ class InstancePlan:
     def inside(self, block: Block) -> list[PlanPrefix]:
         """Returns the smaller prefixes inside a block, with outer ones first."""
         last = (block.version, range_of(block).stop - 1, block.max_prefixlen)
-        low, high = (bisect_right(self.prefixes, place, key=_place) for place in (order(block), last))
+        low, high = (bisect_right(self.prefixes, place, key=_sort_key) for place in (order(block), last))
         return self.prefixes[low:high]
 
     def gaps(self, block: Block) -> tuple[Range, ...]:

@@ -284,7 +284,7 @@ class Planner:
             address = await addresses.create(store, plan, claim, labels)
         else:
             address = await addresses.update(store, plan, claim, labels, held)
-        await addresses.note_gateway(store, plan, address)
+        await addresses.record_gateway(store, plan, address)
         return (await store.plan(claim.instance)).holding(claim.owner, address)
 
     async def _delete(self, instance: InstanceName, owner: Owner) -> None:

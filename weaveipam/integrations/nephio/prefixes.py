@@ -18,7 +18,7 @@ from weaveipam.integrations.nephio.values import Block, Claim
 
 def fits(plan: InstancePlan, claim: Claim, held: PlanPrefix) -> bool:
     """Returns whether a claim's current prefix still satisfies the claim, so that it can be kept."""
-    return claim.is_prefix and held.kind is claim.kind and placement.suits(plan, claim, held.block)
+    return claim.is_prefix and held.kind is claim.kind and placement.satisfies(plan, claim, held.block)
 
 
 def wanted(
@@ -51,7 +51,7 @@ async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Map
     """Creates the prefix for a claim that has no allocation."""
     if claim.static is not None:
         return await _create_at(store, plan, claim, wanted(claim, claim.static.network, labels))
-    if claim.hint is not None and placement.suits(plan, claim, claim.hint.network):
+    if claim.hint is not None and placement.satisfies(plan, claim, claim.hint.network):
         try:
             return await _create_at(store, plan, claim, wanted(claim, claim.hint.network, labels))
         except PlanError as error:
@@ -74,7 +74,7 @@ async def _choose_block(store: PlanStore, plan: InstancePlan, claim: Claim) -> B
     for source in sources:
         listed = await store.addresses(plan.instance, source.block, pool=source.pool)
         used, gaps = [address.block for address in listed.found], plan.gaps(source.block)
-        avoided = await store.out_of_reach(plan.instance, listed, source.block.version)
+        avoided = await store.unreachable_ranges(plan.instance, listed, source.block.version)
         if block := placement.best_fit(source.block, used, claim.length, avoided, gaps):
             return block
         if avoided and placement.best_fit(source.block, used, claim.length, among=gaps):

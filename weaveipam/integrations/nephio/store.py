@@ -29,7 +29,7 @@ from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.plan import Address, InstancePlan, Ip, PlanPrefix, order
 from weaveipam.integrations.nephio.values import Block, InstanceName, Owner
 
-AT_ONCE = 16
+CONCURRENT_RELEASES_MAX = 16
 """The most allocations that are released concurrently."""
 _ALL_ADDRESSES = (ip_network("0.0.0.0/0"), ip_network("::/0"))
 
@@ -244,7 +244,7 @@ class PlanStore:
         """Returns the allocation of an address, or None. `is_sure` has the same meaning as in `held`."""
         return _first(await self.addresses(instance, ip_network(address)), is_sure=is_sure)
 
-    async def out_of_reach(self, instance: InstanceName, listed: Listed, version: int) -> list[Range]:
+    async def unreachable_ranges(self, instance: InstanceName, listed: Listed, version: int) -> list[Range]:
         """Returns the ranges of one IP version whose owners did not respond to the query for `listed`."""
         if not listed.unanswered:
             return []
@@ -295,8 +295,11 @@ class PlanStore:
     async def release(self, instance: InstanceName, addresses: Sequence[Address]) -> None:
         """Releases allocations that this store has listed, each on the daemon that has it."""
         network = names.network_of(instance)
-        for start in range(0, len(addresses), AT_ONCE):
-            releases = (self._release(address, network) for address in addresses[start : start + AT_ONCE])
+        for start in range(0, len(addresses), CONCURRENT_RELEASES_MAX):
+            releases = (
+                self._release(address, network)
+                for address in addresses[start : start + CONCURRENT_RELEASES_MAX]
+            )
             for unanswered in await asyncio.gather(*releases):
                 _check_complete(unanswered)
 

@@ -17,8 +17,8 @@ from typing import Any, NamedTuple, TypeAlias
 import aiohttp
 from yarl import URL
 
-from weaveipam.client.endpoint import trusting
-from weaveipam.integrations.address_manager import AbsentError, ManagerError
+from weaveipam.client.endpoint import client_tls_context
+from weaveipam.integrations.address_manager import ManagerError, ManagerUnavailableError
 
 Record: TypeAlias = dict[str, Any]
 Filters: TypeAlias = Mapping[str, str | int | Sequence[str]]
@@ -115,8 +115,8 @@ class NetBox:
     """
     A client for one NetBox server.
 
-    All requests can raise `DeniedError`, `RejectedError`, or `AbsentError` if NetBox fails or does not
-    respond.
+    All requests can raise `DeniedError`, `RejectedError`, or `ManagerUnavailableError` if NetBox fails or
+    does not respond.
 
     Args:
         url: NetBox's URL, with or without `/api`.
@@ -137,7 +137,7 @@ class NetBox:
         self._session: aiohttp.ClientSession | None = None
         authorities = str(ca_file) if ca_file else None
         try:
-            self._tls = trusting(authorities) if authorities or self.url.scheme == "https" else None
+            self._tls = client_tls_context(authorities) if authorities or self.url.scheme == "https" else None
         except OSError as error:
             raise ManagerError(f"cannot read certificates from {ca_file}: {error.strerror}") from None
 
@@ -250,16 +250,18 @@ class NetBox:
             async with self._session.request(
                 method, self.url / path, params=query, json=body, headers=headers, allow_redirects=False
             ) as response:
-                return Response(response.status, response.headers, _decoded(await response.read()))
+                return Response(response.status, response.headers, _decode_json(await response.read()))
         except aiohttp.ClientConnectorCertificateError as error:
             why = f"the certificate of {self.url} is not trusted: {error.certificate_error}"
             raise DeniedError(f"{why}. Name the file of your CA in ca_file or $SSL_CERT_FILE") from None
         except TimeoutError:
-            raise AbsentError(f"NetBox at {self.url} did not answer within {self._timeout_s:g} s") from None
+            raise ManagerUnavailableError(
+                f"NetBox at {self.url} did not answer within {self._timeout_s:g} s"
+            ) from None
         except aiohttp.ClientError as error:
             # Avoid the error's repr, which contains the request headers and therefore the token.
             why = getattr(error, "strerror", None) or type(error).__name__
-            raise AbsentError(f"NetBox at {self.url} does not answer: {why}") from None
+            raise ManagerUnavailableError(f"NetBox at {self.url} does not answer: {why}") from None
 
     def _check(self, method: str, path: str, response: Response) -> None:
         status = response.status
@@ -275,7 +277,7 @@ class NetBox:
             )
         message = f"NetBox answers {method} {path} with status {status}{_detail(response.body)}"
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
-            raise AbsentError(message)
+            raise ManagerUnavailableError(message)
         if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
             message += ". Check the token, its expiry and its permissions"
             if method == "GET" or status == HTTPStatus.UNAUTHORIZED:
@@ -308,7 +310,7 @@ def new_fields(fields: Mapping[str, Any], tags: Sequence[str]) -> Record:
     return {**fields, "status": "active", **({"tags": [{"slug": tag} for tag in tags]} if tags else {})}
 
 
-def _decoded(content: bytes) -> Any:
+def _decode_json(content: bytes) -> Any:
     try:
         return json.loads(content)
     except ValueError:

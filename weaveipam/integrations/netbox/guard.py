@@ -21,7 +21,7 @@ from weaveipam.integrations.netbox.client import ADDRESSES, BATCH, PREFIXES, RAN
 from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 from weaveipam.integrations.netbox.protection import Exposure
-from weaveipam.integrations.netbox.source import AGREE_S, Supply
+from weaveipam.integrations.netbox.source import CONSENSUS_WAIT_S, BlockSupplier
 
 
 class Survey(NamedTuple):
@@ -41,7 +41,9 @@ class Survey(NamedTuple):
 class Guard:
     """Guards the blocks of one source. Methods raise the errors of `NetBox` and `InternalClient`."""
 
-    def __init__(self, supply: Supply, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient) -> None:
+    def __init__(
+        self, supply: BlockSupplier, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient
+    ) -> None:
         self.source = supply.source
         self._supply = supply
         self._config = config
@@ -75,7 +77,7 @@ class Guard:
             _intersect(self._parse(pool["gateways"]), [range_of(self.source.prefix)]), reserved
         )
         outside = (
-            f"{self._text(address)}/{self._family.bits}"
+            f"{self._format(address)}/{self._family.bits}"
             for address in _single_addresses(subtract(gateways, in_blocks))
         )
         addresses = await self._recorded_addresses(vrf, [*map(addresses_of, block_records), *outside])
@@ -102,9 +104,9 @@ class Guard:
         entries = [dict(entry) for entry in range_tables(pool.settings["ranges"])]
         for entry in entries:
             if inside := _intersect(self._parse([entry["range"]]), survey.unreserved):
-                entry["reserve"] = [*entry.get("reserve", ()), *map(self._text, inside)]
-        await self._daemon.update_pool(self.source.pool, ranges=entries, wait=AGREE_S)
-        return list(map(self._text, survey.unreserved))
+                entry["reserve"] = [*entry.get("reserve", ()), *map(self._format, inside)]
+        await self._daemon.update_pool(self.source.pool, ranges=entries, wait=CONSENSUS_WAIT_S)
+        return list(map(self._format, survey.unreserved))
 
     async def protect(self, survey: Survey) -> list[str]:
         """Writes missing gateway records and IP ranges. Returns advice for those that NetBox rejects."""
@@ -119,13 +121,15 @@ class Guard:
             texts = (str(given.block if given.is_block else given.address) for given in allocation.addresses)
             for overlap in _intersect(self._parse(texts), survey.foreign):
                 why = f"{allocation.key} on {allocation.node} has it; NetBox has it for another use"
-                found.append(Discrepancy("taken", self._text(overlap), survey.vrf, why))
+                found.append(Discrepancy("taken", self._format(overlap), survey.vrf, why))
         return found
 
     def unknown_blocks(self, survey: Survey) -> list[Discrepancy]:
         """Reports the pool's ranges that have no block in NetBox, which may assign them to other clients."""
         why = f"pool {self.source.pool} has it, but NetBox has no such block of this pool"
-        return [Discrepancy("unknown-block", self._text(piece), survey.vrf, why) for piece in survey.unknown]
+        return [
+            Discrepancy("unknown-block", self._format(piece), survey.vrf, why) for piece in survey.unknown
+        ]
 
     async def differences(self, survey: Survey) -> list[Discrepancy]:
         """Returns every discrepancy that a survey shows, without changing anything."""
@@ -140,7 +144,7 @@ class Guard:
             await self.taken(survey)
             + self.unknown_blocks(survey)
             + [
-                Discrepancy(kind, self._text(piece), survey.vrf, why)
+                Discrepancy(kind, self._format(piece), survey.vrf, why)
                 for kind, pieces, why in kinds
                 for piece in pieces
             ]
@@ -157,7 +161,7 @@ class Guard:
             )
         return self._ranges_of(records)
 
-    def _text(self, piece: Range) -> str:
+    def _format(self, piece: Range) -> str:
         return format_range(self._family, piece)
 
     def _parse(self, texts: Iterable[str]) -> tuple[Range, ...]:

@@ -28,7 +28,7 @@ from weaveipam.integrations.netbox.entries import Discrepancy
 from weaveipam.integrations.netbox.guard import Guard
 from weaveipam.integrations.netbox.mirror import Mirror
 from weaveipam.integrations.netbox.problems import FAILED, publish, summarise_blocked
-from weaveipam.integrations.netbox.source import Supply, read_pools
+from weaveipam.integrations.netbox.source import BlockSupplier, read_pools
 from weaveipam.system.log import PlainLog
 
 FAILURES = (ManagerError, DaemonError)
@@ -49,7 +49,7 @@ The lifetime of the report from `sync --once`, in seconds. It is longer, as a ti
 """
 
 
-class Synchroniser:
+class Synchronizer:
     """Runs the sources, guards and mirror that keep one cluster and NetBox in sync."""
 
     def __init__(self, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient, log: PlainLog) -> None:
@@ -57,9 +57,9 @@ class Synchroniser:
         self._netbox = netbox
         self._daemon = daemon
         self._log = log
-        self._identity = ""
+        self._cluster_id = ""
         """The cluster ID for which the sources, guards and mirror were created."""
-        self._supplies: list[Supply] = []
+        self._supplies: list[BlockSupplier] = []
         self._guards: list[Guard] = []
         self._listing_s = {"source": 0.0, "mirror": 0.0, "guard": 0.0}
         self._pool_lock = asyncio.Lock()
@@ -164,11 +164,11 @@ class Synchroniser:
         if not status["ready"]:  # its view of the cluster may be incomplete
             raise RefusedError(Reason.NOT_READY, status["why_not_ready"])
         cluster_id = status["cluster_id"]
-        if cluster_id != self._identity:
-            self._identity = cluster_id
+        if cluster_id != self._cluster_id:
+            self._cluster_id = cluster_id
             cluster = self._config.cluster or cluster_id
             parts = (self._config, self._netbox, self._daemon)
-            self._supplies = [Supply(source, *parts, cluster) for source in self._config.source]
+            self._supplies = [BlockSupplier(source, *parts, cluster) for source in self._config.source]
             self._guards = [Guard(supply, *parts) for supply in self._supplies]
             self.mirror = Mirror(*parts, cluster)
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.config.netbox import NetBoxConfig
-from weaveipam.integrations.address_manager import AbsentError
+from weaveipam.integrations.address_manager import ManagerUnavailableError
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
     BATCH,
@@ -221,7 +221,7 @@ class Mirror:
             raise StagingError(HTTPStatus.BAD_REQUEST, self._staging_problem)
         try:
             return await create_staged(self._netbox, bodies)
-        except (AbsentError, DeniedError):
+        except (ManagerUnavailableError, DeniedError):
             self._stored_until = 0.0  # the next round must find any records that were left staged
             raise
 

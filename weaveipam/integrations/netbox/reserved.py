@@ -23,12 +23,12 @@ from typing import Any
 
 from ring.address import Family
 from weaveipam.integrations.address_manager import (
-    AbsentError,
+    AddressRequest,
     FullError,
     Manager,
     ManagerError,
+    ManagerUnavailableError,
     Usage,
-    Wanted,
 )
 from weaveipam.integrations.netbox.client import (
     ADDRESSES,
@@ -103,7 +103,7 @@ class ReservedAddresses(Manager):
         self._mark = Mark.of(cluster, "service")
         self._lock = asyncio.Lock()
 
-    async def allocate(self, wanted: Wanted) -> Sequence[str]:
+    async def allocate(self, wanted: AddressRequest) -> Sequence[str]:
         """
         Allocates all requested addresses or none, and returns them in request order.
 
@@ -119,7 +119,7 @@ class ReservedAddresses(Manager):
                 for choice in dict.fromkeys(choices):
                     kept = next((host for host in held if choice in {host, _family(host)}), None)
                     allocated.append(kept or await self._take(choice, wanted))
-            except AbsentError:
+            except ManagerUnavailableError:
                 raise  # the next attempt finds the addresses by their notes
             except ManagerError:
                 for host in set(allocated) - set(held):
@@ -162,7 +162,7 @@ class ReservedAddresses(Manager):
         """Closes all connections."""
         await self._netbox.aclose()
 
-    async def _take(self, choice: str | Family, wanted: Wanted) -> str:
+    async def _take(self, choice: str | Family, wanted: AddressRequest) -> str:
         """Activates a specific address, or the lowest free address of a family, and returns it."""
         for _ in range(ATTEMPTS):
             for record in await self._candidates(choice, wanted):
@@ -173,7 +173,7 @@ class ReservedAddresses(Manager):
                     return _host(record)
         raise self._contention_error()
 
-    async def _candidates(self, choice: str | Family, wanted: Wanted) -> list[Record]:
+    async def _candidates(self, choice: str | Family, wanted: AddressRequest) -> list[Record]:
         """Returns the records that a Service may take, lowest first, or raises ManagerError if none exist."""
         if isinstance(choice, Family):
             hosts = self._by_host(await self._records({"family": int(choice)}, "reserved", "active"))

@@ -39,7 +39,7 @@ from weaveipam.integrations.netbox.hidden import find_hidden
 from weaveipam.integrations.netbox.marks import Mark, vrf_of
 from weaveipam.integrations.netbox.protection import Protection, is_open, noted_hidden
 
-AGREE_S = 15.0
+CONSENSUS_WAIT_S = 15.0
 """Seconds to wait for the cluster to reach consensus on a pool change."""
 
 
@@ -72,7 +72,7 @@ class BlockContents(NamedTuple):
     """The addresses of other NetBox clients, which the pool must exclude."""
 
 
-class Supply:
+class BlockSupplier:
     """Supplies a pool with blocks from one source. Methods raise NetBox and daemon client errors."""
 
     def __init__(
@@ -113,7 +113,7 @@ class Supply:
         self._settled = None
         if pool and (why := blocks.obstacle(self.source, pool)):
             raise ManagerError(why)
-        entries = await self._missing_entries(await self._held(pools), pools, protect=True)
+        entries = await self._missing_entries(await self._list_blocks(pools), pools, protect=True)
         if not entries and not is_low:
             self._settled = pool["ranges"] if pool else None
             self._settled_until = time.monotonic() + self._config.verify_interval
@@ -127,7 +127,7 @@ class Supply:
         """Compares the pool with its blocks in NetBox, without changing anything."""
         name, vrf = self.source.pool, self._vrf(pools)
         await self._find_parent(vrf)
-        block_records = await self._held(pools)
+        block_records = await self._list_blocks(pools)
         found = [
             Discrepancy("unused-block", entry["range"], vrf, f"NetBox has it for pool {name}, which lacks it")
             for entry in await self._missing_entries(block_records, pools, protect=False)
@@ -158,7 +158,7 @@ class Supply:
     def _vrf(self, pools: PoolSnapshot) -> str:
         return self._config.vrf_of(self._network(pools))
 
-    async def _held(self, pools: PoolSnapshot) -> list[Record]:
+    async def _list_blocks(self, pools: PoolSnapshot) -> list[Record]:
         """Returns the records of this source's blocks in NetBox."""
         vrf = self._vrf(pools)
         records = await self._netbox.records(
@@ -310,10 +310,10 @@ class Supply:
             pool = await self._daemon.pool(source.pool)
         except NoSuchPoolError:
             settings = {"network": source.network, "manual": source.manual}
-            await self._daemon.create_pool(source.pool, entries, wait=AGREE_S, **settings)
+            await self._daemon.create_pool(source.pool, entries, wait=CONSENSUS_WAIT_S, **settings)
         else:
             await self._daemon.update_pool(
-                pool.name, ranges=[*pool.settings["ranges"], *entries], wait=AGREE_S
+                pool.name, ranges=[*pool.settings["ranges"], *entries], wait=CONSENSUS_WAIT_S
             )
 
 

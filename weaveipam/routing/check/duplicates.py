@@ -57,6 +57,6 @@ def _probe(address: Address, device: str) -> set[Duplicate]:
             time.sleep(_GAP_S)
         return {
             Duplicate(address, device, hardware)
-            for claimed, hardware in sockets.answers()
+            for claimed, hardware in sockets.responses()
             if claimed == address
         }

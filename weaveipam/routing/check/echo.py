@@ -47,16 +47,16 @@ class Echo(NamedTuple):
     """The size, including the IP header."""
 
 
-def measure(echoes: Collection[Echo], most_s: float) -> dict[Echo, float]:
+def measure(echoes: Collection[Echo], timeout_s: float) -> dict[Echo, float]:
     """
     Returns the shortest round-trip time of each echo in seconds, and omits those that got no reply.
 
-    Requests are repeated for up to `most_s` seconds.
+    Requests are repeated for up to `timeout_s` seconds.
 
     Raises:
         OSError: the process lacks the NET_RAW capability, or the host does not have a source address.
     """
-    token, deadline = os.urandom(_TOKEN_BYTES), time.monotonic() + most_s
+    token, deadline = os.urandom(_TOKEN_BYTES), time.monotonic() + timeout_s
     times: dict[Echo, list[float]] = {echo: [] for echo in echoes}
     sent: list[tuple[Echo, float]] = []
     """The echo and the send time of each request, indexed by sequence number."""

@@ -27,7 +27,7 @@ from weaveipam.routing.services.interfaces import IPVS_DEVICE, SKIPPED_DEVICE
 from weaveipam.routing.underlay import read_link
 from weaveipam.routing.uplinks import hops
 
-WAYS_MAX = 16
+PATHS_MAX = 16
 """The most pool addresses that are looked up per family, so that the cost does not grow with the cluster."""
 _SYSCTLS = Path("/proc/sys/net")
 _COUNTERS = Path("/proc/thread-self/net/netstat")
@@ -60,7 +60,7 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
     with Netlink() as netlink:
         has_own = own is None or look_up(netlink, own).is_local
         source = own if has_own else None
-        paths = [path for family in Family for path in _ways(netlink, view, prefixes, family, source)]
+        paths = [path for family in Family for path in _sample_paths(netlink, view, prefixes, family, source)]
         peers = _peer_routes(netlink, view)
         addresses = read_all(netlink)
         strict_for_services = _strict_for_services(netlink, addresses)
@@ -142,12 +142,12 @@ def _count_filtered() -> int:
     return 0
 
 
-def _ways(
+def _sample_paths(
     netlink: Netlink, view: View, prefixes: Sequence[Prefix], family: Family, own: Address | None
 ) -> Iterator[PathToAddress]:
     """Yields the path to one address in each of an evenly spread sample of the nodes' ranges."""
     pieces = [piece for piece in view.owned if piece.family is family and view.nodes.get(piece.member)]
-    for piece in pieces[:: len(pieces) // WAYS_MAX + 1]:
+    for piece in pieces[:: len(pieces) // PATHS_MAX + 1]:
         middle = (piece.range.start + piece.range.stop) // 2
         address = IPv4Address(middle) if family is Family.V4 else IPv6Address(middle)
         prefix = next((prefix for prefix in prefixes if address in prefix), None)

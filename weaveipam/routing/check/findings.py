@@ -17,7 +17,7 @@ HARMLESS = frozenset(
     {"daemon-away", "routes-waiting", "neighbours-not-told", "connections-not-passed", "cni-not-installed"}
 )
 """Events that imply no outage as warnings, and therefore become findings only as errors."""
-OF_A_KIND_MAX = 5
+PER_KIND_MAX = 5
 """The most findings of one kind, because they must fit into packets and stay readable."""
 _VALUE_CHARACTERS_MAX = 120
 _DETAIL_CHARACTERS_MAX = 900
@@ -40,7 +40,7 @@ def findings_of(standing: Iterable[Report]) -> list[Finding]:
             details.setdefault(report.event, set()).add(_detail(report))
     findings = []
     for kind, texts in sorted(details.items()):
-        shown = sorted(texts)[:OF_A_KIND_MAX]
+        shown = sorted(texts)[:PER_KIND_MAX]
         if len(texts) > len(shown):
             shown[-1] += f". The log of weaveipam routes has {len(texts) - len(shown)} more like this"
         findings += [Finding(kind, detail) for detail in shown]

@@ -28,15 +28,15 @@ from weaveipam.routing.check.facts import read_drops, read_facts
 from weaveipam.routing.check.findings import findings_of
 from weaveipam.routing.check.kube_proxy import kube_proxy_findings, pod_prefixes
 from weaveipam.routing.check.nftables import Nftables
-from weaveipam.routing.check.packet_loss import ProbeResult, judge
+from weaveipam.routing.check.packet_loss import ProbeResult, diagnose_losses
 from weaveipam.routing.check.policy_marks import mark_findings
 from weaveipam.routing.check.probe import Prober
 from weaveipam.routing.model import Prefix, View
 from weaveipam.system.log import PlainLog
 
-LOOK_S = 60.0
+INSPECT_S = 60.0
 """Seconds between periodic inspections of the host."""
-LOOK_AGAIN_S = 15.0
+REINSPECT_S = 15.0
 """Seconds between periodic inspections while the host has findings."""
 _PROBE_FIELDS = ProbeResult._fields[:-2]
 """The fields of a probe result that are sent to the daemon."""
@@ -84,7 +84,7 @@ class HostInspector:
         self.routed: Routed | None = None
         """The latest outcome, which the main loop sets after each reconciliation. None before the first."""
 
-    def answer(self, request: Any) -> Mapping[str, object]:
+    def handle_request(self, request: Any) -> Mapping[str, object]:
         """Performs the inspection that the request's `depth` specifies, and returns the network state."""
         depth, addresses = request["depth"], []
         if depth == "host":
@@ -96,7 +96,7 @@ class HostInspector:
             except Exception as error:  # noqa: BLE001 - other programs' rules must not crash this process
                 why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
                 self._report("host", [Report.warning("inspection-failed", why=why)])
-                self._next_inspection_at = time.monotonic() + LOOK_AGAIN_S
+                self._next_inspection_at = time.monotonic() + REINSPECT_S
         reports = [report for report in self._log.standing() if matters(report, self._config.pools, routed)]
         return {
             "findings": findings_of(reports),
@@ -110,7 +110,7 @@ class HostInspector:
             self._prober.prepare(routed.view, routed.prefixes)
         elif depth == "packets":
             self._results = self._prober.probe(routed.view, routed.prefixes, routed.mtu, targets)
-            self._report("probes", list(judge(self._results, self._config.port)))
+            self._report("probes", list(diagnose_losses(self._results, self._config.port)))
         elif depth == "host" or time.monotonic() >= self._next_inspection_at:
             with self._host_lock:
                 self._inspect_host(routed, afresh=depth == "host")
@@ -126,7 +126,7 @@ class HostInspector:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
             reports += mark_findings(routed.prefixes)
         self._has_tunnel = any(path.is_tunnelled for path in facts.ways)
-        self._next_inspection_at = time.monotonic() + (LOOK_AGAIN_S if reports else LOOK_S)
+        self._next_inspection_at = time.monotonic() + (REINSPECT_S if reports else INSPECT_S)
         self._report("host", reports)
 
     def _report(self, group: str, reports: Sequence[Report]) -> None:

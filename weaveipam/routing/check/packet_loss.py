@@ -39,7 +39,7 @@ class ProbeResult(NamedTuple):
     """If full-sized packets are lost, the largest tested size that gets through, or 0 if none does."""
 
 
-def judge(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
+def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Report]:
     """Yields a finding for each kind of packet loss in `results`. `port` is the tunnel's UDP port."""
     lost = [result for result in results if not result.skipped and result.full_us is None]
     silent = [result for result in lost if result.small_us is None]

@@ -31,7 +31,7 @@ from weaveipam.routing.underlay import DeviceAddress, address_request
 
 LIFETIME_S = 40
 """Seconds for which a temporary address stays on `lo`. Its allocation lasts twice as long."""
-ANSWER_S = 3.0
+REPLY_TIMEOUT_S = 3.0
 """Seconds after which a probe counts as lost. This includes time for routes to a new address to appear."""
 _SIZES_S = 0.6
 """Seconds to wait for replies when smaller packet sizes are tried."""
@@ -145,7 +145,7 @@ def _measure(
     Where only small packets get through, common MTUs are tried to find the largest size that works.
     """
     small = {pair: echo._replace(size_bytes=SMALL_BYTES) for pair, echo in echoes.items()}
-    times = measure([*small.values(), *echoes.values()], ANSWER_S)
+    times = measure([*small.values(), *echoes.values()], REPLY_TIMEOUT_S)
     with Netlink() as netlink:
         devices = {pair: look_up(netlink, echo.target).device.name for pair, echo in echoes.items()}
     smaller: list[Echo] = []

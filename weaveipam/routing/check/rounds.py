@@ -25,9 +25,9 @@ class Rounds:
             self._ended = self._begun
             self._changed.notify_all()
 
-    def await_next(self, most_s: float) -> bool:
-        """Waits up to `most_s` seconds for a newly started round. Returns whether it finished in time."""
+    def await_next(self, timeout_s: float) -> bool:
+        """Waits up to `timeout_s` seconds for a newly started round. Returns whether it finished in time."""
         with self._changed:
             begun = self._begun
             self._wake()
-            return self._changed.wait_for(lambda: self._ended > begun, most_s)
+            return self._changed.wait_for(lambda: self._ended > begun, timeout_s)

@@ -66,7 +66,7 @@ def _accept(listener: socket.socket, api: str, handler: Handler) -> None:
     while True:
         connection, _ = listener.accept()
         if _is_allowed(connection, api):
-            threading.Thread(target=_answer, args=(connection, handler), name="answer", daemon=True).start()
+            threading.Thread(target=_handle, args=(connection, handler), name="answer", daemon=True).start()
         else:
             connection.close()
 
@@ -79,7 +79,7 @@ def _is_allowed(connection: socket.socket, api: str) -> bool:
     return False
 
 
-def _answer(connection: socket.socket, handler: Handler) -> None:
+def _handle(connection: socket.socket, handler: Handler) -> None:
     """Serves one connection. A malformed request gets no response, which the daemon reports as a finding."""
     with connection, connection.makefile("rb") as lines, suppress(OSError, ValueError, KeyError, TypeError):
         connection.settimeout(_TIMEOUT_S)

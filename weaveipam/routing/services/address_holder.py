@@ -66,7 +66,7 @@ class AddressHolder:
         self._claims = Claims()
         self._prober = AddressProber()
         self.own: frozenset[Address] = frozenset()
-        """The host's own addresses, as of the last `look`."""
+        """The host's own addresses, as of the last `read_profile`."""
         self._dummies: set[int] = set()
         """The indexes of the dummy devices that hold remote addresses."""
         self._inherited = frozenset(read_all(netlink).held)
@@ -82,7 +82,7 @@ class AddressHolder:
         self._unannounced: dict[Address, float] = {}
         """For each address that no node announces, the time from which that is reported."""
 
-    def look(self, now: float) -> NodeProfile:
+    def read_profile(self, now: float) -> NodeProfile:
         """Reads the kernel's interfaces and addresses, and returns the node profile for the daemon."""
         self._present = read_all(self._netlink)
         self.interfaces.read(self._present.own, now)
@@ -106,13 +106,13 @@ class AddressHolder:
         )
 
     def remote_prefixes(self) -> frozenset[Prefix]:
-        """Returns the prefixes of the remote addresses, as of the last `look`."""
+        """Returns the prefixes of the remote addresses, as of the last `read_profile`."""
         return frozenset(
             held.interface.network for held in self._present.held if held.device in self._dummies
         )
 
     def held(self) -> frozenset[Address]:
-        """Returns the Service addresses that the host had at the last `look`."""
+        """Returns the Service addresses that the host had at the last `read_profile`."""
         return frozenset(held.interface.ip for held in self._present.held)
 
     def repeat_arp(self, now: float) -> None:
@@ -124,8 +124,8 @@ class AddressHolder:
         """
         Adds, renews and removes addresses. Returns the time at which to call it again.
 
-        `choices` and `calico` must come from the daemon's response to the profile that the last `look`
-        returned.
+        `choices` and `calico` must come from the daemon's response to the profile that the last
+        `read_profile` returned.
         """
         by_address = {choice.address: choice for choice in choices}
         held, reported = self.held(), ({*self._failures}, dict(self._claims.conflicts))
@@ -149,7 +149,7 @@ class AddressHolder:
         self._announced &= {assigned for assigned in self._present.held if assigned in wanted}
         self._hold(wanted, now)
         for assigned in self._announced:
-            if assigned.interface.ip in steps.retell:
+            if assigned.interface.ip in steps.reannounce:
                 self._start_arp(assigned, now)
         self._arp.send_due(self._announced, now)
         self._warn(choices, now)
@@ -261,7 +261,7 @@ class AddressHolder:
         }
         held, report = {place.interface.ip for place in used}, None
         try:
-            responses = self._prober.answers(devices, {link.hardware for link in links.values()} - {""})
+            responses = self._prober.responses(devices, {link.hardware for link in links.values()} - {""})
             steps = self._claims.step(local, held, link_of.keys() - devices.keys(), responses, now)
             self._prober.ask(steps.ask, {address: devices[address] for address in self._claims.awaited}, held)
         except OSError as error:  # an unchecked Service address is better than none

@@ -25,7 +25,7 @@ from weaveipam.routing.underlay import (
     DeviceAddress,
     address_request,
     assigned_of,
-    is_of_service,
+    is_service_address,
 )
 
 _CACHEINFO = 6
@@ -76,7 +76,7 @@ def read_all(netlink: Netlink) -> HostAddresses:
     states: dict[DeviceAddress, tuple[int, bool, int]] = {}
     for entry in netlink.read(Request(RTM_GETADDR, {}), lambda entry: IFADDR.unpack_from(entry)[3] == 0):
         assigned = assigned_of(entry)
-        if is_of_service(entry):
+        if is_service_address(entry):
             _, left_s = _LIFETIMES.unpack(attributes(entry, IFADDR.size)[_CACHEINFO])
             states[assigned] = left_s, not IFADDR.unpack_from(entry)[2] & _TENTATIVE, len(found.own)
         else:

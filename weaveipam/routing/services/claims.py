@@ -20,7 +20,7 @@ PROBES = 3
 """The number of probes in one round."""
 GAP_S = 0.06
 """Seconds to wait for a response to each probe."""
-AGAIN_S = (0.5, 5.0)
+ROUND_PAUSE_S = (0.5, 5.0)
 """The minimum and maximum seconds between rounds. The pause grows with the time since the first round."""
 PATIENCE_S = 2.6
 """
@@ -56,7 +56,7 @@ class Steps(NamedTuple):
     """The addresses to add or renew."""
     leaving: set[Address]
     """The addresses to keep without renewing them. Addresses in neither `hold` nor `leaving` are removed."""
-    retell: set[Address]
+    reannounce: set[Address]
     """The addresses to announce again with gratuitous ARP, because a second holder has removed them."""
     due_at: float
     """When to call `Claims.step` again."""
@@ -119,7 +119,7 @@ class Claims:
             ask,
             hold,
             leaving=overlaps.keys() | (self._leaving.keys() & uncontested),
-            retell=hold.intersection(held, reported, uncontested),
+            reannounce=hold.intersection(held, reported, uncontested),
             due_at=min([math.inf, *overlaps.values(), *(probe.due_at for probe in self._probes.values())]),
         )
 
@@ -151,7 +151,11 @@ class Claims:
             self.conflicts.pop(choice.address, None)
             probe.is_free = True
         is_settled = probe.is_free and probe.is_held and choice.here
-        pause_s = AGAIN_S[1] if is_settled else min(max(AGAIN_S[0], (now - probe.began_at) / 100), AGAIN_S[1])
+        pause_s = (
+            ROUND_PAUSE_S[1]
+            if is_settled
+            else min(max(ROUND_PAUSE_S[0], (now - probe.began_at) / 100), ROUND_PAUSE_S[1])
+        )
         probe.sent, probe.due_at = 0, now + pause_s
         return False
 

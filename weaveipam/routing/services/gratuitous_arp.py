@@ -67,7 +67,7 @@ class GratuitousArp:
         for device, addresses in due.items():
             report = None
             try:
-                tell_neighbours(device, addresses)
+                announce_addresses(device, addresses)
             except OSError as error:
                 report = unsent_report(error)
             self._log.update(f"neighbours {device}", report)
@@ -79,7 +79,7 @@ def unsent_report(error: OSError) -> Report:
     return Report.warning("neighbours-not-told", why=f"{error.strerror or error}{advice}")
 
 
-def tell_neighbours(device: int, addresses: list[Address]) -> None:
+def announce_addresses(device: int, addresses: list[Address]) -> None:
     """
     Sends gratuitous ARP or an unsolicited neighbour advertisement for each address on a device.
 

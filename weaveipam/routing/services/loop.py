@@ -70,7 +70,7 @@ class Announcer:
         self._log = log
         self._update_routes = wake
         self._update_rules = rule
-        self._answer: Any = {"version": None, "members": "", "addresses": [], "watched": []}
+        self._response: Any = {"version": None, "members": "", "addresses": [], "watched": []}
         self._choices: list[Choice] = []
         self._due_at = 0.0
         self._wake_reader, self._wake_writer = socket.socketpair()
@@ -87,14 +87,14 @@ class Announcer:
 
         This includes the addresses on other nodes, so that a failover needs no new firewall rule.
         """
-        self.ruled: ServicePorts = {}
+        self.applied_ports: ServicePorts = {}
         """
         The last `ports` that the firewall thread applied or tried to apply. A new address waits for this.
         """
         self._handovers = Handovers()
         self.moved: Mapping[Address, Address] = {}
         """The previous node's IP for each address whose open connections must be forwarded to that node."""
-        self.passed: Mapping[Address, Address] = {}
+        self.applied_moved: Mapping[Address, Address] = {}
         """
         The last `moved` that the firewall thread applied or tried to apply. A new address waits for this.
         """
@@ -148,7 +148,7 @@ class Announcer:
     def _update_targets(self, holder: AddressHolder) -> None:
         """Passes the latest probe targets to the probing thread, except those on links that are down."""
         up = {link.name for link in holder.interfaces.links.values() if link.state != "down"}
-        targets = [target for target in targets_in(self._answer) if target.device in up]
+        targets = [target for target in targets_in(self._response) if target.device in up]
         if targets != self._targets:
             self._targets = targets
             self._targets_changed.set()
@@ -177,7 +177,7 @@ class Announcer:
         while ready := select.select(
             [self._wake_reader, changes], [], [], max(0.0, until - time.monotonic())
         )[0]:
-            is_relevant = changes.take(holder.interfaces.links)
+            is_relevant = changes.consume(holder.interfaces.links)
             if self._wake_reader in ready:
                 self._wake_reader.recv(4096)
             if is_relevant or self._wake_reader in ready:
@@ -194,11 +194,11 @@ class Announcer:
         if self._read_profile(holder) != profile:
             self._due_at = 0.0
             return
-        if response["version"] != self._answer["version"]:
+        if response["version"] != self._response["version"]:
             self._choices = choices_in(response)
-        if response["members"] != self._answer["members"]:
+        if response["members"] != self._response["members"]:
             holder.repeat_arp(time.monotonic())
-        self._answer = response
+        self._response = response
         self._update_targets(holder)
         self._due_at = self._apply_choices(holder) if response["known"] else math.inf
 
@@ -210,13 +210,13 @@ class Announcer:
             self.moved = moved
             self._update_rules()
         # Hold back new addresses until the firewall thread has installed their rules.
-        without_rules = self._publish_ports(ports, holder).keys() - self.ruled.keys()
-        held_back = (without_rules | (moved.keys() - self.passed.keys())) - held
+        without_rules = self._publish_ports(ports, holder).keys() - self.applied_ports.keys()
+        held_back = (without_rules | (moved.keys() - self.applied_moved.keys())) - held
         choices = [
             choice._replace(here=False, node=None) if choice.address in held_back else choice
             for choice in self._choices
         ]
-        due_at = holder.keep(choices, now, detections_in(self._answer))
+        due_at = holder.keep(choices, now, detections_in(self._response))
         return min(due_at, now + _RULES_POLL_S) if held_back else due_at
 
     def _publish_ports(self, ports: ServicePorts, holder: AddressHolder) -> ServicePorts:
@@ -229,7 +229,7 @@ class Announcer:
 
     def _read_profile(self, holder: AddressHolder) -> NodeProfile:
         """Reads the kernel's addresses, and returns the node profile to report to the daemon."""
-        profile = holder.look(time.monotonic())
+        profile = holder.read_profile(time.monotonic())
         if self.ports:  # the host can acquire a Service address as its own while the daemon is down
             self._publish_ports(self.ports, holder)
         if self._config.export_table is not None and self.exported != holder.remote_prefixes():

@@ -46,10 +46,10 @@ class Channel(NamedTuple):
 class Prober(Protocol):
     """The sender of one channel's probes. Its methods may raise OSError."""
 
-    def ask_host(self, address: Address, hardware: str, source: Address, /) -> None:
+    def probe_host(self, address: Address, hardware: str, source: Address, /) -> None:
         """Sends one probe to the host with this IP address and MAC address."""
 
-    def answers(self) -> Iterable[tuple[Address, str]]:
+    def responses(self) -> Iterable[tuple[Address, str]]:
         """Returns the IP address and the MAC address in each response since the last call."""
 
     def close(self) -> None:
@@ -101,33 +101,33 @@ class NodeProbes:
                 pace = STEADY
             watched = {address: target.is_needed for address, target in targets.items()}
             watch.gateway = next((address for address, target in targets.items() if not target.node), None)
-            for address in watch.round(watched, pace, dict(prober.answers()), now):
-                prober.ask_host(address, targets[address].hardware, targets[address].source)
+            for address in watch.round(watched, pace, dict(prober.responses()), now):
+                prober.probe_host(address, targets[address].hardware, targets[address].source)
         return watch.due_at
 
     def _update_results(self, names: Mapping[Address, str]) -> None:
         """Updates `probe_results`, and logs the changes. `names` maps addresses to node names."""
         links = {key.device: watch for key, (watch, _) in self._channels.items() if not key.is_ping}
         pings = [watch for key, (watch, _) in self._channels.items() if key.is_ping]
-        answering = [address for watch in links.values() for address in watch.answering]
+        responding = [address for watch in links.values() for address in watch.responding]
         before, after = (
             self.probe_results,
             ProbeResults(
                 quiet=tuple(address for watch in links.values() for address in watch.quiet),
                 silent=tuple(address for watch in links.values() for address in watch.silent),
-                deaf=tuple(address for watch in pings for address in watch.silent if address in answering),
+                deaf=tuple(address for watch in pings for address in watch.silent if address in responding),
                 isolated=tuple(device for device, watch in links.items() if watch.is_isolated),
                 is_deaf=any(watch.is_isolated for watch in pings),
                 has_lost_gateway=any(watch.has_lost_gateway for watch in links.values()),
             ),
         )
         lost = {*after.quiet, *after.silent}.difference(before.quiet, before.silent)
-        answering = [address for address in answering if address not in after.quiet]
+        responding = [address for address in responding if address not in after.quiet]
 
         def log_fields(addresses: Iterable[Address]) -> list[dict[str, str]]:
             return [{"node": names.get(address, ""), "address": str(address)} for address in addresses]
 
-        for fields in log_fields({*answering}.difference(self._responding)):
+        for fields in log_fields({*responding}.difference(self._responding)):
             self._log(Report.info("node-answers", **fields))
         for fields in log_fields(lost):
             self._log(Report.info("node-silent", **fields))
@@ -136,7 +136,7 @@ class NodeProbes:
         for device in {*after.isolated}.difference(before.isolated):
             self._log(Report.info("segment-silent", device=device))
         silences = before.silences + len(lost) + len({*after.silent}.intersection(before.quiet))
-        self._responding, self.probe_results = answering, after._replace(silences=silences)
+        self._responding, self.probe_results = responding, after._replace(silences=silences)
 
     def _close(self, channel: Channel) -> None:
         if channel in self._channels:

@@ -63,19 +63,19 @@ class LinkProber:
             self._pings = stack.enter_context(closing(PingSocket(device, version)))
             self.close = stack.pop_all().close
 
-    def ask_host(self, address: Address, hardware: str, source: Address) -> None:
+    def probe_host(self, address: Address, hardware: str, source: Address) -> None:
         """Sends an ARP or NDP probe to a node. A gateway gets a ping, and both until it responds to pings."""
         if hardware or not self._responds_to_pings.setdefault(address, False):
-            self._link.ask_host(address, hardware, source)
+            self._link.probe_host(address, hardware, source)
         if not hardware:
-            self._pings.ask_host(address, hardware, source)
+            self._pings.probe_host(address, hardware, source)
 
-    def answers(self) -> list[tuple[Address, str]]:
+    def responses(self) -> list[tuple[Address, str]]:
         """Returns the IP address and the MAC address (empty for a ping reply) in each response."""
-        replies = [reply for reply in self._pings.answers() if reply[0] in self._responds_to_pings]
+        replies = [reply for reply in self._pings.responses() if reply[0] in self._responds_to_pings]
         self._responds_to_pings.update((address, True) for address, _ in replies)
         return replies + [
-            response for response in self._link.answers() if not self._responds_to_pings.get(response[0])
+            response for response in self._link.responses() if not self._responds_to_pings.get(response[0])
         ]
 
 
@@ -112,7 +112,7 @@ class AddressProber:
             self._sockets[key].ask(address, is_held=address in held)
             self._read(key)  # drain as we go, because a thousand responses would overflow the buffer
 
-    def answers(self, devices: Mapping[Address, str], own: Collection[str]) -> dict[Address, str]:
+    def responses(self, devices: Mapping[Address, str], own: Collection[str]) -> dict[Address, str]:
         """
         Returns the MAC address that has responded for each address since the last call.
 
@@ -134,7 +134,7 @@ class AddressProber:
         }
 
     def _read(self, key: tuple[str, int]) -> None:
-        self._received += [(key[0], *response) for response in self._sockets[key].answers()]
+        self._received += [(key[0], *response) for response in self._sockets[key].responses()]
 
 
 class PingSocket:
@@ -148,12 +148,12 @@ class PingSocket:
             self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, device.encode())
             self.close = stack.pop_all().close
 
-    def ask_host(self, address: Address, _hardware: str, _source: Address, /) -> None:
+    def probe_host(self, address: Address, _hardware: str, _source: Address, /) -> None:
         """Sends one echo request."""
         with suppress(OSError):  # no route, or a local firewall: the probe counts as lost
             self._socket.sendto(self._format.request(), (str(address), 0))
 
-    def answers(self) -> Iterator[tuple[Address, str]]:
+    def responses(self) -> Iterator[tuple[Address, str]]:
         """Yields the sender of each pending reply, with an empty MAC address."""
         with suppress(BlockingIOError):
             while True:
@@ -193,7 +193,7 @@ class ProbeSockets:
     def ask(self, address: Address, *, is_held: bool = False) -> None:
         """Probes the whole segment for an address. `is_held` means that this host has the address too."""
         if self._is_arp or not is_held:
-            self.ask_host(address, "", type(address)(0))
+            self.probe_host(address, "", type(address)(0))
             return
         # The response to a solicitation without a source address is multicast, and would redirect our clients
         # to the other host. So send an ordinary solicitation.
@@ -203,7 +203,7 @@ class ProbeSockets:
         with suppress(OSError):  # a full queue, or no source address yet: the probe counts as lost
             self._listener.sendto(packet, (str(IPv6Address(_SOLICITED + address.packed[13:])), 0))
 
-    def ask_host(self, address: Address, hardware: str, source: Address) -> None:
+    def probe_host(self, address: Address, hardware: str, source: Address) -> None:
         """
         Sends a unicast probe to the MAC address `hardware`, so that no other host or proxy can respond.
 
@@ -230,7 +230,7 @@ class ProbeSockets:
             if error.errno not in {errno.EAGAIN, errno.ENOBUFS}:
                 raise
 
-    def answers(self) -> Iterator[tuple[Address, str]]:
+    def responses(self) -> Iterator[tuple[Address, str]]:
         """Yields the IP address that each pending packet claims, and the sender's MAC address."""
         with suppress(BlockingIOError):
             while True:

@@ -101,7 +101,7 @@ class SegmentWatch:
         return state is not None and state.was_heard and state.waited_ms > 0
 
     @property
-    def answering(self) -> list[Address]:
+    def responding(self) -> list[Address]:
         """The watched nodes that have responded at least once, and are not silent."""
         return self._waited_for(0, self._pace.marks_ms[-1])
 
@@ -154,7 +154,7 @@ class SegmentWatch:
         ]
         for address in self._probed:
             self._neighbours[address].asked_at = now
-        waits = [self._neighbours[address].waited_ms for address in self.answering if is_counted]
+        waits = [self._neighbours[address].waited_ms for address in self.responding if is_counted]
         self._pause_ms = min(mark - wait for wait in (0, *waits) for mark in pace.marks_ms if mark > wait)
         self.due_at = now + self._pause_ms / 1000
         return self._probed

@@ -29,9 +29,9 @@ from weaveipam.core.protocol.keyring import UNSEALED, KeyRing
 from weaveipam.daemon.findings import Finding
 from weaveipam.daemon.keyring import COPY_NAME, KeyringFile, new_key
 from weaveipam.daemon.kubernetes.check import controller, services
-from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, look
+from weaveipam.daemon.kubernetes.check.cluster_scan import UNCHECKED, Members, scan_cluster
 from weaveipam.daemon.kubernetes.check.controller import NAME, ControllerState
-from weaveipam.daemon.kubernetes.check.nodes import LOOKED_MAX
+from weaveipam.daemon.kubernetes.check.nodes import INSPECTED_MAX
 from weaveipam.daemon.kubernetes.services.outages import Announcing, OutageTimer
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.kube.access import from_kubeconfig
@@ -66,15 +66,15 @@ class Site:
     admin: Client
     daemon: Client
 
-    async def look(self, members: Members = ONE, keys: SharedKeys | None = None) -> list[Finding]:
+    async def scan_cluster(self, members: Members = ONE, keys: SharedKeys | None = None) -> list[Finding]:
         """The findings of a daemon."""
-        return await look(self.daemon, keys, members, PATIENCE_S)
+        return await scan_cluster(self.daemon, keys, members, PATIENCE_S)
 
     async def only(self, kind: str, words: str, members: Members = ONE) -> Finding:
         """Waits until there is one finding, with these words. The server's cache of pods can lag."""
         until = time.monotonic() + PATIENCE_S
         while True:
-            found = await self.look(members)
+            found = await self.scan_cluster(members)
             if [kind] == [finding.kind for finding in found] and words in found[0].detail:
                 return found[0]
             assert time.monotonic() < until, found
@@ -112,7 +112,7 @@ async def site(any_kubeconfig: Path) -> AsyncIterator[Site]:
             made = Site(admin, daemon)
             await made.lease()
             async with asyncio.timeout(PATIENCE_S):
-                while await made.look():  # noqa: ASYNC110 - the server caches roles
+                while await made.scan_cluster():  # noqa: ASYNC110 - the server caches roles
                     await asyncio.sleep(0.05)
             yield made
 
@@ -120,9 +120,9 @@ async def site(any_kubeconfig: Path) -> AsyncIterator[Site]:
 async def test_a_new_leader_and_an_installation_are_no_problem(site: Site) -> None:
     """A Lease that has been released, or does not exist yet, causes no finding."""
     await site.lease(holder="")
-    assert [] == await site.look()
+    assert [] == await site.scan_cluster()
     await site.admin.delete(LEASES, NAME, NAMESPACE)
-    assert [] == await site.look()
+    assert [] == await site.scan_cluster()
 
 
 async def test_a_wrong_clock_is_no_problem(site: Site) -> None:
@@ -136,7 +136,7 @@ async def test_a_wrong_clock_is_no_problem(site: Site) -> None:
     await site.admin.delete(DEPLOYMENTS, NAME, NAMESPACE)
     await site.lease(LONG_AGO)
     async with in_background(renew()):
-        assert [] == await site.look()
+        assert [] == await site.scan_cluster()
 
 
 async def test_a_cluster_may_have_no_controller(site: Site) -> None:
@@ -145,7 +145,7 @@ async def test_a_cluster_may_have_no_controller(site: Site) -> None:
     await site.lease(LONG_AGO)
     assert f"delete lease {NAME}" in (await site.only("controller-down", "there is no Deployment")).cure
     await site.admin.delete(LEASES, NAME, NAMESPACE)
-    assert [] == await site.look()
+    assert [] == await site.scan_cluster()
 
     await site.admin.create(CONFIG_MAPS, {"metadata": {"name": SETTINGS}}, NAMESPACE)
     await site.service("web")
@@ -200,7 +200,7 @@ async def test_only_our_services_count(site: Site) -> None:
     assert ("default/own",) == (await site.only("service-pending", "apply -k deploy/services")).services
     await site.admin.create(CONFIG_MAPS, {"metadata": {"name": SETTINGS}}, NAMESPACE)
     assert ["own", "plain", "pure"] == await pending()
-    assert [] == await site.look(), "the controller has not had time for them"
+    assert [] == await site.scan_cluster(), "the controller has not had time for them"
     await site.admin.patch(CONFIG_MAPS, SETTINGS, {"data": {"without-class": "ignore"}}, NAMESPACE)
     assert ["own", "pure"] == await pending()
     await site.admin.patch(CONFIG_MAPS, SETTINGS, {"data": {"other-classes": "example.org/lb"}}, NAMESPACE)
@@ -225,12 +225,12 @@ async def test_services_are_unannounced_without_the_permission_to_watch_them(sit
         }
         await site.admin.patch(SERVICES, name, {"status": status}, "default", part="status")
 
-    assert await site.look() == []
-    (finding,) = await look(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True))
+    assert await site.scan_cluster() == []
+    (finding,) = await scan_cluster(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True))
     assert (finding.kind, finding.services) == ("service-unannounced", ("default/web",))
 
     await site.admin.patch(SERVICES, "web", json.loads(finding.cure.split("'")[1]), "default", part="status")
-    assert await look(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True)) == []
+    assert await scan_cluster(site.daemon, None, ONE, PATIENCE_S, Announcing(is_forbidden=True)) == []
 
 
 async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
@@ -241,7 +241,9 @@ async def test_only_a_lasting_outage_is_reported(site: Site) -> None:
         timer.update(entries, now)
     assert timer.lasting(OUTAGE_S + 1) == []
 
-    (finding,) = await look(site.daemon, None, ONE, PATIENCE_S, Announcing(timer.lasting(OUTAGE_S + 2)))
+    (finding,) = await scan_cluster(
+        site.daemon, None, ONE, PATIENCE_S, Announcing(timer.lasting(OUTAGE_S + 2))
+    )
     assert finding.detail.startswith("No node announces Service default/web: no node has the labels a=b. Run")
 
 
@@ -272,19 +274,19 @@ async def test_the_key_comes_back(site: Site, tmp_path: Path) -> None:
         await site.admin.delete(SECRETS, SECRET, NAMESPACE)
         if content is not None:
             await site.admin.create(SECRETS, {"metadata": {"name": SECRET}, **content}, NAMESPACE)
-        (finding,) = await site.look(keys=keys)
+        (finding,) = await site.scan_cluster(keys=keys)
         assert ("key-missing", content is not None) == (finding.kind, "delete secret" in finding.cure)
-    assert [] == await site.look(keys=None), "daemons with a key file need no Secret"
+    assert [] == await site.scan_cluster(keys=None), "daemons with a key file need no Secret"
 
     await site.admin.create(SECRETS, {"metadata": {"name": SECRET}}, NAMESPACE)
-    assert [] == await site.look(keys=keys)
+    assert [] == await site.scan_cluster(keys=keys)
     assert ring == (await KeySecret(site.daemon).read()).ring
     assert ["key-restored"] == [report.event for report in reports]
 
 
 async def test_a_cluster_may_have_no_key(site: Site, tmp_path: Path) -> None:
     """An empty Secret causes no finding in a cluster that has no encryption key."""
-    assert [] == await site.look(keys=keys_of(UNSEALED, tmp_path, []))
+    assert [] == await site.scan_cluster(keys=keys_of(UNSEALED, tmp_path, []))
     assert (await KeySecret(site.daemon).read()).ring is None
 
 
@@ -318,13 +320,13 @@ async def test_the_advice_follows_the_node(site: Site) -> None:
 
     await site.admin.patch(DEPLOYMENTS, NAME, {"spec": {"replicas": 0}}, NAMESPACE)
     await site.lease(holder="")
-    silent, down = await site.look(members)
+    silent, down = await site.scan_cluster(members)
     assert ("controller-down", False) == (down.kind, "kubectl" in silent.cure)
 
     await site.admin.patch(NODES, "b", {"spec": {"taints": [{"key": OUT_OF_SERVICE, "effect": "NoExecute"}]}})
-    tainted = (await site.look(members))[0]
+    tainted = (await site.scan_cluster(members))[0]
     await site.admin.delete(NODES, "b")
-    for finding in (tainted, (await site.look(members))[0]):
+    for finding in (tainted, (await site.scan_cluster(members))[0]):
         assert finding.cure.startswith("First look at the console")
         assert finding.cure.endswith("Only if the host is permanently down, run `weaveipam peer remove b`.")
 
@@ -335,8 +337,8 @@ async def test_many_nodes_with_one_cause_are_one_finding(site: Site) -> None:
 
     Earlier identities need a different remedy, and pending removals need none.
     """
-    names = tuple(f"n{number:02}" for number in range(LOOKED_MAX + 5))
-    gone, earlier = await site.look(Members(frozenset(("a", *names)), names, ("a#01",), ("z",)))
+    names = tuple(f"n{number:02}" for number in range(INSPECTED_MAX + 5))
+    gone, earlier = await site.scan_cluster(Members(frozenset(("a", *names)), names, ("a#01",), ("z",)))
 
     assert (*names, "z") == gone.nodes
     assert names[-1] not in gone.cure
@@ -368,7 +370,7 @@ async def test_a_missing_right_is_a_finding(site: Site) -> None:
         Kind("roles", "rbac.authorization.k8s.io"), "weaveipam", {"rules": rules}, NAMESPACE
     )
     async with asyncio.timeout(PATIENCE_S):
-        while (found := await site.look())[0].kind != UNCHECKED:  # noqa: ASYNC110 - the server caches roles
+        while (found := await site.scan_cluster())[0].kind != UNCHECKED:  # noqa: ASYNC110 - the server caches roles
             await asyncio.sleep(0.05)
 
     assert [UNCHECKED, "cluster-object-missing"] == [finding.kind for finding in found]
@@ -382,7 +384,7 @@ async def test_a_server_that_hangs_is_a_finding(any_kubeconfig: Path) -> None:
             from_kubeconfig([any_kubeconfig]), server=f"https://127.0.0.1:{mute.getsockname()[1]}"
         )
         async with Client(access, 10 * PATIENCE_S) as client, asyncio.timeout(PATIENCE_S):
-            unchecked, silent = await look(client, None, Members(frozenset("ab"), ("b",)), 0.2)
+            unchecked, silent = await scan_cluster(client, None, Members(frozenset("ab"), ("b",)), 0.2)
 
     assert (UNCHECKED, True) == (unchecked.kind, "no answer within 0.2 s" in unchecked.cause)
     assert not re.search("taint|delete|remove|Start", silent.detail)
@@ -401,7 +403,7 @@ async def test_a_migration_counts_the_remaining_nodes_and_pods(site: Site) -> No
             "phase": "Failed" if name == "ended" else "Running",
         }
         await site.admin.patch(PODS, f"{name}-linux-1", {"status": status}, NAMESPACE, part="status")
-    assert [] == await site.look(members)
+    assert [] == await site.scan_cluster(members)
 
     routes = {"name": "routes", "image": IMAGE, "args": ["--migration-labels=file"]}
     pod = {"nodeSelector": {"kubernetes.io/os": "linux"}, "containers": [routes]}
@@ -415,6 +417,6 @@ async def test_a_migration_counts_the_remaining_nodes_and_pods(site: Site) -> No
             await site.admin.patch(NODES, name, {"metadata": {"labels": {LABEL: "true"}}})
         await site.only("migration-pending", "0 nodes and 1 pod", members)
         await set_pod(site.admin, "old", "linux-1", None)
-        assert [] == await site.look(members)
+        assert [] == await site.scan_cluster(members)
     finally:
         await site.admin.patch(DAEMON_SETS, DAEMON_SET, {"spec": {"template": before}}, NAMESPACE)

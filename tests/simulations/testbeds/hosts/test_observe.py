@@ -12,7 +12,7 @@ from simulations.simulator.pools import hulls_of
 from simulations.testbeds.hosts.host import Host
 from simulations.testbeds.hosts.journal import Journal
 from simulations.testbeds.hosts.load import Clients
-from simulations.testbeds.hosts.observe import look
+from simulations.testbeds.hosts.observe import poll_views
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import RingId
 
@@ -29,7 +29,7 @@ def test_a_daemon_shows_what_it_has(host: Host) -> None:
     clients = Clients({"n1": host}, Journal(), Random(1))
     clients.burst(2, ["n1"])
     clients.close()
-    views, at_once = look([host], (RING,))
+    views, at_once = poll_views([host], (RING,))
 
     (shown,) = views.values()
     (run,) = shown.rings[RING]
@@ -44,4 +44,4 @@ def test_a_dead_daemon_shows_nothing(host: Host) -> None:
     """A daemon that does not respond has no view."""
     host.kill()
 
-    assert look([host], (RING,)) == ({}, True)
+    assert poll_views([host], (RING,)) == ({}, True)

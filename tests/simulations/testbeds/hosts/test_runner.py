@@ -17,7 +17,7 @@ from pathlib import Path
 import pytest
 
 from simulations.scenarios import cloned_image
-from simulations.simulator.stage import UNOPENED, CannotError
+from simulations.simulator.stage import UNDECRYPTABLE_EVENTS, UnsupportedError
 from simulations.testbeds.hosts.impair import Segment
 from simulations.testbeds.hosts.namespaces import processes_in, why_unavailable
 from simulations.testbeds.hosts.runner import play
@@ -78,7 +78,7 @@ def two_daemons(directory: Path) -> Setting:
 
 def test_what_cannot_be_played_says_why() -> None:
     """An unknown scenario gives an error that says so."""
-    with pytest.raises(CannotError, match="there is no scenario"):
+    with pytest.raises(UnsupportedError, match="there is no scenario"):
         play("no-such")
 
 
@@ -135,9 +135,9 @@ class TestRoot:
                 for keys in ((PLAIN, old), (old, PLAIN), (old,)):
                     stage.set_keys(stage.names, *keys)
                     stage.run(0.5)
-                refused_before = stage.reported(UNOPENED)
+                refused_before = stage.reported(UNDECRYPTABLE_EVENTS)
                 stage.set_keys(stage.names[:1], new, old)
-                wait(lambda: stage.reported(UNOPENED) > refused_before)
+                wait(lambda: stage.reported(UNDECRYPTABLE_EVENTS) > refused_before)
             finally:
                 stage.close()
 

@@ -25,7 +25,7 @@ def test_a_look_is_a_fact_and_a_sample(host: Host) -> None:
     nothing = watcher.observe(REACH)
     chart = watcher.chart()
 
-    assert (set(views), nothing, watcher.differ) == ({"n1"}, {}, False)
+    assert (set(views), nothing, watcher.rings_differ) == ({"n1"}, {}, False)
     assert journal.facts_count == 4  # the first fact is the cluster's pools
     assert (chart.machines, chart.owners) == (("n1",), ("n1",))
     assert chart.rings == {"default/v4": "10.32.0.0 10.32.0.63"}

@@ -207,7 +207,7 @@ def test_it_runs_on_a_cluster(cluster: Cluster, tmp_path: Path) -> None:
     wait_rolled_out(cluster, "daemonset/weaveipam", "deployment/weaveipam-controller")
     workload.start(cluster, PODS_COUNT)
 
-    assert checks.wait_well(cluster, PODS_COUNT, _PATIENCE_S) == []
+    assert checks.wait_healthy(cluster, PODS_COUNT, _PATIENCE_S) == []
     assert len({pod.node for pod in observe.pods(cluster)}) == 2
     status = kubectl(
         cluster, "-n kube-system exec daemonset/weaveipam -c weaveipam -- weaveipam status -o json"

@@ -10,7 +10,7 @@ from simulations.testbeds.kubernetes.findings import (
     NodeView,
     Pod,
     Run,
-    given_twice,
+    duplicate_allocations,
     without_pod,
     wrong_addresses,
     wrong_routes,
@@ -64,7 +64,7 @@ def test_an_address_that_two_daemons_have_allocated_is_found() -> None:
     """An address that two daemons have allocated is an error even before both pods are Ready."""
     allocated = {"node-1": ["10.0.0.1", "10.0.0.2"], "node-2": ["10.0.0.2"]}
 
-    assert ["10.0.0.2 is allocated on node-1 and on node-2"] == given_twice(allocated)
+    assert ["10.0.0.2 is allocated on node-1 and on node-2"] == duplicate_allocations(allocated)
 
 
 def test_an_address_of_another_node_must_be_lent() -> None:

@@ -18,7 +18,7 @@ from weaveipam.core.protocol.values import RingId, inside
 PARTS_MAX = 1024
 """The most parts in a `TableDigest`. With more, the digest would be as large as the entries themselves."""
 
-PRINT_BYTES = 6
+FINGERPRINT_BYTES = 6
 """
 The length of each fingerprint in a `TableDigest`.
 
@@ -57,12 +57,12 @@ class TableDigest:
     """The position at which the first part begins."""
     lengths: tuple[Size, ...]
     """The length of each part. Each part begins where the previous one ends."""
-    prints: Annotated[bytes, Between(PRINT_BYTES, PRINT_BYTES * PARTS_MAX)]
-    """`PRINT_BYTES` for each part: the low bytes of the sum of its entries' digests, in big-endian order."""
+    prints: Annotated[bytes, Between(FINGERPRINT_BYTES, FINGERPRINT_BYTES * PARTS_MAX)]
+    """`FINGERPRINT_BYTES` for each part: the low bytes of the sum of its entries' digests, big-endian."""
 
     def is_consistent(self) -> bool:
         """Returns whether there is exactly one fingerprint per part."""
-        return len(self.prints) == PRINT_BYTES * len(self.lengths)
+        return len(self.prints) == FINGERPRINT_BYTES * len(self.lengths)
 
 
 @dataclass(frozen=True, slots=True)

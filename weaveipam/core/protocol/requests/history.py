@@ -16,7 +16,7 @@ from weaveipam.core.protocol.values import Allocation, Endpoint
 
 ENDED_MAX = 100
 """The most ended allocations in one member's response."""
-FOR_EVER = 1 << 62
+FOREVER = 1 << 62
 """A time that is later than any real one."""
 CONTAINER_LABEL = "container"
 """The allocation label that contains a Docker container's name."""
@@ -64,8 +64,8 @@ class GetHistory:
     user: str | None = None
     """A key or another name of the allocation's user. See `search_terms`."""
     address: tuple[Family, Address] | None = None
-    start: Annotated[int, Between(0, FOR_EVER)] = 0
-    end: Annotated[int, Between(0, FOR_EVER)] = FOR_EVER
+    start: Annotated[int, Between(0, FOREVER)] = 0
+    end: Annotated[int, Between(0, FOREVER)] = FOREVER
     """Only allocations that existed at some time from `start` to `end`, inclusive, are returned."""
 
     def is_consistent(self) -> bool:

@@ -20,8 +20,8 @@ from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding, ReadAllocations
 from weaveipam.daemon.kubernetes.check.address_comparison import AddressComparison, Suspect, is_duplicate
 from weaveipam.daemon.kubernetes.check.address_users import is_current, list_uses
-from weaveipam.daemon.kubernetes.check.cluster_scan import unanswered
-from weaveipam.daemon.paging import give_way
+from weaveipam.daemon.kubernetes.check.cluster_scan import api_failure_finding
+from weaveipam.daemon.paging import yield_to_clients
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import ApiError, Client
 
@@ -51,7 +51,11 @@ class AddressAudit:
                     await asyncio.sleep(self._settle_s)
                 confirmed = [await self._confirm(suspect, read) for suspect in suspects]
             except (ApiError, ConfigError) as error:
-                return [unanswered(f"This daemon could not list the addresses of pods and Services: {error}")]
+                return [
+                    api_failure_finding(
+                        f"This daemon could not list the addresses of pods and Services: {error}"
+                    )
+                ]
         return list(_make_findings([suspect for suspect in confirmed if suspect is not None]))
 
     async def _find_suspects(self, read: ReadAllocations) -> list[Suspect]:
@@ -71,7 +75,7 @@ class AddressAudit:
             for listing in listings:
                 for allocation in listing.allocations:
                     comparison.add_allocation(allocation)
-            await give_way()
+            await yield_to_clients()
         found = []
         for count, suspect in enumerate(comparison.suspects(), 1):
             # The allocations of an unreachable member are unknown, not missing.
@@ -80,7 +84,7 @@ class AddressAudit:
             ):
                 found.append(suspect)
             if count % _ADDRESSES_PER_TURN == 0:
-                await give_way()
+                await yield_to_clients()
         return sorted(found, key=lambda suspect: not is_duplicate(suspect.uses))[:SUSPECTS_MAX]
 
     async def _confirm(self, suspect: Suspect, read: ReadAllocations) -> Suspect | None:

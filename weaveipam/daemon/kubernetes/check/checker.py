@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests.pools import GetPools, PoolList
 from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, MemberList, Status
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS, Members, look, unanswered
+from weaveipam.daemon.kubernetes.check.cluster_scan import KINDS, Members, api_failure_finding, scan_cluster
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.services.outages import Announcing
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
@@ -95,7 +95,7 @@ class Checker:
         if time.monotonic() >= self._scanned_at + RECENT_S:
             await asyncio.wait([self._tasks["page"]], timeout=WAIT_S)
         if time.monotonic() >= self._scanned_at + RECENT_S and not self._is_idle("page"):
-            return [unanswered(f"The API server has not answered within {WAIT_S:g} s.")]
+            return [api_failure_finding(f"The API server has not answered within {WAIT_S:g} s.")]
         return self._findings
 
     def counts(self) -> dict[str, int] | None:
@@ -129,7 +129,7 @@ class Checker:
         if (members := await self._read_members()) is None:
             self._findings, self._scanned_at = (), -math.inf
             return ()
-        found = await look(self._client, self._keys, members, announcing=self._announcing())
+        found = await scan_cluster(self._client, self._keys, members, announcing=self._announcing())
         if began_at > self._scanned_at:
             self._findings, self._scanned_at = found, began_at
         return found

@@ -53,7 +53,7 @@ class Members(NamedTuple):
     """The pools from which the members allocate."""
 
 
-async def look(
+async def scan_cluster(
     client: Client,
     keys: SharedKeys | None,
     members: Members,
@@ -103,7 +103,7 @@ async def look(
     ]
 
 
-def unanswered(cause: str) -> Finding:
+def api_failure_finding(cause: str) -> Finding:
     """Returns the finding for an API server that does not respond."""
     cure = "See whether the API server works, and whether this node reaches it through kube-proxy."
     return Finding(UNCHECKED, cure, cause)
@@ -118,7 +118,7 @@ def _failure_findings(failures: dict[str, Exception]) -> Iterator[Finding]:
     if all(isinstance(error, ForbiddenError) for error in failures.values()):
         yield Finding(UNCHECKED, f"{APPLY}, as the daemons lack a right.", cause)
     else:
-        yield unanswered(cause)
+        yield api_failure_finding(cause)
 
 
 def _earlier_identity_findings(members: Members) -> Iterator[Finding]:

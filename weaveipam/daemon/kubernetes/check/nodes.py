@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
 
-from weaveipam.core.protocol.wording import REMOVAL_RISK, cut_off_by, listed
+from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, unreachable_causes
 from weaveipam.daemon.findings import NO_ANSWER, Finding
 from weaveipam.daemon.kubernetes.check.object_helpers import get_or_none
 from weaveipam.daemon.kubernetes.check.pods import Phase, PodState, advice, read_pods
@@ -23,7 +23,7 @@ from weaveipam.kube.node import OUT_OF_SERVICE, taints_of
 from weaveipam.kube.objects import condition_of
 
 DAEMON_MISSING = "daemon-missing"
-LOOKED_MAX = 20
+INSPECTED_MAX = 20
 """
 The maximum number of unreachable members, and of newcomers, that one scan inspects at two requests each.
 """
@@ -60,8 +60,8 @@ class Newcomers(NamedTuple):
 
 
 async def read_nodes(client: Client, names: Sequence[str]) -> dict[str, NodeState]:
-    """Returns the states of the first `LOOKED_MAX` nodes, by name. API client errors propagate."""
-    inspected = names[:LOOKED_MAX]
+    """Returns the states of the first `INSPECTED_MAX` nodes, by name. API client errors propagate."""
+    inspected = names[:INSPECTED_MAX]
     return dict(
         zip(inspected, await asyncio.gather(*(_read_node(client, name) for name in inspected)), strict=True)
     )
@@ -162,7 +162,7 @@ def _diagnose_pods(
         return cure, f"The daemon on {names} runs, but is no member. {_EFFECT}"
     cure = (
         f"Run `{plugin} check`. If that shows no cause, see "
-        f"`{kubectl} logs {pod.name} -c weaveipam`, and look for {cut_off_by(_PORT)}."
+        f"`{kubectl} logs {pod.name} -c weaveipam`, and look for {unreachable_causes(_PORT)}."
     )
     caveat = "Kubernetes needs a minute to notice that a host is down."
     return (
@@ -178,7 +178,7 @@ def _diagnose_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -
     remove = f"`weaveipam peer remove {arguments}`"
     first_step = (
         f"First look at the console of {hosts}. If a host runs, repair its daemon or its network: look for "
-        f"{cut_off_by(_PORT)}. {REMOVAL_RISK}."
+        f"{unreachable_causes(_PORT)}. {REMOVAL_RISK}."
     )
     if_down = f"Only if {hosts} {'is' if is_one else 'are'} permanently down"
     if host in {Host.NO_NODE, Host.OUT_OF_SERVICE}:
@@ -194,7 +194,7 @@ def _diagnose_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -
         cure = f"{first_step} Start a host that is off. {if_down}, run {commands}."
         state = f"Kubernetes does not hear from {hosts} either"
     else:
-        cure = f"See the state of {hosts}: `kubectl describe node {shlex.join(names[:LOOKED_MAX])}`."
+        cure = f"See the state of {hosts}: `kubectl describe node {shlex.join(names[:INSPECTED_MAX])}`."
         state = f"{nodes_are} unknown to this daemon"
     effect = f"No other node can use {'its' if is_one else 'their'} addresses meanwhile."
     return cure, f"There is no response from {listed(names)}, and {state}. {effect}"

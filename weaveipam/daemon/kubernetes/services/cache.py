@@ -46,8 +46,8 @@ from weaveipam.kube.service_status import (
     announcers_from,
     announcers_in,
     is_announced,
+    kube_proxy_skip_label,
     ports_of,
-    unproxied_by,
 )
 from weaveipam.kube.watch import LONGEST_S, Changes, follow
 from weaveipam.system import files
@@ -258,7 +258,7 @@ def _reduce_service(item: Object) -> Object:
     is_local = spec.get("externalTrafficPolicy") == "Local"
     name = f"{metadata['namespace']}/{metadata['name']}"
     # Without kube-proxy's rules, a process on the node would receive the traffic for these ports.
-    ports = () if unproxied_by(item) else ports_of(item)
+    ports = () if kube_proxy_skip_label(item) else ports_of(item)
     service = AnnouncedService(name, addresses, is_local, endpoints, ports, metadata["creationTimestamp"])
     return {**only_identity(item), "service": service._replace(announcers=announcers_in(item))}
 

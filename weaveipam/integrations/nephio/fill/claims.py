@@ -55,7 +55,7 @@ class Filler:
 
     async def allocate(self) -> None:
         """Creates the instances and prefixes, allocates each claim's address, and then runs the lookups."""
-        waiting = await self._own(list(self._claims))
+        waiting = await self._check_ownership(list(self._claims))
         for resource, instance in self._instances.items():
             with _recording_errors(resource):
                 await self._planner.create_instance(instance)
@@ -75,7 +75,7 @@ class Filler:
         for resource in self._queries:
             resource.outcome, resource.fields = "released", {}
         chosen = [resource for resource in self._claims if everything or resource.is_claim]
-        for resource in reversed(await self._own(chosen)):
+        for resource in reversed(await self._check_ownership(chosen)):
             claim = self._claims[resource]
             with _recording_errors(resource):
                 await self._planner.delete_claim(claim.instance, claim.owner)
@@ -88,7 +88,7 @@ class Filler:
                     await self._planner.delete_instance(instance.name)
                     resource.outcome = "released"
 
-    async def _own(self, resources: Sequence[Resource]) -> list[Resource]:
+    async def _check_ownership(self, resources: Sequence[Resource]) -> list[Resource]:
         """
         Looks up each resource's current allocation, and returns the resources that may proceed.
 

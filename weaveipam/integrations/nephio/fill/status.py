@@ -36,14 +36,16 @@ def write(checkout: Checkout, *, save: bool) -> None:
     conditions: dict[File, dict[str, Condition]] = defaultdict(dict)
     for file, resources in claims.items():
         statuses = {claim.node: _status(claim) for claim in resources if claim.fields is not None}
-        if not _change(checkout, file, statuses, save=save) or file.path is None:
+        if not _write_statuses(checkout, file, statuses, save=save) or file.path is None:
             continue
         if package := next((packages[parent] for parent in file.path.parents if parent in packages), None):
             conditions[package] |= _conditions(resources)
     for file, found in conditions.items():
         if found:
             node = checkout.documents[file][0]
-            _change(checkout, file, {node: with_conditions(node.value.get("status"), found)}, save=save)
+            _write_statuses(
+                checkout, file, {node: with_conditions(node.value.get("status"), found)}, save=save
+            )
 
 
 def _status(claim: Resource) -> dict[str, Any]:
@@ -68,7 +70,7 @@ def _conditions(claims: list[Resource]) -> dict[str, Condition]:
     }
 
 
-def _change(checkout: Checkout, file: File, statuses: Mapping[TextNode, Any], *, save: bool) -> bool:
+def _write_statuses(checkout: Checkout, file: File, statuses: Mapping[TextNode, Any], *, save: bool) -> bool:
     """Sets the statuses of resources in one file, and returns whether that succeeded."""
     needed = {node: status for node, status in statuses.items() if status or node.value.get("status")}
     try:

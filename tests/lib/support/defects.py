@@ -494,7 +494,7 @@ DEFECTS = (
         Mutation(AllocationManager.put_back, "pool_space.space.add(...)", "None"),
         Mutation(AllocationManager.put_back, "pool_space.space.resume_cooldown(..., ...)", "None"),
         caught_by="fenced work liveness bounded",
-        seed=10,
+        seed=8,
     ),
     defect(
         "time-begins-half-over",

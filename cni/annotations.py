@@ -73,7 +73,8 @@ ADDRESSES = Syntax(_split_commas, "addresses, separated by commas: 10.32.0.9,fd0
 ADDRESSES_JSON = Syntax(json.loads, 'addresses as a JSON list: ["10.32.0.9"]')
 FAMILIES = Syntax(_parse_families, 'address families as a JSON list: ["IPv4", "IPv6"]')
 STICKINESS = Syntax(
-    _parse_sticky, f'"true" or "false", or "{TIED_TO_STATEFULSET}" for addresses that end with it'
+    _parse_sticky,
+    f'"true" or "false", or "{TIED_TO_STATEFULSET}" for addresses that are released with the StatefulSet',
 )
 _SPIDERPOOL = 'names of pools as JSON: {"ipv4": ["fast"], "ipv6": ["fast6"]}'
 

@@ -64,7 +64,7 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
             if claim_of_name(claim_name(pod.namespace, name)) is None:
                 where = f"annotation {key} of pod {pod.namespace}/{pod.name}"
                 problem = (
-                    f"{where} names the IPAMClaim {name[:SHOWN_MAX]!r}, which no object can have as name"
+                    f"{where} specifies the IPAMClaim {name[:SHOWN_MAX]!r}, which is not a valid object name"
                 )
                 raise CniError(Code.BAD_CONFIG, problem, "correct the annotation")
             return IpamClaim(pod.namespace, name, shared=MACHINE in pod.annotations)

@@ -79,7 +79,7 @@ _REFUSALS: Mapping[Reason, tuple[Code, str]] = {
         Code.BAD_CONFIG,
         "correct the addresses or pools in ipam or in the pod; `weaveipam pools` lists the pools",
     ),
-    Reason.OVERLOADED: (Code.TRY_LATER, "too many requests wait; try again"),
+    Reason.OVERLOADED: (Code.TRY_LATER, "too many requests are waiting; try again"),
 }
 
 CONFIGURATION_REMEDIES = frozenset(_REFUSALS[reason][1] for reason in (Reason.NO_SUCH_POOL, Reason.INVALID))

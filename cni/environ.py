@@ -149,7 +149,7 @@ def _reject_host_namespace(verb: Verb, environ: Mapping[str, str]) -> None:
         raise CniError(
             Code.BAD_NETNS,
             f"CNI_NETNS={environ['CNI_NETNS']} is the host's own network namespace",
-            "name the container's, or set CNI_NETNS_OVERRIDE=1 if this is meant",
+            "specify the container's namespace, or set CNI_NETNS_OVERRIDE=1 if this is intended",
         )
 
 

@@ -90,7 +90,7 @@ def decode_request(request: bytes) -> Call:
         FramingError: the bytes are not exactly one valid request.
     """
     if len(request) < HEAD.size or len(request) != request_size(request):
-        raise FramingError(f"{len(request)} bytes are no whole request")
+        raise FramingError(f"{len(request)} bytes are not a complete request")
     _, environ_bytes, _ = HEAD.unpack_from(request)
     stop = HEAD.size + environ_bytes
     environ: dict[str, str] = {}

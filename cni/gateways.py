@@ -124,5 +124,5 @@ def refuse_without_gateway(ipam: Ipam, allocation: Allocation) -> None:
                 f"pool {assigned.pool} has no gateway for the range of "
                 f"{format_address(assigned.family, assigned.range.start)}/{prefix_length}, "
                 "and the main plugin needs one",
-                f"weaveipam pool change {assigned.pool} --gateway ADDRESS, or name one in ipam.gateway",
+                f"weaveipam pool change {assigned.pool} --gateway ADDRESS, or specify one in ipam.gateway",
             )

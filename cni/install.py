@@ -53,8 +53,8 @@ def program_path(machine: str | None = None) -> Path:
     path = _BINARIES_DIR / f"{PROGRAM}-{architecture}"
     if not path.is_file():
         raise ConfigError(
-            f"this installation has no CNI program for {machine}: install weaveipam from source there, or "
-            "run `python hatch_build.py` in the source"
+            f"this installation has no CNI plugin binary for {machine}: install weaveipam from source "
+            "there, or run `python hatch_build.py` in the source tree"
         )
     return path
 
@@ -195,13 +195,13 @@ def uninstall(bin_dir: Path, conf_dir: Path, *, force: bool = False) -> tuple[li
         if force or is_example(config.read_bytes()):
             _remove(config, removed)
         else:
-            kept[config] = "it was changed by hand"
+            kept[config] = "it was edited manually"
     programs = [bin_dir / name for name in list_copies(bin_dir)]
     for target in filter(Path.exists, (bin_dir / MAIN_PROGRAM, bin_dir / PROGRAM)):
         if force or _is_ours(target):
             programs.insert(0, target)
         else:
-            kept[target] = "it is another program"
+            kept[target] = "it is not a weaveipam binary"
     _replace_link_with_copy(bin_dir / WHEREABOUTS, bin_dir / PROGRAM)
     if _is_ours(bin_dir / WHEREABOUTS):
         programs.append(bin_dir / WHEREABOUTS)

@@ -126,7 +126,10 @@ class Ipam:
         wants += [Want(fixed.family, self.pools, (fixed.addresses,)) for fixed in self.fixed]
         if unused:
             names = ", ".join(format_address(*address) for address in unused)
-            wrong("ips", f"no range gives {names}; a range set gives one address and never its gateway")
+            wrong(
+                "ips",
+                f"no range can provide {names}; each range set provides one address, and never its gateway",
+            )
         if not wants and self.pools:
             wants = [Want(pools=self.pools)]
         # All nodes share the configuration, so it may list a pool for each rack.
@@ -172,7 +175,10 @@ def refuse_surplus(network: Network, wants: tuple[Want, ...]) -> None:
         return
     families = [want.family for want in wants]
     if len(families) > len(set(families)):
-        wrong("cniVersion", f"{network.version} has one address of each family at most; set a later one")
+        wrong(
+            "cniVersion",
+            f"{network.version} supports at most one address of each family; set a later version",
+        )
 
 
 def exactly(requested: tuple[Family, int], pools: tuple[str, ...]) -> Want:
@@ -200,7 +206,10 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
     range_sets = read_range_sets(ipam, runtime, read_whereabouts(ipam))
     needs_gateway = needs_gateways(document)
     if ipam.get("exclude") and not any(ipam.get(key) for key in ("subnet", "range", "ipRanges")):
-        ipam.wrong("exclude", "has no meaning without ipam.range or ipam.subnet; in ranges it stands in each")
+        ipam.wrong(
+            "exclude",
+            "has no meaning without ipam.range or ipam.subnet; with ipam.ranges, set it in each range",
+        )
     ipam.switch("skipDad")  # only validated here, because the CNI binary uses it
     requested = (*runtime.texts("ips"), *cni_args.texts("ips"))
     fixed = () if requested else _read_static_addresses(ipam)
@@ -239,7 +248,9 @@ def _read_families(ipam: Block, *, alone: bool) -> tuple[Family, ...]:
     if families is None:
         ipam.wrong("family", "expected 4, 6, dual or all")
     if str(family) and not alone:
-        ipam.wrong("family", "has no meaning beside ranges or addresses, which each give one address")
+        ipam.wrong(
+            "family", "has no meaning together with ranges or addresses, which each provide one address"
+        )
     return families
 
 

@@ -44,8 +44,8 @@ def chosen_without_pod(ifname: str) -> Event:
     """Returns the warning for an interface that received its addresses before its pod was known."""
     return Event(
         "AddressesChosenWithoutPod",
-        f"{ifname} got its addresses while the API server did not answer, so labels and annotations "
-        "of the pod and its namespace had no effect. Delete the pod to get the right addresses",
+        f"{ifname} got its addresses while the API server was not responding, so labels and annotations of "
+        "the pod and its namespace had no effect. Delete the pod to get the right addresses",
     )
 
 
@@ -58,7 +58,7 @@ def sticky_address_lost(ifname: str, response: Allocated) -> Event:
     return Event(
         "StickyAddressLost",
         f"Update DNS records and firewall rules that have {had}: {ifname} has {has} now. The old address "
-        "was given to another pod, or its pool does not serve this pod any more",
+        "was assigned to another pod, or its pool does not serve this pod any more",
     )
 
 

@@ -218,8 +218,8 @@ class Plugin:
 
         pod = await self._look_up_pod(environment, configured.address_space)
         if pod.is_late and self._waits_for_api:
-            problem = "the API server does not describe this pod, and wait_for_api_server is set"
-            raise CniError(Code.TRY_LATER, problem, "the pod starts when the API server answers")
+            problem = "the API server has not returned this pod's metadata, and wait_for_api_server is set"
+            raise CniError(Code.TRY_LATER, problem, "the pod starts when the API server responds")
 
         wanted = annotated(configured, pod.choice)
         if pod.claim is None or self._claims is None:
@@ -541,5 +541,5 @@ def _expect(kind: type[A], response: Response, *, named: bool = False) -> A:
     """
     if isinstance(response, Refusal):
         raise refused(response, named=named)
-    assert isinstance(response, kind), f"{type(response).__name__} does not answer this"
+    assert isinstance(response, kind), f"{type(response).__name__} is not a response to this request"
     return response

@@ -129,7 +129,7 @@ def _read_sets(block: Block, key: str) -> list[RangeSet]:
         if not spans:
             block.wrong(place, "a range set must have at least one range")
         if len({span.family for span in spans}) > 1:
-            block.wrong(place, "a range set gives one address, so its ranges must be of one family")
+            block.wrong(place, "a range set provides one address, so its ranges must be of one family")
         sets.append(spans)
     return sets
 
@@ -152,7 +152,7 @@ def _read_span(block: Block) -> Span:
     start = bound(block, "rangeStart", family, subnet, subnet.start + 1)
     end = bound(block, "rangeEnd", family, subnet, subnet.stop - 1 - broadcast)
     if end < start:
-        block.wrong("rangeEnd", "lies before rangeStart")
+        block.wrong("rangeEnd", "is before rangeStart")
     # The gateway must have the same family, but some routers have an address outside the subnet.
     gateway = block.address("gateway") or (family, subnet.start + 1)
     if gateway[0] is not family:

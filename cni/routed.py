@@ -118,7 +118,7 @@ def refuse_unrouted(state: State | None, allocation: Allocation) -> None:
     for given in _unrouted(state, allocation):
         address = format_address(given.family, given.range.start)
         problem = f"weaveipam routes does not route pool {given.pool}, so {address} could not be reached"
-        other = "name a routed pool in ipam.pools or in the annotation weaveipam.io/pools"
+        other = "specify a routed pool in ipam.pools or in the annotation weaveipam.io/pools"
         if why := state.unrouted.get(given.pool):
             raise CniError(Code.BAD_CONFIG, f"{problem}: {why}", f"to start the pod, {other}")
         add = f"add {given.pool} to routes.pools in the configuration file and restart weaveipam routes"

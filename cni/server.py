@@ -138,7 +138,7 @@ class CniServer:
         """Returns whether another call can be accepted. A rejection for overload is logged and recorded."""
         calls_count = sum(connection.task is not None for connection in self.connections)
         if calls_count >= self.limits.connections_max:
-            detail = f"{calls_count} calls are under way: another one was told to try again"
+            detail = f"{calls_count} calls are in progress, so a new call was told to try again"
             self._report(Report.warning("cni-crowded", detail=detail))
             with suppress(FramingError):
                 self._record(decode_request(request), _OVERLOADED)
@@ -183,10 +183,10 @@ class CniServer:
                     return None
                 return await self._plugin.answer(call)
         except TimeoutError:
-            problem = f"the daemon did not answer within {self.limits.answer_timeout_s:g} s"
+            problem = f"the daemon did not respond within {self.limits.answer_timeout_s:g} s"
         except Exception as error:  # noqa: BLE001  # reply to this caller, and keep serving others
             self._report(Report.error("cni-call-failed", detail=repr(error)))
-            problem = "the daemon has failed to answer. See its log"
+            problem = "the daemon failed to handle the call. See its log"
         retry_error = CniError(Code.TRY_LATER, problem, "see `weaveipam status`, then try again")
         return CniReply(1, failed(version_of(call.stdin), retry_error), again=True, error=retry_error)
 

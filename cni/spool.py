@@ -181,7 +181,7 @@ def _read_deletion(path: Path) -> Call:
         OSError, FramingError: the file is unreadable or invalid.
     """
     if not path.is_file() or path.stat().st_size > REQUEST_BYTES_MAX:
-        raise FramingError("not a file of a request's size")
+        raise FramingError("not a regular file, or too large for a request")
     call = decode_request(path.read_bytes())
     if call.environ.get("CNI_COMMAND") != "DEL":
         raise FramingError("not a deletion")

@@ -47,7 +47,7 @@ def find_plugins(bin_dir: Path, names: Sequence[str], sources: Sequence[Path] = 
         places = ", ".join(map(str, (bin_dir, *sources)))
         raise ConfigError(
             f"the standard CNI plugins {', '.join(missing)} are missing in {places}. Install the package "
-            "containernetworking-plugins, or name the directory that has them with --bin-dir"
+            "containernetworking-plugins, or specify their directory with --bin-dir"
         )
     return found
 

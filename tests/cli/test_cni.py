@@ -64,7 +64,7 @@ def test_uninstall_lists_the_files(place: Path) -> None:
     (place / "net.d" / "10-weaveipam.conflist").write_text("mine")
     kept = run(place, "uninstall")
     assert (
-        f"kept {place}/net.d/10-weaveipam.conflist: it was changed by hand. To remove it, use --force\n"
+        f"kept {place}/net.d/10-weaveipam.conflist: it was edited manually. To remove it, use --force\n"
         == kept.stderr
     )
     assert removed[:1] == run(place, "uninstall", "--force").stdout.splitlines()

@@ -62,7 +62,7 @@ def test_other_forms_name_no_claim(networks: str) -> None:
 @pytest.mark.parametrize("name", ["../pods/web", "a/b", "Blue", ".", "vm1?x=1"])
 def test_names_that_no_claim_can_have_are_refused(name: str) -> None:
     """Invalid claim names are rejected, because they would lead to other objects on the API server."""
-    with pytest.raises(CniError, match="of pod shop/web names the IPAMClaim") as caught:
+    with pytest.raises(CniError, match="of pod shop/web specifies the IPAMClaim") as caught:
         claim_of(pod(networks=[{"name": "blue", "ipam-claim-reference": name}]), "net1")
     assert Code.BAD_CONFIG == caught.value.code
 

@@ -105,7 +105,7 @@ def test_machines_by_their_other_names(program: Path) -> None:
 
 def test_a_machine_without_a_program() -> None:
     """An architecture without a binary gives an error that names it."""
-    with pytest.raises(ConfigError, match="no CNI program for sparc"):
+    with pytest.raises(ConfigError, match="no CNI plugin binary for sparc"):
         program_path("sparc")
 
 
@@ -181,7 +181,7 @@ def test_files_in_use_are_kept(tmp_path: Path, program: Path) -> None:
     assert program.exists()
     target, config = install(tmp_path, tmp_path)
     config.write_text(config.read_text().replace("cni0", "cni1"))
-    assert ([], {config: "it was changed by hand", target: f"{config} uses it"}) == uninstall(
+    assert ([], {config: "it was edited manually", target: f"{config} uses it"}) == uninstall(
         tmp_path, tmp_path
     )
 
@@ -190,7 +190,7 @@ def test_files_in_use_are_kept(tmp_path: Path, program: Path) -> None:
 
     (tmp_path / "99-mine.conf").unlink()
     target.write_text("#!/bin/sh")
-    assert ([], {target: "it is another program"}) == uninstall(tmp_path, tmp_path)
+    assert ([], {target: "it is not a weaveipam binary"}) == uninstall(tmp_path, tmp_path)
     assert ([target], {}) == uninstall(tmp_path, tmp_path, force=True)
 
 

@@ -91,7 +91,7 @@ def test_a_requested_address_is_that_of_its_range_set(conf: Conf) -> None:
 )
 def test_addresses_outside_of_ranges_are_refused(conf: Conf, ips: list[str]) -> None:
     """A gateway, an address in no range, and a second one of a set are error 7, as with host-local."""
-    with pytest.raises(CniError, match="no range gives") as caught:
+    with pytest.raises(CniError, match="no range can provide") as caught:
         requested(conf, {"ranges": RANGES}, runtimeConfig={"ips": ips}).wants()
 
     assert caught.value.code is Code.BAD_CONFIG

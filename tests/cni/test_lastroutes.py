@@ -27,7 +27,7 @@ def test_routes_are_known_until_they_are_removed(tmp_path: Path) -> None:
         for prefixes in (("10.33.0.0/24",), PODS):
             routes.publish(State(ready=True, detail="", prefixes=prefixes))
             assert known() == prefixes
-        routes.publish(State(ready=False, detail="the rules of iptables are not set yet"))
+        routes.publish(State(ready=False, detail="the iptables rules are not set yet"))
         assert known() == PODS
     assert known() == PODS
 

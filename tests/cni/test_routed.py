@@ -50,7 +50,7 @@ def test_every_address_is_routed(tmp_path: Path) -> None:
     running.close()
 
     assert "give the pool a gateway if routes.pools has *" in caught.value.details
-    assert "name a routed pool" in caught.value.details
+    assert "specify a routed pool" in caught.value.details
 
 
 @pytest.mark.parametrize("is_ready", [True, False])

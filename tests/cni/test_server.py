@@ -225,8 +225,8 @@ async def test_an_exception_is_try_later(host: Any, make_call: MakeCall) -> None
     ("cause", "words"),
     [
         ("refusal", "the pool is full"),
-        ("timeout", "did not answer within"),
-        ("exception", "failed to answer"),
+        ("timeout", "did not respond within"),
+        ("exception", "failed to handle"),
         ("crowd", "too many CNI calls"),
         ("deletion", "an earlier DEL"),
     ],

@@ -622,7 +622,7 @@ def test_a_pool_without_routes_is_passed_over(node: Node) -> None:
         node.daemon.wait_ready()
         with unrouted_lan(node):
             result = node.call("ADD", node.pod(), ipam={"pools": None, "family": None})
-            with pytest.raises(PluginError, match=r"does not route pool lan.*name a routed pool"):
+            with pytest.raises(PluginError, match=r"does not route pool lan.*specify a routed pool"):
                 node.call("ADD", node.pod(), ipam={"pools": ["lan"]})
 
     assert [address[:5] for address in addresses_of(result)] == ["10.32", "fd00:"]

@@ -21,8 +21,8 @@ def test_a_probe_says_why_it_fails(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [
-        ([], "weaveipam: no pool is to be routed: name one with --pool"),
-        (["--pool", "pods", "--mtu", "9"], "weaveipam: --mtu: expected a whole number of 576 to 65535"),
+        ([], "weaveipam: there is no pool to route: specify one with --pool"),
+        (["--pool", "pods", "--mtu", "9"], "weaveipam: --mtu: expected a whole number from 576 to 65535"),
     ],
 )
 def test_a_wrong_configuration_is_status_2(arguments: list[str], sentence: str) -> None:

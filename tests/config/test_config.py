@@ -163,7 +163,7 @@ def test_every_preset_makes_settings(preset: str) -> None:
 @pytest.mark.parametrize(
     ("flags", "sentence"),
     [
-        ({"init": "consensus=3"}, "--init: add --join with the address of another one of them"),
+        ({"init": "consensus=3"}, "--init: add --join with the address of another of those daemons"),
         ({"init": "consensus", "join": ("x:1",)}, "--init: consensus= takes how many daemons"),
         ({"init": "consensus=0", "join": ("x:1",)}, "form the cluster, 1 to 100, not '0'"),
         ({"init": "consensus=101", "join": ("x:1",)}, "form the cluster, 1 to 100, not '101'"),

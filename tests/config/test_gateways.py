@@ -166,9 +166,9 @@ def test_default_gateways_stay() -> None:
     [
         (
             {"ranges": "10.22.0.0-10.22.0.99"},
-            "gateway: 10.22.0.1 is the gateway of this pool. Name the gateway",
+            "gateway: 10.22.0.1 is the gateway of this pool. Specify the gateway",
         ),
-        ({"prefix_length": 32}, "gateway: 10.22.0.1 is the gateway of this pool. Name the gateway"),
+        ({"prefix_length": 32}, "gateway: 10.22.0.1 is the gateway of this pool. Specify the gateway"),
         ({"preallocate": {"vm": "10.22.0.1"}}, "preallocate.vm: 10.22.0.1 is the gateway of 10.22.0.0/24"),
     ],
     ids=repr,

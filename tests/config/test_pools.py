@@ -156,7 +156,7 @@ def test_ranges_are_sorted_by_family_and_start() -> None:
         ),
         (
             {"name": "p", "ranges": ["10.0.0.0/24"], "routes": [{"dst": "::/0"}]},
-            ["::/0 is of another family than all ranges of the pool"],
+            ["::/0 does not match the IP family of any range of the pool"],
         ),
         (
             {"name": "p", "ranges": ["10.0.0.0/24"], "order": "random", "limit": 0, "cooldown": -1},
@@ -171,7 +171,7 @@ def test_ranges_are_sorted_by_family_and_start() -> None:
             [
                 "preallocate.a: 10.0.0.0 is not in a range",
                 "preallocate.b: expected a name",
-                "is kept for b already",
+                "is already preallocated to b",
             ],
         ),
         (

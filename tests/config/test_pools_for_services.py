@@ -68,7 +68,7 @@ def test_earlier_releases_can_read_announcers() -> None:
         ({"pod_selector": "a=b"}, "Write service_selector"),
         ({"network": "other"}, "only pools of the network default"),
         ({"announcer_selector": "a=b=c"}, "announcer_selector: "),
-        ({"announcer_interfaces": ["eth["]}, "no name or regular expression"),
+        ({"announcer_interfaces": ["eth["]}, "not a name or a regular expression"),
         ({"announcer_interfaces": ["eth0 eth1"]}, "one name in each entry"),
         ({"services": "", "service_selector": "", "announcer_selector": "a"}, "serves no Services"),
     ],

@@ -143,7 +143,7 @@ def test_flags_and_environment_change_no_pool(flags: dict[str, object], environ:
     assert [("p", "unchanged"), ("r", "unlisted"), ("q", "ignored")] == [
         (pool.name, pool.outcome) for pool in found.others
     ]
-    assert "only says which pools a cluster begins with" in found.others[-1].detail
+    assert "only sets the initial pools of a new cluster" in found.others[-1].detail
 
 
 def test_pools_of_a_file_that_a_flag_overrides_are_named(tmp_path: Path) -> None:

@@ -44,15 +44,15 @@ def test_all_problems_are_listed(tmp_path: Path) -> None:
 
     lines = str(caught.value).splitlines()
     assert "routes: there is no 'pool'; did you mean pools?" in lines[0]
-    assert "routes.vni: expected a whole number of 1 to 16777215, not 0" in lines[1]
+    assert "routes.vni: expected a whole number from 1 to 16777215, not 0" in lines[1]
     assert "routes.masquerade: expected true or false, not 'maybe'" in lines[2]
     assert "--mode: expected auto, direct or vxlan, not 'fast'" in lines[3]
-    assert "$WEAVEIPAM_ROUTES_MTU: expected a whole number of 576 to 65535, not '10'" in lines[4]
+    assert "$WEAVEIPAM_ROUTES_MTU: expected a whole number from 576 to 65535, not '10'" in lines[4]
 
 
 def test_a_pool_must_be_named() -> None:
     """No pool is routed by default, because it may be the network of the hosts."""
-    with pytest.raises(ConfigError, match="no pool is to be routed: name one with --pool"):
+    with pytest.raises(ConfigError, match="there is no pool to route: specify one with --pool"):
         load_routes({}, {}, None)
 
     assert load_routes({}, {}, None, allow_no_pools=True) == RoutesConfig()

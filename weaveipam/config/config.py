@@ -463,7 +463,7 @@ class _ConfigParser:
         if init is not None and init not in {Init((name,)), Init(consensus=1)} and not can_find_peers:
             others = " or ".join(seed for seed in init.seeds if seed != name) or "a member of the cluster"
             if init.consensus:
-                others = "another one of them"
+                others = "another of those daemons"
             self._problems.append(f"{self._options['init'].where}: add --join with the address of {others}")
         return init or NOT_TO_FORM
 

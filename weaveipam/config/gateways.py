@@ -77,7 +77,8 @@ def set_gateways(
                 member.gateway, member.has_default_gateway = gateway, not is_explicit
     for lost, draft_range in existing.lost(drafts):
         table.wrong(
-            "gateway", f"{lost} is the gateway of this pool. Name the gateway of {draft_range}, or write none"
+            "gateway",
+            f"{lost} is the gateway of this pool. Specify the gateway of {draft_range}, or write none",
         )
 
 

@@ -247,7 +247,7 @@ def load_netbox(flags: Mapping[str, object], environ: Mapping[str, str], file: P
     if not problems and not values.get("url"):
         problems.append("the URL of NetBox is missing: set --url, $WEAVEIPAM_NETBOX_URL, or url in [netbox]")
     if not problems and not values.get("source") and not values.get("mirror"):
-        problems.append("there is nothing to do: name pools with --mirror, or a prefix with --source")
+        problems.append("there is nothing to do: specify pools with --mirror, or a prefix with --source")
     if problems:
         raise ConfigError("\n".join(problems))
     return NetBoxConfig(**values)

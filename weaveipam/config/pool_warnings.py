@@ -39,7 +39,7 @@ def node_in_pool(table: Mapping[str, Any], members: Iterable[Mapping[str, Any]])
         if is_inside and not member.get("removed") and member["state"] != "left":
             return (
                 f"pool {table['name']} contains {host}, the address of node {member['name']}, and also "
-                "serves pods that do not name it. If it is for a second network, make it manual: "
+                "serves pods that do not request it. If it is for a second network, make it manual: "
                 f"weaveipam pool change {table['name']} --manual"
             )
     return ""

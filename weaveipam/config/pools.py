@@ -174,7 +174,7 @@ def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, st
         try:
             re.compile(pattern)
         except (re.error, OverflowError, RecursionError) as error:
-            table.wrong("announcer_interfaces", f"{pattern!r} is no name or regular expression: {error}")
+            table.wrong("announcer_interfaces", f"{pattern!r} is not a name or a regular expression: {error}")
         if pattern.split() != [pattern]:
             table.wrong("announcer_interfaces", f"expected one name in each entry, not {pattern!r}")
     settings = {
@@ -215,7 +215,7 @@ def _preallocated(table: Table) -> dict[Address, str]:
             inner.wrong(name, "expected a name with at most one address of each family")
         for assigned in given:
             if assigned in found:
-                inner.wrong(name, f"{format_address(*assigned)} is kept for {found[assigned]} already")
+                inner.wrong(name, f"{format_address(*assigned)} is already preallocated to {found[assigned]}")
             found[assigned] = name
     return found
 
@@ -233,5 +233,5 @@ def _checked_preallocations(
             table.wrong(f"preallocate.{name}", f"{text} is not in a range of the pool, or it is excluded")
         elif containing[0].gateway == address:
             text = f"{text} is the gateway of {format_range(family, containing[0].range)}"
-            table.wrong(f"preallocate.{name}", f"{text}. Name another gateway, or write none")
+            table.wrong(f"preallocate.{name}", f"{text}. Specify another gateway, or write none")
     return tuple(sorted(Preallocation(name, *address) for address, name in preallocated.items()))

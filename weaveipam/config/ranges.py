@@ -192,7 +192,9 @@ def _check_routes(table: Table, routes: Iterable[Route], drafts: Sequence[Draft]
         return
     for route in routes:
         if not any(_is_route_of(draft.family, route) for draft in drafts):
-            table.wrong("routes", f"{route.destination} is of another family than all ranges of the pool")
+            table.wrong(
+                "routes", f"{route.destination} does not match the IP family of any range of the pool"
+            )
 
 
 def _is_route_of(family: Family, route: Route) -> bool:

@@ -126,7 +126,9 @@ def _ignored_outcomes(read: Config, late: Collection[str]) -> list[PoolOutcome]:
     tables = in_file if isinstance(in_file, list) else []
     names = [table.get("name") for table in tables if isinstance(table, dict)]
     overridden = f"{where} overrides the pools in the file. Start the daemon without it to use them."
-    too_late = f"{where} only says which pools a cluster begins with. Use weaveipam pool create, or the file."
+    too_late = (
+        f"{where} only sets the initial pools of a new cluster. Use weaveipam pool create, or the file."
+    )
     ignored = dict.fromkeys(late, too_late)
     ignored |= {name: overridden for name in names if isinstance(name, str)}
     return [PoolOutcome(name, "ignored", why) for name, why in sorted(ignored.items())]

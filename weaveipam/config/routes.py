@@ -25,7 +25,7 @@ def _integer_parser(least: int, greatest: int) -> Callable[[object], int]:
         text = str(value) if isinstance(value, int | str) and not isinstance(value, bool) else ""
         if re.fullmatch(r"[0-9]{1,10}", text) and least <= int(text) <= greatest:
             return int(text)
-        raise ValueError(f"expected a whole number of {least} to {greatest}, not {value!r}")
+        raise ValueError(f"expected a whole number from {least} to {greatest}, not {value!r}")
 
     return parse
 
@@ -167,8 +167,8 @@ def load_routes(
     needs_pools = values.get("pod_network", True) and not allow_no_pools
     if not problems and needs_pools and not values.get("pools"):
         problems.append(
-            "no pool is to be routed: name one with --pool, $WEAVEIPAM_ROUTES_POOLS, or pools in the table "
-            "[routes] of the configuration file. To announce only Services, use --no-pod-network"
+            "there is no pool to route: specify one with --pool, $WEAVEIPAM_ROUTES_POOLS, or pools in the "
+            "table [routes] of the configuration file. To announce only Services, use --no-pod-network"
         )
     if problems:
         raise ConfigError("\n".join(problems))

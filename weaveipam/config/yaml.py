@@ -207,7 +207,9 @@ class _Limits:
     def _count_alias(self, event: Any) -> None:
         extent = self._anchors.get(event.anchor)
         if extent is None:
-            problem = f"the alias *{event.anchor} has no anchor before it. If it is a text, put it in quotes"
+            problem = (
+                f"the alias *{event.anchor} has no anchor before it. If it is a string, put it in quotes"
+            )
             raise TextError(_line(event), problem)
         self._repeated += extent.characters
         if self._repeated > self._repeated_max:
@@ -255,7 +257,7 @@ class _ValueBuilder:
         value = plain(event.value, fractions=True)
         if type(value) not in _TYPES[name]:
             raise TextError(
-                _line(event), f"{event.value[:100]!r} is no !!{name}. Correct it, or remove the tag"
+                _line(event), f"{event.value[:100]!r} is not a valid !!{name}. Correct it, or remove the tag"
             )
         return value
 

@@ -110,7 +110,7 @@ def test_a_bundle_changes_nothing(bundle: Path) -> None:
     """A change to a bundle is rejected with advice, and following a bundle's events terminates."""
     assert "is read-only" in run("--bundle", bundle, "allocate", "--key", "k", status=1)
     assert "has no events after" in run("--bundle", bundle, "events", "--follow", status=1)
-    assert "is no support bundle" in run("--bundle", __file__, "status", status=1)
+    assert "is not a support bundle" in run("--bundle", __file__, "status", status=1)
 
 
 def test_the_command_says_what_is_in_the_bundle(daemon: Daemon, tmp_path: Path) -> None:

@@ -113,5 +113,5 @@ def test_other_files_are_refused(make_bundle: MakeBundle, tmp_path: Path) -> Non
     (tmp_path / "cut.tar.gz").write_bytes(whole[: len(whole) // 2])
 
     for name in ("other.tar.gz", "cut.tar.gz", "missing.tar.gz", "."):
-        with pytest.raises(BundleError, match="is no support bundle"):
+        with pytest.raises(BundleError, match="is not a support bundle"):
             Bundle(tmp_path / name)

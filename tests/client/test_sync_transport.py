@@ -97,7 +97,7 @@ def test_a_long_answer_that_ends_early_is_an_error(document: bytes) -> None:
     """A long response that ends early is an error, because the list would otherwise seem complete."""
     pieces = io.BytesIO(document)
 
-    with pytest.raises(ValueError, match="ends too early"):
+    with pytest.raises(ValueError, match="is truncated"):
         list(entries_of(pieces.read))
 
 

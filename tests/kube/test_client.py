@@ -140,7 +140,7 @@ async def test_a_silent_server_is_given_up() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         port = silent.getsockname()[1]
         async with Client(Access(f"http://127.0.0.1:{port}"), timeout_s=0.2) as client:
-            with pytest.raises(ApiUnreachableError, match=f"{port}/api/v1/nodes: no answer within 0.2 s"):
+            with pytest.raises(ApiUnreachableError, match=f"{port}/api/v1/nodes: no response within 0.2 s"):
                 await client.listing(NODES)
 
 

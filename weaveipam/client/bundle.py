@@ -50,7 +50,7 @@ class Bundle:
             # tarfile's own messages list compression methods, which would not help the user.
             strerror = error.strerror if isinstance(error, OSError) else None
             why = strerror or "the file is corrupt, or has a different format"
-            raise BundleError(f"{path} is no support bundle: {why}") from None
+            raise BundleError(f"{path} is not a support bundle: {why}") from None
 
     def ask(self, method: str, target: str) -> Any:
         """

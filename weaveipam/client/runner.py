@@ -35,9 +35,13 @@ def endpoint_of(
     """Returns the endpoint for a client's arguments. Raises ValueError if they are invalid or conflict."""
     if host is None:
         if token is not None:
-            raise ValueError("a token is for a port. Also pass host='HOST:PORT', or leave the token out")
+            raise ValueError(
+                "a token applies only to a TCP connection. Also pass host='HOST:PORT', or leave the token out"
+            )
         if ca_file is not None:
-            raise ValueError("ca_file is for a port. Also pass host='HOST:PORT', or leave it out")
+            raise ValueError(
+                "ca_file applies only to a TCP connection. Also pass host='HOST:PORT', or leave it out"
+            )
         return Endpoint.of(None if socket is None else os.fspath(socket), os.environ, ARGUMENT)
     if socket is not None:
         raise ValueError("pass either a socket or a host")

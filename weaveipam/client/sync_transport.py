@@ -155,7 +155,7 @@ class ListParser:
             ValueError: the chunk is empty, which means that the input was truncated or malformed.
         """
         if not piece:
-            raise ValueError("the answer ends too early")
+            raise ValueError("the response is truncated")
         text, offset = self._buffer + piece.decode("ascii"), 0
         while not self.is_done:
             skipped = (_BEFORE_ENTRY if self._name else _BEFORE_NAME).match(text, offset)

@@ -287,7 +287,7 @@ def _read_kubeconfig(path: Path) -> dict[str, Any]:
     except yaml.TextError as error:
         raise ConfigError(f"{path}: not valid YAML: line {error.line}: {error}") from None
     if not isinstance(table, dict):
-        raise ConfigError(f"{path} is no kubeconfig: expected keys such as current-context")
+        raise ConfigError(f"{path} is not a kubeconfig: expected keys such as current-context")
     return table
 
 

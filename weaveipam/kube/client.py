@@ -347,7 +347,7 @@ class Client:
                     busy = error
                     await asyncio.sleep(max(1, int(wait_s)))
         except TimeoutError:
-            raise busy or ApiUnreachableError(f"{asked}: no answer within {self._timeout_s:g} s") from None
+            raise busy or ApiUnreachableError(f"{asked}: no response within {self._timeout_s:g} s") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise unreachable(asked, error) from None
 

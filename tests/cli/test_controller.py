@@ -207,7 +207,7 @@ async def test_survivors_go_on_once_each_node_answers(
 
     async def told() -> bool:
         events = (await client.listing(EVENTS, SPACE)).items
-        return any("That waits for n4, windows." in event["message"] for event in events)
+        return any("is waiting for n4, windows." in event["message"] for event in events)
 
     async def is_ready() -> bool:
         return bool((await asyncio.to_thread(new.ask, "GET", "/v1/status"))["ready"])

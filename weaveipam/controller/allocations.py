@@ -274,7 +274,7 @@ class DaemonAllocations:
             try:
                 await self._daemon.release(key, network=held.network, node=held.node, wait=RESPONSE_TIMEOUT_S)
             except IncompleteError:
-                raise RefusedError(Reason.NOT_READY, f"{held.node} does not answer") from None
+                raise RefusedError(Reason.NOT_READY, f"{held.node} is not responding") from None
             if remaining := [
                 other for other in self.by_key.pop(key, ()) if not other.is_at(held.ip, held.network)
             ]:

@@ -209,7 +209,9 @@ class LeaderElection:
             async with asyncio.timeout(ATTEMPT_S):
                 return await self._write()
         except TimeoutError:
-            self._log.api_failed(ApiUnreachableError(f"Lease {self._name}: no answer within {ATTEMPT_S:g} s"))
+            self._log.api_failed(
+                ApiUnreachableError(f"Lease {self._name}: no response within {ATTEMPT_S:g} s")
+            )
             return False
         except ConflictError:
             return False  # another candidate was faster

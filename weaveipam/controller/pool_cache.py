@@ -285,7 +285,7 @@ def user_of(allocation: Allocation) -> str:
 
 def change_waits(why: str) -> Condition:
     """Returns the condition for a pool that still works, but whose change is waiting for members."""
-    message = f"the pool works with its earlier settings. The change waits: {why}"
+    message = f"the pool keeps its earlier settings. The change is pending: {why}"
     return Condition("Ready", is_true=True, reason="ChangeWaits", message=message)
 
 

@@ -188,7 +188,7 @@ def test_pre_allocations_are_checked() -> None:
 
     assert 4 == len(flaws)
     assert ["pools[1]: start and subnet are missing. Add one of them"] == list(Metal3Pool().read(item).notes)
-    assert "preAllocations.b: 10.0.0.5 is kept for a, too. Choose another address" in flaws
+    assert "preAllocations.b: 10.0.0.5 is also preallocated to a. Choose another address" in flaws
     assert "preAllocations.c: 10.0.1.5 is in no range of the pool. Add a range with it" in flaws
     assert () == Metal3Pool().read(pool({"subnet": "10.0.0.0/24"}, preAllocations={"a": "10.0.0.255"})).flaws
 

@@ -43,7 +43,7 @@ def test_a_node_that_is_away_has_each_way_out() -> None:
     assert ("RemovalWaits", ["b"]) == (waits.reason, list(told.away()))
     assert "the addresses of d#1 are freed when" in waits.message
     for event in (waits, told.away()["b"]):
-        assert event.message.index("look at the console of b") < event.message.index("start it")
+        assert event.message.index("check the console of b") < event.message.index("start it")
         assert "`kubectl delete node b`" in event.message
         assert TAINT in event.message
 
@@ -123,7 +123,7 @@ def test_no_list_of_survivors_is_suggested_while_a_node_is_away() -> None:
     plan = RemovalPlan(bindings={}, silent=("b#1", "x#1", "y#1"), away=("b#1",), unknown=("x#1", "y#1"))
     (event,) = advice(plan, electors="a#1 x#1 y#1").unknown()
 
-    assert event.message.endswith("first see what weaveipam check says about b")
+    assert event.message.endswith("first see what weaveipam check reports about b")
 
 
 @pytest.mark.parametrize(("electors", "rest"), [("a#1 c#1 x#1", ""), ("a#1 x#1 y#1", " --survivors a,c")])

@@ -249,7 +249,7 @@ async def test_nothing_of_a_wrong_configuration_is_applied(site: Site, daemon: D
         "10.33.0.1/24": {"pods": ["10.33.0.1/24"], "fine": [THIRD]},
         "did you mean pool?": {"more": '[[pools]]\nname = "pods"'},
         "not valid TOML": {"more": "[[pool"},
-        "first take them out": {"renamed": [FIRST]},
+        "first remove them": {"renamed": [FIRST]},
         "no pool for pods": {"more": 'services = "local"', "web": ["192.0.2.0/28"]},
     }
     before = daemon.ask("GET", "/v1/config")["pools"]
@@ -271,7 +271,7 @@ async def test_a_node_that_is_off_delays_only_the_removal(site: Site, trio: list
     async with site.leading(first):
         off.kill()
         await site.configure(second=[SECOND])
-        await site.until_told("pods", "Draining", "no answer from c")
+        await site.until_told("pods", "Draining", "no response from c")
         assert allocate(first, "new")[0].startswith("10.33.")
         assert ["routes/b/ipv4"] == [found["key"] for found in second.ask("GET", "/v1/allocations")]
         off.start()

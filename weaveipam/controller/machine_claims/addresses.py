@@ -165,7 +165,7 @@ class AddressReconciler:
         try:
             await self._allocate(entry)
         except TakenError as error:
-            event = Event("AddressInUse", f"somebody else has {entry.use.ip}, too: {error}")
+            event = Event("AddressInUse", f"another allocation also has {entry.use.ip}: {error}")
             await self._recorder.record(self.form.addresses, item, event)
             # If a claim in another pool has the address, retry as soon as that claim is deleted.
             return Result(TAKEN_S, [entry.pool.topic_of(entry.use.ip)])

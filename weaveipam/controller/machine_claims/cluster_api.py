@@ -190,7 +190,7 @@ class PrefixPool(_ClusterApiPool):
         span = Span(Family.V6, subtract(ranges, unusable), length, spec.get("gateway") or "")
         notes = []
         if length == Family.V6.bits:
-            notes.append("each claim gets a single address. InClusterIPPools are made for this")
+            notes.append("each claim gets a single address. An InClusterIPPool is better suited for that")
             if any(meeting(span.ranges, addresses) for addresses in gateway):
                 notes.append("a claim can get the address of the gateway. Add it to excludedPrefixes")
         return Offer(spans=(span,), block=1 << (Family.V6.bits - length), notes=tuple(notes))

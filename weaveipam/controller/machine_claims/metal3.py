@@ -193,7 +193,7 @@ def _check_preallocations(
     for claim, ip in kept.items():
         text = f"preAllocations.{claim}: {ip.address}"
         if ip in claims:
-            yield f"{text} is kept for {claims[ip]}, too. Choose another address", False
+            yield f"{text} is also preallocated to {claims[ip]}. Choose another address", False
         claims.setdefault(ip, claim)
         ranges = (addresses for span in spans if span.family is ip.family for addresses in span.ranges)
         if not any(addresses.covers(ip.addresses) for addresses in ranges):

@@ -123,7 +123,7 @@ class PoolReconciler:
                 self._moved.discard(key)
             except RefusedError as refused:
                 reason, why, _ = refusal_of(refused)
-                refusal, offer = f"the cluster does not take the addresses yet: {why}", pool.offer
+                refusal, offer = f"the cluster cannot accept the addresses yet: {why}", pool.offer
                 pending = (
                     change_waits(why) if reason == NOT_READY_REASON and offer.spans and not error else None
                 )

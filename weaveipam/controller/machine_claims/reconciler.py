@@ -228,9 +228,7 @@ class ClaimReconciler:
                 await self._addresses.confirm(address, claim)
             except TakenError as error:
                 message = f"the claim's {self._form.addresses.name} has {ip}, but {error}. "
-                await self._report(
-                    claim, ClaimFailure(ClaimProblem.IN_USE, message + "Create the claim anew")
-                )
+                await self._report(claim, ClaimFailure(ClaimProblem.IN_USE, message + "Recreate the claim"))
                 return Result(LATER_S, [*wait_for, pool.topic_of(ip)])
             if not await self._manager.still_leads():
                 raise RetryError
@@ -289,7 +287,7 @@ class ClaimReconciler:
             next_ip = wanted or pools.next(pool, unavailable.ranges)
             if next_ip is None and pool.free_list.free:
                 return ClaimFailure(
-                    ClaimProblem.FAILED, f"no free address of {pool.key.name} can be had: {unavailable.why}"
+                    ClaimProblem.FAILED, f"no free address of {pool.key.name} is available: {unavailable.why}"
                 )
             if next_ip is None:
                 pools.sleep(pool, claimant)

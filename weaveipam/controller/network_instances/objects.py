@@ -32,7 +32,7 @@ LAST_PREFIX = "weaveipam.io/last-prefix"
 FIRST_VERSION = "weaveipam.io/first-version"
 """The annotation with the first `resourceVersion` seen, which orders objects created in the same second."""
 
-_SYNCED = Condition("Synced", is_true=True, reason="ReconcileSuccess", message="The daemons have answered.")
+_SYNCED = Condition("Synced", is_true=True, reason="ReconcileSuccess", message="The daemons have responded.")
 
 
 class ClaimId(NamedTuple):
@@ -124,7 +124,7 @@ def claiming(item: Object, claim_id: ClaimId) -> dict[str, Any]:
 
 def served(item: Object, fields: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the status for an object whose request has been fulfilled."""
-    ready = Condition("Ready", is_true=True, reason="Ready", message="It has what it asks for.")
+    ready = Condition("Ready", is_true=True, reason="Ready", message="The request is fulfilled.")
     return {**fields, "conditions": with_conditions(item, _SYNCED, ready)}
 
 

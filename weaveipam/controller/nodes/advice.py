@@ -54,8 +54,8 @@ class Advice:
         return {
             name_of(identity): Event(
                 "NodeAway",
-                f"the daemon of {name_of(identity)} does not answer, so no other node can use its addresses. "
-                + self._remedies([identity]),
+                f"the daemon of {name_of(identity)} is not responding, so no other node can use its "
+                "addresses. " + self._remedies([identity]),
             )
             for identity in self.plan.away
             if identity not in self._fenced
@@ -67,11 +67,12 @@ class Advice:
         if not lost:
             return []
         join_warning = (
-            "" if self._electors_suffice(lost) else " No new node can join before they are removed."
+            "" if self._electors_suffice(lost) else " No new node can join until the removal is complete."
         )
         message = (
-            f"{listed(lost)} do not answer, and were never seen with a Node object. They may be nodes of an "
-            f"earlier Kubernetes cluster on the same disks.{join_warning} {self._manual_removal_advice(lost)}"
+            f"these daemons are not responding, and were never seen with a Node object: {listed(lost)}. "
+            f"They may belong to an earlier Kubernetes cluster on the same disks.{join_warning} "
+            f"{self._manual_removal_advice(lost)}"
         )
         return [Event("UnknownNode", message)]
 
@@ -85,10 +86,10 @@ class Advice:
         first = [pod.partition("/")[2] for pod in pods if pod.startswith(f"{namespace}/")][:NAMED_MAX]
         return Event(
             "PodsHaveOldAddresses",
-            f"the daemon of {name_of(identity)} has a new identity, as after the loss of its disk. The "
-            f"earlier one, {identity}, is removed when no pod has its addresses any more: {listed(pods)}. "
-            f"Reboot the host, or delete these pods, such as with "
-            f"`kubectl -n {namespace} delete pod {' '.join(first)}`",
+            f"the daemon of {name_of(identity)} has a new identity, for example because it lost its disk. "
+            f"The earlier identity, {identity}, is removed when no pod has its addresses any more: "
+            f"{listed(pods)}. Reboot the host, or delete these pods, for example with `kubectl -n "
+            f"{namespace} delete pod {' '.join(first)}`",
         )
 
     def progress(self, asked: Collection[str], survivors: Survivors | None = None) -> list[Event]:
@@ -110,8 +111,8 @@ class Advice:
         if not unreachable:
             return [*done]
         message = (
-            f"the addresses of {listed(remaining)} are freed when all other daemons have answered. "
-            f"That waits for {listed([self._display_name(identity) for identity in unreachable])}. "
+            f"the addresses of {listed(remaining)} are freed when all other daemons have responded. The "
+            f"removal is waiting for {listed([self._display_name(identity) for identity in unreachable])}. "
             f"{self._remedies(unreachable)}"
         )
         return [*done, Event("RemovalWaits", message)]
@@ -131,17 +132,20 @@ class Advice:
 
         There is none if the obstacle resolves automatically, or if another event reports it.
         """
-        start = "half of the electors or more are gone, so no new node can join"
+        start = "half or more of the electors are gone, so no new node can join"
         if survivors.idle:
-            message = f"{start} until a daemon answers on each Node. That waits for {listed(survivors.idle)}."
+            message = (
+                f"{start} until a daemon responds on each Node. The removal is waiting for "
+                f"{listed(survivors.idle)}."
+            )
             return [Event("RemovalWaits", f"{message} {self._idle_node_advice(survivors.idle)}")]
         if survivors.outside:
             named = sorted({*gone, *self.plan.unknown, *self.plan.outside})
             message = (
-                f"{start} until you name the remaining daemons. The controller cannot, as hosts outside "
-                f"Kubernetes may be members: {listed(survivors.outside)}. If no pod has an address of "
-                f"{listed(named)} any more, and the list has all other daemons, "
-                f"run `{self._removal_command(named, needs_survivors=True)}`"
+                f"{start} until you specify the remaining daemons. The controller cannot do that, because "
+                f"hosts outside Kubernetes may be members: {listed(survivors.outside)}. If no pod has an "
+                f"address of {listed(named)} any more, and the list has all other daemons, run "
+                f"`{self._removal_command(named, needs_survivors=True)}`"
             )
             return [Event("RemovalNeedsOperator", message)]
         if survivors.silent:
@@ -199,9 +203,9 @@ class Advice:
     def _repair_advice(self, names: Sequence[str]) -> str:
         """Returns advice for running Nodes. Their pods still run, so their daemons must not be removed."""
         return (
-            f"The kubelet runs on {listed(names)}. Repair the daemon's pod there, or the way to its gossip "
-            f"port. To see the pod, run `kubectl -n {self.namespace} get pods "
-            f"-l app.kubernetes.io/name=weaveipam --field-selector spec.nodeName={names[0]}`."
+            f"The kubelet runs on {listed(names)}. Repair the daemon's pod there, or the network path to "
+            f"its gossip port. To see the pod, run `kubectl -n {self.namespace} get pods -l "
+            f"app.kubernetes.io/name=weaveipam --field-selector spec.nodeName={names[0]}`."
         )
 
     def _manual_removal_advice(self, gone: Collection[str]) -> str:
@@ -216,7 +220,7 @@ class Advice:
         if needs_survivors and (others := sorted(set(self.plan.silent).difference(named, self._fenced))):
             # The list of survivors may neither omit these daemons nor include one that is unreachable.
             awaited = listed([*map(self._display_name, others)])
-            return f"To remove {listed(named)}, first see what weaveipam check says about {awaited}"
+            return f"To remove {listed(named)}, first see what weaveipam check reports about {awaited}"
         command = self._removal_command(named, needs_survivors=needs_survivors)
         return f"If no pod has an address of {listed(named)} any more, run `{command}`"
 
@@ -238,8 +242,8 @@ class Advice:
 def _check_host_advice(nodes: Sequence[str]) -> str:
     """Returns the advice to check the hosts first, because an isolated host looks like a powered-off one."""
     return (
-        f"First look at the console of {listed(nodes)}. If the host runs, repair its daemon or its network. "
-        "If not, start it."
+        f"First check the console of {listed(nodes)}. If a host is running, repair its daemon or its "
+        "network. If not, start it."
     )
 
 

@@ -88,6 +88,6 @@ def ended_event(cluster: str) -> Event:
     """Returns the event that informs operators that a cluster has ended."""
     return Event(
         "ClusterOver",
-        f"all nodes of the cluster {cluster} were deleted, so the daemons of new nodes begin a new one",
+        f"all nodes of the cluster {cluster} were deleted, so the daemons of new nodes form a new cluster",
         is_warning=False,
     )

@@ -271,7 +271,7 @@ def _pod_placement(pod: Object) -> Object:
 def _mismatch_event(stored: str, cluster: str) -> Event:
     return Event(
         "AnotherCluster",
-        f"no daemon is removed, as the ConfigMap {bindings.NAME} describes cluster {stored}, and the "
+        f"no daemon is removed, because the ConfigMap {bindings.NAME} describes cluster {stored}, and the "
         f"daemon on this host belongs to {cluster}. If this cluster is new, delete the ConfigMap's data",
     )
 

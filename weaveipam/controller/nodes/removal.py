@@ -352,7 +352,7 @@ def _strays_event(strays: Sequence[str]) -> Event:
         "NodesMissing",
         f"no daemon is removed, because running daemons have no Node object: {listed(strays)}. If the API "
         "server was restored from a backup, restart the kubelets there: they register their nodes again. If "
-        "these hosts are not nodes of this cluster, name them with --outside",
+        "these hosts are not nodes of this cluster, list them in --outside",
     )
 
 
@@ -360,8 +360,11 @@ def removed_events(identities: Sequence[str]) -> tuple[Event, ...]:
     """Returns the event that reports removed daemons, or an empty tuple if there are none."""
     if not identities:
         return ()
+    if len(identities) == 1:
+        verb, whose, nodes = "was", "its", "its Node is deleted, is out of service, or runs a new daemon"
+    else:
+        verb, whose, nodes = "were", "their", "their Nodes are deleted, out of service, or run new daemons"
     message = (
-        f"{listed(identities)} was removed, as its Node is deleted, is out of service, or runs a new daemon. "
-        "Other daemons took over its addresses"
+        f"{listed(identities)} {verb} removed, because {nodes}. Other daemons took over {whose} addresses"
     )
     return (Event("NodeRemoved", message, is_warning=False),)

@@ -221,13 +221,17 @@ def _check_plans(tables: Mapping[str, Table], plans: Mapping[str, Plan]) -> None
         except ValueError as error:
             raise ConfigError(f"pool {name}: {'; '.join(str(error).splitlines())}") from None
     if problems := clashes(tuple(pools.values())):
-        advice = "To move addresses to another pool, first take them out, and wait until they are gone"
+        advice = (
+            "To move addresses to another pool, first remove them from their current pool, and wait until "
+            "they are gone"
+        )
         raise ConfigError(f"{problems[0]}. {advice}")
     leaving = [text for step in plans.values() for text in texts_of(step.leaving)]
     if leaving and any([*step.added] == [DEFAULT_RANGE] for step in plans.values()):
         raise ConfigError(
-            f"the default range {DEFAULT_RANGE} would replace {listed(leaving)}, as if your own ranges were "
-            "forgotten. Apply them again. To move to the default range, first add it beside the others"
+            f"the default range {DEFAULT_RANGE} would replace {listed(leaving)}, which suggests that your "
+            "own ranges were omitted by mistake. Apply them again. To move to the default range, first add "
+            "it beside the others"
         )
 
 
@@ -235,7 +239,7 @@ def _check_pod_pool_remains(tables: Mapping[str, Table], plans: Mapping[str, Pla
     """Raises ConfigError if the plans would remove the last pool that serves pods."""
     final = {**tables, **{name: step.final for name, step in plans.items()}}
     if any(map(_serves_pods, tables.values())) and not any(map(_serves_pods, final.values())):
-        raise ConfigError("no pool for pods would be left. Add another one before you take out the last")
+        raise ConfigError("no pool for pods would be left. Add another one before you remove the last")
 
 
 def _serves_pods(table: Table) -> bool:
@@ -243,5 +247,7 @@ def _serves_pods(table: Table) -> bool:
 
 
 def _not_applied(why: str) -> Condition:
-    message = f"the change of ConfigMap {NAME} is not applied, and the earlier settings stay in force: {why}"
+    message = (
+        f"the change of ConfigMap {NAME} is not applied, and the earlier settings remain in effect: {why}"
+    )
     return Condition("Ready", is_true=True, reason=NOT_APPLIED, message=message)

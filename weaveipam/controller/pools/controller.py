@@ -75,7 +75,7 @@ async def _check_crd(client: Client) -> None:
     schema = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]
     known = schema["properties"]["spec"]["properties"]
     if missing := listed([key for key in map(camel, KEYS) if key not in known]):
-        raise ConfigError(f"the definition of WeavePools lacks {missing}. Apply the manifest of this version")
+        raise ConfigError(f"the WeavePool CRD lacks {missing}. Apply the manifest of this version")
 
 
 class PoolController:
@@ -160,7 +160,7 @@ class PoolController:
         pool = pool_name(item)
         first = self._index.of(pool)[0]
         if first != key:
-            detail = f"{first[1]} is the object of pool {pool} already. Delete one of them"
+            detail = f"{first[1]} already represents pool {pool}. Delete one of them"
             await self._sync.write(
                 item, pool, Condition("Ready", is_true=False, reason="NameTaken", message=detail)
             )

@@ -34,7 +34,10 @@ async def vacate(daemon: InternalClient, pool: Table, addresses: AddressSet) -> 
         ]:
             return f"still in use: {listed(users)}"
         if unresponsive:
-            return f"no answer from {listed([member.name for member in unresponsive])}, which may use some"
+            return (
+                f"no response from {listed([member.name for member in unresponsive])}, which may use some "
+                "of the addresses"
+            )
         node_allocations += allocations
     for allocation in node_allocations:
         await daemon.release(allocation)

@@ -253,8 +253,9 @@ class PoolSync:
         """Adds details to a rejection, such as the pods that still use the removed addresses."""
         if refusal.reason == "Conflict" and (derived := self._overlapping_derived_pools(wanted)):
             advice = (
-                f"Pool {listed(derived)} follows NetworkAttachmentDefinitions, and gives up each address "
-                "that none of them has in its range and no pod or sticky name uses. This change waits"
+                f"Pool {listed(derived)} follows NetworkAttachmentDefinitions, and drops an address once it "
+                "is outside all their ranges and no pod or sticky name uses it. This change is pending "
+                "until then"
             )
             return refusal._replace(message=f"{refusal.message}. {advice}")
         table = self._pools.tables.get(pool)
@@ -368,8 +369,8 @@ def draining(plan: Plan, obstacle: str) -> Condition:
     `obstacle` says what they are waiting for.
     """
     message = (
-        f"the configuration no longer has {listed(texts_of(plan.leaving))}. These addresses are not given "
-        f"out, and go when all are free. To keep them, put them back. The removal waits: {obstacle}"
+        f"the pool is draining {listed(texts_of(plan.leaving))}. These addresses are no longer allocated, "
+        f"and are removed when all are free. To keep them, add them back. The removal is pending: {obstacle}"
     )
     return Condition("Ready", is_true=True, reason=DRAINING, message=message)
 

@@ -165,7 +165,7 @@ class NadReconciler:
         except RefusedError as error:
             refusal = refusal_of(error)
             if refusal.reason == NOT_READY_REASON:
-                return Event(_PENDING, f"the range waits for its pool: {refusal.message}")
+                return Event(_PENDING, f"the range is waiting for its pool: {refusal.message}")
             return Event("PoolRejected", f"pool {name}: {refusal.message}")
         layout.note_pool(pools.tables[name])
         message = f"added {listed(texts_of(added))} to pool {name} of network {network}"

@@ -112,7 +112,7 @@ class Planner:
         if others := self._foreign_index.overlapping(network, missing):
             conflicting = common(missing, joined(*(self._foreign_addresses[name] for name in others)))
             events.append(
-                _conflict(conflicting, f"whereabouts serves for {listed(others)} until it is imported")
+                _conflict(conflicting, f"whereabouts manages for {listed(others)} until it is imported")
             )
             missing = without(missing, conflicting)
         if pools and nad.ipam.network_name in self._layout.fallbacks and not nad.ipam.network:

@@ -71,7 +71,7 @@ def advise_pool(layout: Layout, nad: Nad, requested: Sequence[StaticIp]) -> Even
     if requested and not hints:
         return None
     if not requested:
-        problem = "no pool is meant for them"
+        problem = "no suitable pool exists"
         hints = [*_gateways_of(nad)]
         subnets = address_set(format_range(it.family, _subnet(it)) for it in hints)
         pools = layout.pools_in(network, subnets or _EVERYTHING)

@@ -215,7 +215,7 @@ class _Decision:
             message = f"spec.loadBalancerIP is deprecated. Use the annotation {ADDRESSES[0]}"
             plan.notes.append(Event("DeprecationWarning", message, is_warning=False))
         if service.names and any(it and it.name not in service.names for it in missing.values()):
-            message = f"the Service names addresses, so {', '.join(service.names)} is not used"
+            message = f"the Service specifies addresses, so {', '.join(service.names)} is not used"
             plan.notes.append(Event("ConfigurationWarning", message, is_warning=False))
 
     def _requested_addresses(self) -> list[AddressRange]:
@@ -517,7 +517,7 @@ class _Decision:
             return self._not_ready_error(*wait_for)
         family_names = " or ".join(dict.fromkeys(f"IPv{subrange.family:d}" for _, subrange in subranges))
         node_addresses = (
-            (ip, f"the address of the node {node}, which a Service gets only if it names the address")
+            (ip, f"the address of the node {node}, which a Service gets only if it requests that address")
             for ip, node in self._table.node_addresses.items()
             if self._table.is_kept_out(ip)
         )

@@ -165,10 +165,10 @@ class Catalog:
         if not pools:
             raise WaitError(
                 "NoPool",
-                "no pool serves this Service, and there is no group default"
-                f"{self._why_invalid(DEFAULT_GROUP)}. "
-                f"Create a WeavePool with `services: local`, or name a pool in the annotation {POOLS}. "
-                "To see what a new pool waits for: kubectl get weavepools -o wide",
+                "no pool serves this Service, and there is no group "
+                f"default{self._why_invalid(DEFAULT_GROUP)}. Create a WeavePool with `services: local`, or "
+                f"specify a pool in the annotation {POOLS}. To see what a new pool waits for: kubectl get "
+                "weavepools -o wide",
                 topics.namespace(service.key[0]),
             )
         return sorted(pools, key=lambda pool: (not any(pool.selectors), pool.name))

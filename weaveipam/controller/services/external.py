@@ -230,7 +230,7 @@ class ExternalGroup:
     async def _send_release(self, manager: Manager, key: Key, ips: Collection[AddressRange]) -> None:
         """Releases the addresses that the IPAM holds for a Service, but that the Service no longer has."""
         if not await self._manager.still_leads():
-            raise ApiError("another controller leads")
+            raise ApiError("another controller is the leader")
         name, table, service = "/".join(key), self._table, self._find(key)
         if self.can_list:
             # Release each address individually, because the Service may now have one of them from another

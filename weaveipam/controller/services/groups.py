@@ -63,8 +63,8 @@ class GroupReconciler:
         source = self._inventory.state.catalog.outcomes.get(key)
         if source is None:
             message = (
-                f"only groups in the namespaces {', '.join(self._namespaces)} count. "
-                f"Move the group, or add {key[0]} to {NAMESPACES_KEY} in the ConfigMap {SETTINGS}"
+                f"only groups in the namespaces {', '.join(self._namespaces)} are used. Move the group, or "
+                f"add {key[0]} to {NAMESPACES_KEY} in the ConfigMap {SETTINGS}"
             )
             return unused, Condition("Ready", False, IGNORED, message)
         if isinstance(source, str):

@@ -171,7 +171,7 @@ def _contest_message(service: Service) -> str:
     other = f"another one ({service.writer})" if foreign and service.writer else "another one"
     return (
         f"two controllers serve this Service. weaveipam keeps {own} for it, and {other} "
-        f"{f'writes {_format_addresses(foreign)} into' if foreign else 'removes addresses from'} its status. "
-        f"End the other one: {_ADVICE}. "
-        "To keep both, set `without-class: ignore` in the ConfigMap weaveipam-services"
+        f"{f'writes {_format_addresses(foreign)} into' if foreign else 'removes addresses from'} its "
+        f"status. Stop the other controller: {_ADVICE}. To keep both, set `without-class: ignore` in the "
+        "ConfigMap weaveipam-services"
     )

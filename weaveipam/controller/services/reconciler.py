@@ -332,7 +332,7 @@ class ServiceReconciler:
                 shared_addresses.check(service, ip, self._table)
         except WaitError as error:
             external.release_later(service.key, ips)
-            message = f"the manager of {source} has given an address that is in use. {error}"
+            message = f"the manager of {source} returned an address that is in use. {error}"
             raise WaitError(error.event.reason, message, *error.topics) from None
         self.observe(service.key, [*offers, *ips])
         plan.addresses = in_order({**plan.addresses, **dict.fromkeys(ips, source)}, service)
@@ -449,7 +449,7 @@ class ServiceReconciler:
             try:
                 await self._allocator.allocate(service, ip, plan.addresses[ip])
             except TakenError as error:
-                event = Event("AddressInUse", f"somebody else has {ip}, too: {error}")
+                event = Event("AddressInUse", f"another allocation also has {ip}: {error}")
                 await self._recorder.record(SERVICES, service.item, event)
                 after_s = REALLOCATE_S
         return after_s

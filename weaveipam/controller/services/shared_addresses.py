@@ -168,8 +168,8 @@ def local_conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
     if found := next(competing, None):
         message = (
             f"Service {found.name} shares the address, and also has externalTrafficPolicy Local. The newer "
-            "Service is reached only while both have pods on one node. Set its policy to Cluster, or add the "
-            f"annotation {ALLOW_LOCAL} to end this warning"
+            "Service is reached only while both have pods on one node. Set its policy to Cluster, or add "
+            f"the annotation {ALLOW_LOCAL} to suppress this warning"
         )
         yield Event("LocalConflict", message)
 

@@ -240,7 +240,7 @@ def _parse_subrange(entry: Mapping[str, Any], expected: Family | None, mode: Mod
     try:
         subnet = ipaddress.ip_network(written, strict=False)
     except ValueError:
-        raise ValueError(f"subnet {written!r} is no CIDR. Write the network that {text} is in") from None
+        raise ValueError(f"subnet {written!r} is not a CIDR. Write the network that {text} is in") from None
     whole = Range(int(subnet.network_address), int(subnet.broadcast_address) + 1)
     if subnet.version != family or meeting((whole,), addresses) != (addresses,):
         raise ValueError(f"{text} is not inside the subnet {subnet}. Correct one of them")

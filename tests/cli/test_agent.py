@@ -367,7 +367,7 @@ def test_a_failing_disk_ends_the_daemon(agent: Agent) -> None:
     assert agent.process is not None
 
     assert 1 == agent.process.wait(PATIENCE_S)
-    assert ["not-ready: the daemon has failed before it could answer"] == refusals
+    assert ["not-ready: the daemon has failed before it could respond"] == refusals
     assert "weaveipam: cannot write to the store" in agent.log()
     assert "Traceback" not in agent.log()
 

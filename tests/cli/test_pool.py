@@ -246,7 +246,7 @@ def test_a_pool_of_any_free_block(place: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("--range /26", "parent: name the pool that gives a free /26"),
+        ("--range /26", "parent: specify the pool that provides a free /26"),
         ("--range /26 --parent nowhere", "has no pool nowhere"),
         (
             "--range /26 --parent p",

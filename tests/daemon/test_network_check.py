@@ -57,6 +57,6 @@ async def test_a_process_that_has_ended_is_a_finding_until_it_is_removed(tmp_pat
         ended.bind(str(tmp_path / ROUTES_SOCKET_NAME))
 
     (finding,) = (await inspected(tmp_path / "api.sock")).findings
-    assert (finding.kind, "has ended" in finding.detail) == ("routes-stopped", True)
+    assert (finding.kind, "has exited" in finding.detail) == ("routes-stopped", True)
     remove_socket(str(tmp_path / "api.sock"))
     assert NodeNetwork() == await inspected(tmp_path / "api.sock")

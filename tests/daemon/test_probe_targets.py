@@ -53,5 +53,5 @@ def test_members_without_addresses_are_skipped_with_the_reason() -> None:
         ("new", ["10.32.0.1"], ""),
         ("old", [], "old runs an earlier release"),
         ("plain", [], "weaveipam routes does not run on plain"),
-        ("off", [], "off does not answer"),
+        ("off", [], "off is not responding"),
     ] == [tuple(target.values()) for target in targets_of(MemberResponses(answers, silent), "me")]

@@ -89,7 +89,7 @@ def test_an_empty_result_has_its_true_reason(trio: Cluster) -> None:
 
     assert 0 == forks.run("--socket", trio.daemons["c"].socket, "leave").returncode
     a.wait(lambda: "departed" in str(a.ask("GET", "/v1/cluster/history/web")["gaps"]), "aware of the leave")
-    assert "history of c is missing, because a node that leaves" in forks.run(*command, "web").stderr
+    assert "history of c is missing, because a node's history" in forks.run(*command, "web").stderr
 
 
 def test_a_pod_without_its_namespace_does_not_look_unknown(build_cluster: Callable[..., Cluster]) -> None:

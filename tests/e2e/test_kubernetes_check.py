@@ -220,7 +220,7 @@ def silent_node(stage: Stage) -> None:
 
     stage.administer(set_node, "node-3", "Unknown")
     stage.run(
-        first_command(stage.expect("no-answer", "owner-away", words="First look at the console")["no-answer"])
+        first_command(stage.expect("no-answer", "owner-away", words="First check the console")["no-answer"])
     )
     detail = stage.expect("no-answer", "owner-away", words="its Node is gone")["no-answer"]
     assert not re.search("taint|delete|Start", detail)

@@ -102,7 +102,7 @@ def test_a_cluster_gets_its_first_key_and_its_second(start: Start) -> None:
     daemons = [start("a", "plain"), start("b", "plain")]
     for daemon in daemons:
         daemon.wait_ready()
-    assert "packets are not sealed" in daemons[0].log.read_text()
+    assert "gossip is not encrypted" in daemons[0].log.read_text()
     for old, new in (("plain", NEW), (NEW.id, OLD)):
         for daemon in daemons:
             cli(daemon, "add", said=new.text)

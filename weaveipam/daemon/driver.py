@@ -339,7 +339,7 @@ class Driver:
         self.changes.reset()
         self.pool_changes.reset()
         submitted = [client for client in self._pending.values() if client.is_submitted]
-        self._reject(submitted, "the daemon took a new identity before it could answer")
+        self._reject(submitted, "the daemon took a new identity before it could respond")
         self._pending = {
             number: client for number, client in self._pending.items() if not client.is_submitted
         }
@@ -478,7 +478,7 @@ class Driver:
             self._timer.cancel()
         # If `run` was cancelled, a commit may still be running, and the store must stay open.
         self._executor.shutdown(wait=True, cancel_futures=True)
-        self._reject(self._pending.values(), f"{why} before it could answer")
+        self._reject(self._pending.values(), f"{why} before it could respond")
         self._pending.clear()
 
     def _reject(self, clients: Iterable[_PendingRequest], why: str) -> None:

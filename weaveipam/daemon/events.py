@@ -40,7 +40,7 @@ SENTENCES: Mapping[str, str] = MappingProxyType(
         "cluster-joined": "The daemon belongs to cluster {cluster}.",
         "leaving": "The daemon is leaving the cluster.",
         "staying": "The daemon stays in the cluster.",
-        "cordoned": "The node is cordoned. The daemon gives its free addresses to other nodes.",
+        "cordoned": "The node is cordoned. The daemon transfers its free addresses to other nodes.",
         "uncordoned": "The node is no longer cordoned.",
         "left": "The daemon has left the cluster.",
         "joins-again": "The daemon is rejoining the cluster.",
@@ -167,7 +167,7 @@ def sentences(report: Report) -> list[str]:
 def decision_sentences(decided: DecisionsApplied) -> list[str]:
     """Returns a message for each member and pool that a decision affects, except for automatic pools."""
     absent = "{} is marked as absent: it gets no addresses until it is back, and later removals skip it."
-    closed = "The removal of {} is decided. It ends when the other members have responded."
+    closed = "The removal of {} is decided. It completes when the other members have responded."
     templates = (
         (decided.absent_members, absent),
         (decided.closed_members, closed),

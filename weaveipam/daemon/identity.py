@@ -108,8 +108,8 @@ def _report_damage(opened: Opened, reporter: Reporter) -> None:
         reporter(Report.error("store-set-aside", kept=str(opened.set_aside), detail=detail))
     if opened.cut:
         detail = (
-            "the last records of the store cannot be read, as after a power cut or on a bad disk. "
-            "If no other daemon has them, addresses that are in use may be allocated again"
+            "the last records of the store cannot be read, probably because of a power failure or a bad "
+            "disk. If no other daemon has them, addresses that are in use may be allocated again"
         )
         reporter(Report.error("store-cut", detail=detail))
 

@@ -71,8 +71,8 @@ class KeyringFile:
             files.replace(path, format_keyring(ring.keys).encode(), 0o600)
         except OSError as error:
             raise ConfigError(
-                f"cannot write the key ring {path}: {_reason(error)}. Change the file by hand, "
-                "then run weaveipam keyring reload"
+                f"cannot write the key ring {path}: {_reason(error)}. Edit the file manually, then run "
+                "weaveipam keyring reload"
             ) from None
 
 

@@ -152,5 +152,5 @@ def read_or_create_token(path: Path) -> str:
         token = secrets.token_urlsafe(32)
         files.replace(path.resolve(), f"{token}\n".encode(), 0o600)
     except (OSError, ValueError) as error:
-        raise ConfigError(f"cannot read or make the token in {path}: {error}") from error
+        raise ConfigError(f"cannot read or create the token in {path}: {error}") from error
     return token

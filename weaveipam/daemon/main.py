@@ -390,14 +390,15 @@ def _warn_if_unencrypted(ring: KeyRing, reporter: Reporter) -> None:
     """Logs a warning if the daemon accepts unencrypted packets, with which any host can alter its state."""
     if ring.used == PLAIN:
         detail = (
-            "packets are not sealed: any host that reaches this daemon can change the owners of addresses. "
-            "Make a key with weaveipam keyring generate, and start all daemons with the same --keyring FILE. "
-            "On Kubernetes, run weaveipam keyring rotate instead"
+            "gossip is not encrypted: any host that reaches this daemon can change the owners of addresses. "
+            "Create a key with weaveipam keyring generate, and start all daemons with the same --keyring "
+            "FILE. On Kubernetes, run weaveipam keyring rotate instead"
         )
         reporter(Report.warning("unsealed", detail=detail))
     elif PLAIN in ring.keys:
         detail = (
-            "packets without a seal are accepted too. Remove `plain` from the key ring once all daemons seal"
+            "unencrypted packets are accepted too. Remove `plain` from the key ring once all daemons "
+            "encrypt their packets"
         )
         reporter(Report.warning("unsealed", detail=detail))
 

@@ -190,11 +190,11 @@ class Inspector:
                     writer.write(json.dumps(request).encode() + b"\n")
                     return _parse_network(json.loads(await reader.readline()))
         except TimeoutError:
-            what = f"does not answer within {RESPONSE_TIMEOUT_S:g} s"
+            what = f"did not respond within {RESPONSE_TIMEOUT_S:g} s"
         except (ConnectionError, FileNotFoundError):
-            what = "has ended"
+            what = "has exited"
         except (OSError, ValueError, KeyError, TypeError) as error:
-            what = f"gives no usable answer at {self._path} ({error})"
+            what = f"sent no valid response at {self._path} ({error})"
         return NodeNetwork(findings=(Problem("routes-stopped", _STOPPED.format(what=what)),))
 
     async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:

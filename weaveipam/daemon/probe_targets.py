@@ -50,7 +50,7 @@ def targets_of(responses: MemberResponses, me: str) -> Iterator[dict[str, object
         else:
             yield _target(name, network.addresses)
     for member in responses.silent:
-        yield _target(member.peer.name, skipped=f"{member.peer.name} does not answer")
+        yield _target(member.peer.name, skipped=f"{member.peer.name} is not responding")
 
 
 def _target(name: str, addresses: Sequence[str] = (), skipped: str = "") -> dict[str, object]:

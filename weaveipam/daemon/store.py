@@ -84,7 +84,7 @@ _DAMAGE_CODES = frozenset({sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite
 _ADVICE = {
     sqlite3.SQLITE_FULL: "free some space on its file system",
     sqlite3.SQLITE_BUSY: "another process has it open. Stop that process first",
-    sqlite3.SQLITE_IOERR: "the disk or its file system fails. See the kernel's log",
+    sqlite3.SQLITE_IOERR: "the disk or its file system is failing. See the kernel's log",
 }
 """Advice for the operator, by result code."""
 

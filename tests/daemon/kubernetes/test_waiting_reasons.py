@@ -42,9 +42,9 @@ def told(entry: Entry | None, node: Forming = ME, waited_s: float = 0.0, wanted:
     ("entry", "expected"),
     [
         (None, "there is no ConfigMap kube-system/weaveipam-cluster"),
-        (Entry("1"), "waiting for node-2 (192.0.2.2:1) to say whether there is a cluster"),
+        (Entry("1"), "waiting for node-2 (192.0.2.2:1) to report whether there is a cluster"),
         (Entry("1", "node-2#1"), "waiting for a member of the cluster that node-2 forms"),
-        (Entry("1", "", CLUSTER), f"waiting for a member of cluster {CLUSTER} to answer; asking node-"),
+        (Entry("1", "", CLUSTER), f"waiting for a member of cluster {CLUSTER} to respond; asking node-"),
         (Entry("1", "node-1#0000000000000006"), "has lost its disk since. If no host has the data"),
     ],
 )
@@ -57,7 +57,7 @@ def test_the_second_names_the_first() -> None:
     """The second daemon does not know why the first one waits, so it says where to look."""
     second = replace(ME, peer=OTHER.peer, endpoint=OTHER.endpoint)
 
-    assert "waiting for node-1 (192.0.2.1:1) to begin the cluster. Its log says" in told(Entry("1"), second)
+    assert "waiting for node-1 (192.0.2.1:1) to form the cluster. Its log shows" in told(Entry("1"), second)
 
 
 def test_who_answered_a_moment_ago_is_not_named() -> None:
@@ -72,7 +72,7 @@ def test_who_answered_a_moment_ago_is_not_named() -> None:
     formation.next_step(heard)
 
     assert (AGENTS[1], third) == formation.silent
-    assert "waiting for node-3 (192.0.2.3:1) to say" in why_waiting(formation, heard, "kube-system")
+    assert "waiting for node-3 (192.0.2.3:1) to report" in why_waiting(formation, heard, "kube-system")
 
 
 def test_missing_addresses_are_counted() -> None:

@@ -84,7 +84,7 @@ async def _report_profile(request: web.Request, _query: Fields) -> web.Response:
     try:
         report = profile_from_document(json.loads(await request.read()))
     except (ValueError, RecursionError) as error:
-        raise RequestError(f"the body is no report of `weaveipam routes`: {error}") from None
+        raise RequestError(f"the body is not a valid report from `weaveipam routes`: {error}") from None
     return await _reply(request, report, None, 0)
 
 
@@ -99,7 +99,9 @@ async def without_kubernetes(
     _profile: NodeProfile | None, after: str | None, wait_s: float
 ) -> EncodedResponse:
     """Reports no Services. This is the `PollAnnouncements` of a daemon that runs outside Kubernetes."""
-    response = encoded_response("", [], why="this daemon runs without --kubernetes, so it knows no Services")
+    response = encoded_response(
+        "", [], why="this daemon runs without --kubernetes, so it has no information about Services"
+    )
     if after == response.version:
         await asyncio.sleep(wait_s)
     return response

@@ -390,7 +390,7 @@ async def _handle_or_convert_error(
     except Exception as error:  # noqa: BLE001 - a bug: log the details, and keep the response short
         context = {"message": f"{request.method} {request.path} failed", "exception": error}
         asyncio.get_running_loop().call_exception_handler(context)
-        detail = "the daemon failed to answer. See its log."
+        detail = "the daemon failed to handle the request. See its log."
         return problem_reply({"type": "internal", "title": "Internal error", "status": 500, "detail": detail})
 
 

@@ -123,7 +123,7 @@ def response_document(response: Response, at: datetime | None = None) -> Documen
         case RoutingView():
             return without_version(_routing_view(response))
         case MemberResponses() | MemberReport() | History() | ServicePools() | RecordPage() | ClaimResults():
-            raise AssertionError("no route returns it as it is: `api.cluster` writes the answers of members")
+            raise AssertionError("no route returns this response directly; its handler must convert it")
         case Forming():
             names = [other.peer.name for other in response.answered]
             return {"cluster_id": response.cluster_id, "answered": names}

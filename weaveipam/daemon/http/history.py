@@ -73,7 +73,10 @@ def gaps(
         detail = f"The history of {listed(sorted(silent))} is missing, because there was no response."
         found.append({"reason": "unanswered", "nodes": sorted(silent), "until": None, "detail": detail})
     if gone := sorted(departed - silent):
-        detail = f"The history of {listed(gone)} is missing, because a node that leaves takes it along."
+        detail = (
+            f"The history of {listed(gone)} is missing, because a node's history is lost when it leaves the "
+            "cluster."
+        )
         found.append({"reason": "departed", "nodes": gone, "until": None, "detail": detail})
     if late:
         until = time_text(max(late.values()))

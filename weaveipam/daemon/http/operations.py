@@ -61,7 +61,9 @@ _BY_KEY = {"address": schema.ADDRESS.about(""), "network": schema.NETWORK}
 _BY_ADDRESS = {"address": schema.ADDRESS.like("10.32.0.7").required(), "network": schema.NETWORK}
 _MEMBERS = {"wait": parameters.WAIT_FOR_MEMBERS}
 _AT_MEMBER = {
-    "node": text("The member that holds the allocation.").required("name the member that has the addresses"),
+    "node": text("The member that holds the allocation.").required(
+        "specify the member that has the addresses"
+    ),
     **_MEMBERS,
 }
 _DECISION = {"wait": parameters.WAIT_FOR_DECISION}

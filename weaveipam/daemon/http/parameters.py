@@ -31,7 +31,7 @@ def _family(query: Fields, name: str) -> Family:
 def _event_id(query: Fields, name: str) -> int:
     digits = query.text(name)
     if not (digits.isascii() and digits.isdigit() and len(digits) <= len(str(2**63))):
-        query.wrong(name, f"expected the number in `last` of an earlier answer, not {digits!r}")
+        query.wrong(name, f"expected the number in `last` of an earlier response, not {digits!r}")
     return int(digits)
 
 

@@ -263,7 +263,7 @@ def block_request(settings: Mapping[str, Any], length: int, wait_s: float) -> Al
     if problem:
         raise RequestError(f"name: {problem}")
     if ("parent" in settings) == ("selector" in settings):
-        raise RequestError(f"parent: name the pool that gives a free /{length}, or set selector")
+        raise RequestError(f"parent: specify the pool that provides a free /{length}, or set selector")
     wanted = {
         "key": settings["name"],
         "network": settings.get("network"),

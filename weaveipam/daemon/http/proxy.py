@@ -47,9 +47,9 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
     @web.middleware
     async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
         if not _LOCAL_HOST.fullmatch(request.headers.get("Host", "")):
-            return _refusal(403, "forbidden", "open this page as http://localhost or http://127.0.0.1")
+            return _refusal(403, "forbidden", "open the web UI at http://localhost or http://127.0.0.1")
         if WRITING_PARAMETER in request.query:
-            return _refusal(403, "forbidden", f"the page only reads. Leave out {WRITING_PARAMETER}")
+            return _refusal(403, "forbidden", f"the web UI is read-only. Omit {WRITING_PARAMETER}")
         if login.admits(request):
             return await handler(request)
         if login.wants_sign_in_form(request):
@@ -91,7 +91,7 @@ async def _forward(request: web.Request) -> web.StreamResponse:
     except aiohttp.ClientConnectorError as error:
         why = error.os_error.strerror or str(error)
     except TimeoutError:
-        why = f"no answer within {RESPONSE_TIMEOUT_S:g} s"
+        why = f"no response within {RESPONSE_TIMEOUT_S:g} s"
     except (aiohttp.ClientError, OSError) as error:  # also raised if the browser has disconnected
         why = f"the connection broke ({getattr(error, 'strerror', None) or type(error).__name__})"
     else:

@@ -302,7 +302,7 @@ def release_request(key: str | None, address: str | None, network: str | None) -
         RequestError: both or neither of `key` and `address` are given, or a value is invalid.
     """
     if (key is None) == (address is None):
-        raise RequestError("key, address: name one of the two, and not both")
+        raise RequestError("key, address: specify exactly one of the two")
     fields = Fields({"key": key, "address": address, "network": network}, _SELECTION)
     if address is None:
         return Release(key=fields["key"], network=fields["network"])

@@ -74,8 +74,8 @@ class Certificate:
             context.load_cert_chain(certificate, key, password="")
         except OSError as error:
             raise ConfigError(
-                f"{certificate} and {key} are not a certificate and its key ({error.strerror})."
-                " Give both as PEM, without a password"
+                f"{certificate} and {key} are not a certificate and its key ({error.strerror}). Provide "
+                "both in PEM format, without a password"
             ) from None
         return context
 

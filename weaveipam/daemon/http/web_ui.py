@@ -135,7 +135,7 @@ async def _index(_request: web.Request) -> web.Response:
 async def _file(request: web.Request) -> web.Response:
     name = request.match_info["name"]
     if name not in _file_names():
-        detail = f"the page has no file {name}"
+        detail = f"the web UI has no file {name}"
         return problem_reply({"type": "not-found", "title": "Not found", "status": 404, "detail": detail})
     return _response(name.rpartition(".")[2], _read(name))
 

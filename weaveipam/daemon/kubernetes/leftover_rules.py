@@ -110,5 +110,8 @@ def _judge_unnamed_cluster(evidence: Evidence) -> Verdict:
     if has_started and founder != evidence.name:
         return Verdict(Action.WAIT, f"{founder} is forming a cluster")
     if evidence.ready_daemons and not has_ended:
-        return Verdict(Action.WAIT, "other daemons are ready, and will write their cluster within minutes")
+        return Verdict(
+            Action.WAIT,
+            "other daemons are ready, and will record their cluster in the ConfigMap within minutes",
+        )
     return Verdict(Action.ADOPT)

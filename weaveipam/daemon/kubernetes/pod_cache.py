@@ -235,8 +235,8 @@ class PodCache:
         found = await self._find(namespace, name, uid)
         if isinstance(found, Late):
             detail = (
-                f"the API server did not describe this pod within {self.wait_s:g} s. So its labels and "
-                "annotations, or those of its namespace, cannot choose its addresses"
+                f"the API server did not return this pod's metadata within {self.wait_s:g} s, so its labels "
+                "and annotations, or those of its namespace, have no effect on its addresses"
             )
             self._report(Report.warning("pod-unknown", pod=f"{namespace}/{name}", detail=detail))
         return found
@@ -323,7 +323,7 @@ class PodCache:
             self._has_warned = True
             detail = (
                 f"{error}. So labels and annotations of pods and namespaces have no effect on addresses. To "
-                "grant the rights, apply the manifest of this version"
+                "grant the RBAC permissions, apply the manifest of this version"
             )
             self._report(Report.warning("pods-unread", detail=detail))
 

@@ -26,13 +26,13 @@ def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> s
     entry = formation.entry
     if formation.trouble:
         return (
-            f"cannot ask the API server: {formation.trouble}. A new cluster cannot begin without it, "
-            "but this daemon can join one that exists"
+            f"cannot ask the API server: {formation.trouble}. A new cluster cannot form without it, but "
+            "this daemon can join one that exists"
         )
     if formation.missing:
         return f"there is no ConfigMap {namespace}/{OBJECT}. Apply the manifest of weaveipam again"
     if entry is None:
-        return "asking the API server how the cluster began"
+        return "asking the API server how the cluster was formed"
     is_late = node.now >= formation.since + PATIENCE_S
     if entry.cluster:
         is_late = node.now >= formation.since + END_S
@@ -72,7 +72,7 @@ def _why_not_joined(
     )
     if len(formation.agents) > len(formation.asked):
         asked = f"a few of {len(formation.agents)} daemons at a time"
-    text = f"waiting for a member of {which} to answer; asking {asked}"
+    text = f"waiting for a member of {which} to respond; asking {asked}"
     return f"{text}. {_reset_advice(namespace)}" if is_late else text
 
 
@@ -83,18 +83,19 @@ def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, 
         return f"waiting for Service {namespace}/{SERVICE} to list this daemon and the others"
     if not formation.is_would_be_founder(node):
         return (
-            f"waiting for {_format_agents(agents[:1])} to begin the cluster. Its log says what it waits for"
+            f"waiting for {_format_agents(agents[:1])} to form the cluster. Its log shows what it is "
+            "waiting for"
         )
     if formation.silent:
         # The daemons are asked again every few seconds, so do not name those that replied a moment ago.
         silent = formation.silent_since(node.now - 2 * READ_S, node) or formation.silent
-        text = f"waiting for {_format_agents(silent)} to say whether there is a cluster"
+        text = f"waiting for {_format_agents(silent)} to report whether there is a cluster"
         if not is_late:
             return text
         return (
             f"{text}. Is weaveipam running there, and is the gossip port open (default 6783, UDP and TCP)? "
-            "If a host is permanently down: kubectl delete node NAME. "
-            "To begin without them, if none of them has ever belonged to a cluster of weaveipam: "
+            "If a host is permanently down: kubectl delete node NAME. To form a cluster without them, if "
+            "none of them has ever belonged to a weaveipam cluster: "
             + patch(namespace, f'{{"data":{{"founder":"{node.peer.name}"}}}}')
         )
     if not formation.complete:
@@ -114,7 +115,7 @@ def _why_not_formed(formation: FormationPlanner, node: Forming, namespace: str, 
 
 def _reset_advice(namespace: str) -> str:
     return (
-        "If no host has the data of a member any more, let a new cluster begin: "
+        "If no host has the data of a member any more, let a new cluster form: "
         + patch(namespace, '{"data":null}')
     )  # fmt: skip
 

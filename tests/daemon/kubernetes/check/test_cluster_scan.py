@@ -156,7 +156,7 @@ async def test_a_cluster_may_have_no_controller(site: Site) -> None:
     ("state", "lease", "expected"),
     [
         (None, {}, "`kubectl -n kube-system describe deployment/weaveipam-controller`"),
-        (NO_IMAGE, {}, f"cannot get the image {IMAGE}"),
+        (NO_IMAGE, {}, f"cannot pull the image {IMAGE}"),
         (CRASHING, {}, "logs weaveipam-controller-a -c controller`"),
         (RUNNING, {}, "does not renew the Lease"),
         (RUNNING, None, "there is no Lease"),
@@ -327,7 +327,7 @@ async def test_the_advice_follows_the_node(site: Site) -> None:
     tainted = (await site.scan_cluster(members))[0]
     await site.admin.delete(NODES, "b")
     for finding in (tainted, (await site.scan_cluster(members))[0]):
-        assert finding.cure.startswith("First look at the console")
+        assert finding.cure.startswith("First check the console")
         assert finding.cure.endswith("Only if the host is permanently down, run `weaveipam peer remove b`.")
 
 
@@ -386,7 +386,7 @@ async def test_a_server_that_hangs_is_a_finding(any_kubeconfig: Path) -> None:
         async with Client(access, 10 * PATIENCE_S) as client, asyncio.timeout(PATIENCE_S):
             unchecked, silent = await scan_cluster(client, None, Members(frozenset("ab"), ("b",)), 0.2)
 
-    assert (UNCHECKED, True) == (unchecked.kind, "no answer within 0.2 s" in unchecked.cause)
+    assert (UNCHECKED, True) == (unchecked.kind, "no response within 0.2 s" in unchecked.cause)
     assert not re.search("taint|delete|remove|Start", silent.detail)
 
 

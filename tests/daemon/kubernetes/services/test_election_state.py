@@ -115,7 +115,7 @@ def test_the_last_node_needs_a_witness(*, has_gateway: bool, holders: str) -> No
     segment.run(4 if has_gateway else 100)
 
     assert [holders, holders, "c"] == [*map(segment.holders, "abc")]
-    assert has_gateway != ("no neighbour answers" in segment.entry("c", "a")["why"])
+    assert has_gateway != ("no neighbour responds" in segment.entry("c", "a")["why"])
     assert seconds_until(segment, lambda: segment.holders("a")) < 40
 
 

@@ -223,7 +223,7 @@ ROWS = (
         SITE,
         both(_api_server, service(GATEWAY, "198.18.0.9")),
         never_taken(GATEWAY, "198.18.0.9"),
-        Finding(KIND, ["the gateway of a node", "the API server", "Take it out of the pool"]),
+        Finding(KIND, ["the gateway of a node", "the API server", "Remove it from the pool"]),
     ),
     Situation(
         "another-host-has-the-address",

@@ -95,7 +95,7 @@ class Checker:
         if time.monotonic() >= self._scanned_at + RECENT_S:
             await asyncio.wait([self._tasks["page"]], timeout=WAIT_S)
         if time.monotonic() >= self._scanned_at + RECENT_S and not self._is_idle("page"):
-            return [api_failure_finding(f"The API server has not answered within {WAIT_S:g} s.")]
+            return [api_failure_finding(f"The API server did not respond within {WAIT_S:g} s.")]
         return self._findings
 
     def counts(self) -> dict[str, int] | None:

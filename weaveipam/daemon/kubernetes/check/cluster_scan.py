@@ -72,7 +72,7 @@ async def scan_cluster(
             async with asyncio.timeout(limit_s):
                 return await check
         except TimeoutError:
-            failures[name] = ApiUnreachableError(f"no answer within {limit_s:g} s")
+            failures[name] = ApiUnreachableError(f"no response within {limit_s:g} s")
         except (ApiError, ConfigError) as error:
             failures[name] = error
         return default
@@ -114,9 +114,9 @@ def _failure_findings(failures: dict[str, Exception]) -> Iterator[Finding]:
     if not failures:
         return
     parts = sorted(failures, key=str.lower)
-    cause = f"This daemon could not look at {', '.join(parts)}: {failures[parts[0]]}"
+    cause = f"This daemon could not check {', '.join(parts)}: {failures[parts[0]]}"
     if all(isinstance(error, ForbiddenError) for error in failures.values()):
-        yield Finding(UNCHECKED, f"{APPLY}, as the daemons lack a right.", cause)
+        yield Finding(UNCHECKED, f"{APPLY}, because the daemons lack an RBAC permission.", cause)
     else:
         yield api_failure_finding(cause)
 
@@ -134,7 +134,9 @@ def _earlier_identity_findings(members: Members) -> Iterator[Finding]:
         f"Once no pod on {listed(names)} has an address from an earlier identity, run "
         f"`weaveipam peer remove {' '.join(arguments)}`."
     )
-    cause = f"An earlier identity was never removed, as after the loss of a disk: {listed(members.earlier)}."
+    cause = (
+        f"An earlier identity, such as one left by a lost disk, was never removed: {listed(members.earlier)}."
+    )
     yield Finding(NO_ANSWER, cure, cause, names)
 
 
@@ -143,7 +145,10 @@ def _add_pending_removals(findings: list[Finding], members: Members) -> Iterator
     closed = members.closed
     for finding in findings:
         if closed and finding.kind == NO_ANSWER:
-            waits = f"The removal of {listed(closed)} is decided, and its addresses wait for this."
+            waits = (
+                f"The removal of {listed(closed)} is decided, but the addresses cannot be freed until this "
+                "is resolved."
+            )
             yield finding._replace(cause=f"{finding.cause} {waits}", nodes=(*finding.nodes, *closed))
             closed = ()
         else:

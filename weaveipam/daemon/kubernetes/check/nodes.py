@@ -135,7 +135,7 @@ def findings(
         if is_member:  # the first finding about members also covers those that were not inspected
             more, unread = unread, []
         if more:
-            cause += f" {len(more)} more members do not answer, and were not looked at."
+            cause += f" {len(more)} more members are not responding, and were not inspected."
         yield Finding(NO_ANSWER if is_member else DAEMON_MISSING, cure, cause, (*names, *more))
     if newcomers.without_pod:
         cure, _ = advice(PodState(Phase.MISSING), f"daemonset/{DAEMON_SET}", namespace)
@@ -159,7 +159,7 @@ def _diagnose_pods(
         return cure, f"No daemon runs on {names}: its pod {state}. {_EFFECT}"
     if not is_member:
         cure = f"See what it waits for: `{plugin} status`."
-        return cure, f"The daemon on {names} runs, but is no member. {_EFFECT}"
+        return cure, f"The daemon on {names} is running, but is not a member. {_EFFECT}"
     cure = (
         f"Run `{plugin} check`. If that shows no cause, see "
         f"`{kubectl} logs {pod.name} -c weaveipam`, and look for {unreachable_causes(_PORT)}."
@@ -177,8 +177,8 @@ def _diagnose_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -
     hosts, nodes_are = ("the host", "its Node is") if is_one else ("the hosts", "their Nodes are")
     remove = f"`weaveipam peer remove {arguments}`"
     first_step = (
-        f"First look at the console of {hosts}. If a host runs, repair its daemon or its network: look for "
-        f"{unreachable_causes(_PORT)}. {REMOVAL_RISK}."
+        f"First check the console of {hosts}. If a host is running, repair its daemon or its network: look "
+        f"for {unreachable_causes(_PORT)}. {REMOVAL_RISK}."
     )
     if_down = f"Only if {hosts} {'is' if is_one else 'are'} permanently down"
     if host in {Host.NO_NODE, Host.OUT_OF_SERVICE}:
@@ -191,7 +191,7 @@ def _diagnose_hosts(host: Host, names: Sequence[str], *, has_controller: bool) -
     elif host is Host.SILENT:
         taint = f"`kubectl taint node {arguments} {OUT_OF_SERVICE}=nodeshutdown:NoExecute`"
         commands = f"`kubectl delete node {arguments}` or {taint}" if has_controller else remove
-        cure = f"{first_step} Start a host that is off. {if_down}, run {commands}."
+        cure = f"{first_step} Start any host that is powered off. {if_down}, run {commands}."
         state = f"Kubernetes does not hear from {hosts} either"
     else:
         cure = f"See the state of {hosts}: `kubectl describe node {shlex.join(names[:INSPECTED_MAX])}`."

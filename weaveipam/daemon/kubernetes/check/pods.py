@@ -84,9 +84,9 @@ def advice(pod: PodState, owner: str, namespace: str) -> tuple[str, str]:
         case Phase.NO_IMAGE:
             undo = f"`{kubectl} rollout undo {owner}`"
             cure = f"Correct the image of {owner}, or make it available. To undo an upgrade, run {undo}."
-            return cure, f"cannot get the image {pod.image}"
+            return cure, f"cannot pull the image {pod.image}"
         case Phase.CRASHES:
-            return f"Correct the error in `{kubectl} logs {pod.name} -c {pod.container}`.", "keeps ending"
+            return f"Correct the error in `{kubectl} logs {pod.name} -c {pod.container}`.", "keeps exiting"
         case Phase.STUCK:
             return f"See what the pod waits for: `{kubectl} describe pod {pod.name}`.", "does not start"
         case Phase.STARTING:

@@ -32,8 +32,8 @@ ENABLE = (
 _CURES = {
     FOREIGN_STATUS: "Clear the status that another controller left, or leave the Service to that controller",
     "Exhausted": "Add a range, or delete a Service",
-    "NoPool": "Create a pool for Services, or name one that exists",
-    "DaemonsNotReady": "Wait until all daemons answer",
+    "NoPool": "Create a pool for Services, or specify an existing pool",
+    "DaemonsNotReady": "Wait until all daemons respond",
     "ManagerFailed": "Repair the address manager of the group",
     "ManagerRefused": "Repair the address manager of the group",
 }
@@ -95,7 +95,7 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
     """
     served = [service for service in pending if service.is_enabled]
     if controller.cure and (controller.is_wanted or served):
-        cause = f"No controller works: {controller.why}. Deleted Nodes keep their addresses, and "
+        cause = f"No controller is working: {controller.why}. Deleted Nodes keep their addresses, and "
         cause += "WeavePools, NetworkAttachmentDefinitions and claims are not served." + (
             f" {_describe_pending(served)}." if served else ""
         )
@@ -105,7 +105,7 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
         leads_s = controller.leads_s or 0.0
         if unseen := [it for it in served if not it.reason and min(it.waits_s, leads_s) >= CHANGE_S]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
-            cause = f"{_describe_pending(unseen)}. The controller leads, but has given no reason."
+            cause = f"{_describe_pending(unseen)}. The controller is running, but has reported no reason."
             yield Finding(PENDING, cure, cause, services=_names(unseen))
     if disabled := [service for service in pending if not service.is_enabled]:
         cause = f"{_describe_pending(disabled)}: the class is {CLASSES[0]}, but Services are not turned on."

@@ -115,7 +115,7 @@ class ServiceCache:
         self._is_disabled = False
         self._denied_at = math.inf
         """When the API server started to report that the permissions are missing. Otherwise infinite."""
-        self.trouble = "the API server has not answered yet"
+        self.trouble = "the API server has not responded yet"
         """Why Services cannot be read, or "" if they can."""
         self.is_refused = False
         """Whether `trouble` is caused by missing permissions."""

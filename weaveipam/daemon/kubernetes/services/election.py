@@ -28,7 +28,7 @@ from weaveipam.daemon.kubernetes.services.terms import YIELDING
 from weaveipam.daemon.kubernetes.services.watchers import Circles, WatchedLink
 from weaveipam.kube.service_status import Announced, Announcers
 
-_REMOVE_ADVICE = "Take it out of the pool, and give the Service another address"
+_REMOVE_ADVICE = "Remove it from the pool, and give the Service another address"
 _PROXY_ARP_ADVICE = "If that host is a router with proxy ARP, set routes.probe = false instead"
 _parse_address = lru_cache(maxsize=1 << 14)(ip_address)
 """A cached `ip_address`, because every election parses the same addresses."""
@@ -285,7 +285,10 @@ class NodeElection:
         address, presence, is_me = _parse_address(choice.address), self._presence, node == self._me
         is_isolated = is_me and choice.device in presence.own.probe_results.isolated
         if is_isolated and address not in presence.own.held:
-            why = f"no neighbour answers {node} on {choice.device}, so it takes no address. Check that link"
+            why = (
+                f"no neighbour responds to {node} on {choice.device}, so that node announces no new "
+                "address. Check that link"
+            )
             return choice._replace(why=why, reason="NoNode")
         hardware = self._profiles[node].conflicts.get(address)
         holder = presence.names.get(hardware or "")
@@ -295,10 +298,12 @@ class NodeElection:
             return choice._replace(why=why, reason="AddressInUse")
         choice = choice._replace(announced=True, rechecks=is_me and presence.is_outside and not is_isolated)
         if holder and self._stays_with_holder(choice.address, services, segment, holder, node):
-            return choice._replace(node=holder, why=f"it still answers, so {node} waits with taking over")
+            return choice._replace(
+                node=holder, why=f"it still answers for the address, so {node} is waiting to take over"
+            )
         if holder and choice.rechecks and presence.gives_way_to(holder):
             return choice._replace(
-                node=holder, why=f"it answers, and {node} is cut off from the other daemons"
+                node=holder, why=f"it answers for the address, and {node} is isolated from the other daemons"
             )
         why = _explain_choice(node, services) + (f". {holder} also answers for it" if holder else "")
         return choice._replace(node=node, here=is_me, why=why, second=holder)

@@ -106,7 +106,7 @@ def test_the_exit_status_names_the_cause(site: Site, tmp_path: Path) -> None:
         (["--mirror", "typo"], 4, "no pool typo"),
         (["--ca-file", f"{tmp_path}/ca"], 1, "is not trusted"),
         (["--netbox-token-file", f"{tmp_path}/none"], 1, "cannot read the token"),
-        (["--url", "netbox"], 2, "no URL of NetBox"),
+        (["--url", "netbox"], 2, "not a valid NetBox URL"),
         (["--ca-file", f"{tmp_path}/none"], 2, "cannot read certificates"),
         (["--socket", f"{tmp_path}/none"], 3, "cannot reach the daemon"),
     ):

@@ -115,7 +115,7 @@ async def test_only_wanted_addresses_are_returned(scripted: Scripted, manager: E
     [
         (DUAL, [], "without an address"),
         (DUAL, ["10.0.0.1"], "needs an IPv6 address"),
-        (DUAL, ["10.0.0.1/24", "fd00::1"], "'10.0.0.1/24', which is no IP address"),
+        (DUAL, ["10.0.0.1/24", "fd00::1"], "'10.0.0.1/24', which is not an IP address"),
         (AddressRequest(service="a/b", addresses=("10.0.0.2",)), ["10.0.0.1"], "needs 10.0.0.2"),
     ],
 )
@@ -163,7 +163,7 @@ async def test_calls_have_a_deadline(scripted: Scripted) -> None:
     scripted.response = None
     hasty = ExternalManager(scripted.socket, "p", deadline_s=0.1)
 
-    with pytest.raises(ManagerUnavailableError, match=r"did not answer within 0\.1 s"):
+    with pytest.raises(ManagerUnavailableError, match=r"did not respond within 0\.1 s"):
         await hasty.usage()
     await hasty.close()
 
@@ -174,7 +174,7 @@ async def test_server_restarts(scripted: Scripted, manager: ExternalManager) -> 
     scripted.gives("10.0.0.1", "fd00::1")
     before = await manager.allocate(DUAL)
     await scripted.server.stop(None)
-    with pytest.raises(ManagerUnavailableError, match="no address manager answers at"):
+    with pytest.raises(ManagerUnavailableError, match="no address manager responds at"):
         await manager.allocate(DUAL)
     await scripted.start()
 

@@ -135,9 +135,9 @@ async def test_bad_requests_name_their_cause(ipam: Caller) -> None:
         (ipam("Allocate", key="k" * (1 << 20)), "Send at most 1048576"),
         (ipam("Lookup", subject="ü" * 9000), "subject: too long"),
         (ipam("Lookup"), "subject: missing"),
-        (ipam("Release"), "name one of the two"),
+        (ipam("Release"), "specify exactly one of the two"),
         (ipam("GetUsage", wait=float("nan")), "wait: expected"),
-        (raw(b"\xff"), "is no weaveipam.v1.AllocateRequest"),
+        (raw(b"\xff"), "is not a valid weaveipam.v1.AllocateRequest"),
     ):
         code, kind, detail = await refusal(call)
         assert (code, kind, words in detail) == ("INVALID_ARGUMENT", "invalid", True), detail

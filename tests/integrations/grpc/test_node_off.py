@@ -101,9 +101,9 @@ async def test_an_earlier_instance(left: Daemon) -> None:
             assert not holding.prefix.startswith("10.0.")
             await planner.delete_claim(wanted.instance, wanted.owner)
         for kept in (THEIRS, SELECTED):
-            with pytest.raises(PlanError, match="daemon a does not answer"):
+            with pytest.raises(PlanError, match="daemon a is not responding"):
                 await planner.delete_claim(kept.instance, kept.owner)
-        with pytest.raises(PlanError, match="daemon a does not answer"):
+        with pytest.raises(PlanError, match="daemon a is not responding"):
             await planner.delete_instance(SELECTED.instance)
         assert await planner.lookup(SELECTED.instance, SELECTED.owner) is not None
 
@@ -150,5 +150,5 @@ async def test_purelb(left: Daemon) -> None:
         assert given[0] != given[1] == given[2]
         for name in ("one", "x"):
             await manager.release(f"shop/{name}")
-        with pytest.raises(ManagerUnavailableError, match="daemon a does not answer"):
+        with pytest.raises(ManagerUnavailableError, match="daemon a is not responding"):
             await manager.allocate(service("theirs"))

@@ -259,9 +259,9 @@ async def test_a_lost_daemon_holds_up_only_its_own_services() -> None:
 
             assert await here.allocate(wanted("ours", families=DUAL)) == ours
             await here.release("shop/ours")
-            with pytest.raises(ManagerUnavailableError, match="daemon b does not answer"):
+            with pytest.raises(ManagerUnavailableError, match="daemon b is not responding"):
                 await here.allocate(wanted("theirs", key="k"))
-            with pytest.raises(ManagerUnavailableError, match="daemon b does not answer"):
+            with pytest.raises(ManagerUnavailableError, match="daemon b is not responding"):
                 await here.release("shop/theirs")
             with pytest.raises(ManagerUnavailableError, match="cannot reach the daemon at"):
                 await there.usage()

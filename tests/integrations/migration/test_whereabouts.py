@@ -107,7 +107,7 @@ def test_damaged_objects_are_reported() -> None:
     found = read_whereabouts([wrong, broken, range_pool("10.10.2.0/99", {}), *PODS])
     assert ["10.10.1.7"] == list(holders(found))
     whys = " ".join(f"{fault.where}: {fault.detail}" for fault in found.faults)
-    assert "'300' is no position" in whys
+    assert "'300' is not a position" in whys
     assert "NetworkAttachmentDefinition db/storage: the JSON in it is damaged" in whys
     assert "no prefix length" in whys
 

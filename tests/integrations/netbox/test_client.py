@@ -36,7 +36,7 @@ def test_the_url_may_end_in_any_way(end: str) -> None:
 @pytest.mark.parametrize("url", ["", "example.org", "ftp://example.org", "http://[", "http://a:secret@b"])
 def test_a_wrong_url_is_refused(url: str) -> None:
     """An invalid URL is rejected with a message that does not repeat a password."""
-    with pytest.raises(ManagerError, match="URL of NetBox") as caught:
+    with pytest.raises(ManagerError, match="NetBox URL") as caught:
         api_url(url)
     assert "secret" not in str(caught.value)
 
@@ -148,12 +148,12 @@ async def test_netbox_stores_a_description_unchanged(netbox: NetBox, text: str) 
 
 
 async def test_a_broken_connection_is_an_absence() -> None:
-    """Wherever the connection breaks, the error says that NetBox does not answer."""
+    """Wherever the connection breaks, the error says that NetBox is not responding."""
     listening = socket.create_server(("127.0.0.1", 0))
     url = f"http://127.0.0.1:{listening.getsockname()[1]}"
     async with broken_server(listening) as server, aclosing(NetBox(url, lambda: TOKEN)) as netbox:
         for _ in server.breaks():
-            with pytest.raises(ManagerUnavailableError, match="does not answer"):
+            with pytest.raises(ManagerUnavailableError, match="is not responding"):
                 await netbox.ask("GET", "status/")
 
 

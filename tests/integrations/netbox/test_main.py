@@ -425,7 +425,7 @@ async def test_a_silent_member_deletes_nothing(
         b.wait_ready(PATIENCE_S)
         await until(lambda: {member["state"] for member in a.ask("GET", "/v1/members")} == {"alive"})
 
-    assert problems == ["no record is deleted, because b did not answer"]
+    assert problems == ["no record is deleted, because b did not respond"]
     assert (len(described(server)), len(described(server, PREFIXES))) == (4, 2)
     assert "waits" in {pool["name"] for pool in a.ask("GET", "/v1/pools")}
 

@@ -113,7 +113,11 @@ async def test_a_requested_address_is_shared_by_key(server: NetBoxServer, build:
     manager = build()
     for service in ("a/a", "b/b"):
         await manager.allocate(AddressRequest(service=service, addresses=("192.0.2.11",), sharing_key="k"))
-    for address, why in (("192.0.2.11", "in use by a/a, b/b"), ("192.0.2.1", "no reserved"), ("x", "no IP")):
+    for address, why in (
+        ("192.0.2.11", "in use by a/a, b/b"),
+        ("192.0.2.1", "not a reserved"),
+        ("x", "not an IP"),
+    ):
         with pytest.raises(ManagerError, match=why):
             await manager.allocate(AddressRequest(service="c/c", addresses=(address,)))
 

@@ -111,8 +111,8 @@ class Driver:
             self._offers[subnet.pool_id] += 1
             if self._offers[subnet.pool_id] > OFFERS_MAX:
                 raise CallError(
-                    f"this host has a route or a name server in {subnet.cidr}, so Docker takes this subnet "
-                    f"only if you name it. Add --subnet {subnet.cidr}"
+                    f"this host has a route or a name server in {subnet.cidr}, so Docker accepts this "
+                    f"subnet only if you specify it. Add --subnet {subnet.cidr}"
                 )
         self._new_subnets.add(subnet.pool_id)
         # Docker 29 does not request a gateway for a macvlan network, so the response includes the pool's
@@ -319,5 +319,5 @@ def _subnet(call: Document) -> Subnet:
         return Subnet.of(pool_id)
     except ValueError:
         raise CallError(
-            f"this driver has not made the pool id {pool_id!r}. Create the network again"
+            f"this driver did not create the pool ID {pool_id!r}. Create the network again"
         ) from None

@@ -160,7 +160,7 @@ class Engine:
                 yield response
         except (aiohttp.ClientError, TimeoutError, ValueError) as error:
             self._is_connected = False
-            why = str(error) or f"no answer within {timeout_s:g} s"
+            why = str(error) or f"no response within {timeout_s:g} s"
             raise EngineError(f"{self._socket}: {why}. If dockerd runs, check --docker-socket") from None
 
 

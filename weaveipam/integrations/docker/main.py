@@ -107,7 +107,7 @@ async def _handle_call(method: Method, log: PlainLog, request: web.Request) -> w
     try:
         call = json.loads(await request.read() or "{}")
         if not isinstance(call, dict):
-            raise CallError("the call is no JSON object")  # noqa: TRY301 - handled with the other errors
+            raise CallError("the request is not a JSON object")  # noqa: TRY301 - handled with the other errors
         return web.json_response(await method(call))
     except (CallError, DaemonError, ValueError) as error:
         log(Report.warning("docker-refused", call=request.path[1:], detail=str(error)))

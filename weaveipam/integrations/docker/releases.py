@@ -59,7 +59,7 @@ class Releases:
             await asyncio.wait_for(self._is_empty.wait(), timeout_s)
         except TimeoutError:
             raise NoDaemonError(
-                self._last_error or "the daemon does not answer. Check it: weaveipam status"
+                self._last_error or "the daemon is not responding. Check it: weaveipam status"
             ) from None
 
     async def run(self) -> None:

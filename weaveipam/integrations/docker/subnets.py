@@ -85,8 +85,8 @@ def choose(
     ranges = listed([str(pool_range) for pool in requested for pool_range in pool.ranges])
     flag = "--ip-range" if ip_range else "--subnet"
     raise CallError(
-        f"pool {options[OPTION]} has no address for containers in {part}. It has {ranges}. "
-        f"Correct {flag}, or name another pool"
+        f"pool {options[OPTION]} has no address for containers in {part}. It has {ranges}. Correct {flag}, "
+        "or specify another pool"
     )
 
 
@@ -115,7 +115,7 @@ def _requested_pools(pools: Sequence[Pool], options: Mapping[str, str]) -> list[
     by_name = {pool.name: pool for pool in pools}
     known = f"The pools are: {listed(sorted(by_name))}" if pools else "Create one: weaveipam pool create"
     if not options.get(OPTION):
-        raise CallError(f"the network names no pool. Add --ipam-opt {OPTION}=NAME. {known}")
+        raise CallError(f"the network specifies no pool. Add --ipam-opt {OPTION}=NAME. {known}")
     names = pool_names(options)
     if missing := [name for name in names if name not in by_name]:
         raise CallError(f"there is no pool {missing[0]}. {known}")
@@ -135,12 +135,12 @@ def _only_subnet(pools: Sequence[Pool], version: int) -> IPNetwork:
             raise CallError(f"pool {pool.name} has the subnets {shown}. Choose one with --subnet")
         for subnet in subnets:
             if subnet.num_addresses == 1:
-                raise CallError(f"pool {pool.name} has no prefix length. Name its subnet with --subnet")
+                raise CallError(f"pool {pool.name} has no prefix length. Specify its subnet with --subnet")
             return subnet
     names = ",".join(pool.name for pool in pools)
     raise CallError(
-        f"pool {names} has no IPv{version} addresses. Add a range to it, "
-        f"or also name a pool that has some: --ipam-opt {OPTION}={names},OTHER"
+        f"pool {names} has no IPv{version} addresses. Add a range to it, or also specify a pool that has "
+        f"some: --ipam-opt {OPTION}={names},OTHER"
     )
 
 

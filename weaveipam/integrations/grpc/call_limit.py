@@ -25,7 +25,7 @@ class CallLimit:
     def counted(self, kind: str) -> Iterator[None]:
         """Counts the `with` block as one of the `calls` or `streams`. Raises `RefusedError` at the limit."""
         if self._counts[kind] >= self._calls_max:
-            detail = f"{self._calls_max} {kind} are under way. Try again later, or raise --max-calls."
+            detail = f"{self._calls_max} {kind} are in progress. Try again later, or raise --max-calls."
             raise RefusedError(Reason.OVERLOADED, detail)
         self._counts[kind] += 1
         try:

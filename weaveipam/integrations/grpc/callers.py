@@ -47,8 +47,8 @@ class Callers:
             "pod" in labels and labels.get("namespace") in self._namespaces for labels in label_sets
         ):
             detail = (
-                f"{address} is no pod of the namespace {' or '.join(self._namespaces)}. "
-                "Name the client's namespace with --nephio-namespace of `weaveipam grpc`."
+                f"{address} is not a pod in the namespace {' or '.join(self._namespaces)}. Specify the "
+                "client's namespace with --nephio-namespace of `weaveipam grpc`."
             )
             raise RefusedError(UNAUTHORIZED, detail)
         self._admitted = {known: until for known, until in self._admitted.items() if now < until}
@@ -63,7 +63,10 @@ class Callers:
                 return []
             raise
         if not response.allocations and response.unanswered:
-            detail = f"the pod with the address {address} is not known, because daemons are away. Call again."
+            detail = (
+                f"the pod with the address {address} is not known, because some daemons are unreachable. "
+                "Call again."
+            )
             raise RefusedError(Reason.NOT_READY, detail)
         return [dict(allocation.labels) for allocation in response.allocations]
 

@@ -82,9 +82,9 @@ class ExternalManager(Manager):
         response = await self._call(
             "Allocate", service=wanted.service, sharing_key=wanted.sharing_key, **selector
         )
-        returned = _parse((entry.ip for entry in response.ips), f"{self._server} has answered with")
+        returned = _parse((entry.ip for entry in response.ips), f"{self._server} responded with")
         if not returned:
-            raise ManagerError(f"{self._server} has answered without an address. See its log")
+            raise ManagerError(f"{self._server} responded without an address. See its log")
         if missing := [address for address in exact if address not in returned]:
             raise self._missing_address_error(returned, _format_addresses(missing)[0])
         if exact:
@@ -124,8 +124,8 @@ class ExternalManager(Manager):
     def _missing_address_error(self, returned: Sequence[tuple[Family, int]], what: str) -> ManagerError:
         texts = ", ".join(_format_addresses(returned))[:DETAIL_CHARACTERS_MAX]
         return ManagerError(
-            f"{self._server} has answered with {texts}, but the Service needs {what}. "
-            f"Check pool {self._pool} there, or change the Service"
+            f"{self._server} responded with {texts}, but the Service needs {what}. Check pool {self._pool} "
+            "there, or change the Service"
         )
 
     async def _call(self, name: str, **fields: object) -> Message:
@@ -150,12 +150,12 @@ class ExternalManager(Manager):
                 if time.monotonic() - started > RECONNECT_S:
                     advice = "Start it, or correct the socket in the service group"
                     raise ManagerUnavailableError(
-                        f"no address manager answers at {self._socket}. {advice}"
+                        f"no address manager responds at {self._socket}. {advice}"
                     ) from None
                 continue
             if response is None:  # grpcio returns None for a response that it cannot decode
                 raise ManagerUnavailableError(
-                    f"{self._server} has sent an invalid answer to {name}. See its log"
+                    f"{self._server} sent an invalid response to {name}. See its log"
                 )
             return response
 
@@ -164,7 +164,7 @@ class ExternalManager(Manager):
         detail = (error.details() or "it gives no reason")[:DETAIL_CHARACTERS_MAX]
         if code == grpc.StatusCode.DEADLINE_EXCEEDED:
             return ManagerUnavailableError(
-                f"{self._server} did not answer within {self._deadline_s:g} s. See its log"
+                f"{self._server} did not respond within {self._deadline_s:g} s. See its log"
             )
         if code == grpc.StatusCode.RESOURCE_EXHAUSTED:
             return FullError(f"{self._server} has no free address in pool {self._pool}: {detail}")
@@ -180,7 +180,9 @@ def _parse(texts: Iterable[str], source: str) -> list[tuple[Family, int]]:
         try:
             addresses.append(parse_address(text))
         except ValueError:
-            raise ManagerError(f"{source} {text[:DETAIL_CHARACTERS_MAX]!r}, which is no IP address") from None
+            raise ManagerError(
+                f"{source} {text[:DETAIL_CHARACTERS_MAX]!r}, which is not an IP address"
+            ) from None
     return addresses
 
 

@@ -159,7 +159,7 @@ def _decode(method: Method, request: bytes) -> Message:
     try:
         return method.request.FromString(request)
     except DecodeError:
-        detail = f"the request is no {method.request.DESCRIPTOR.full_name}. Generate your client again."
+        detail = f"the request is not a valid {method.request.DESCRIPTOR.full_name}. Regenerate your client."
         raise RefusedError(Reason.INVALID, detail) from None
 
 

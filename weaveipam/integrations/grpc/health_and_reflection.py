@@ -63,7 +63,10 @@ def _health(names: Collection[str], readiness: DaemonHealth) -> ServiceImplement
     async def check(request: Message) -> Fields:
         status = await status_of(request.service)
         if status == "SERVICE_UNKNOWN":
-            detail = f"there is no service {request.service[:100]!r}. Name none, or {', '.join(names)}."
+            detail = (
+                f"there is no service {request.service[:100]!r}. Omit the name, or use one of "
+                f"{', '.join(names)}."
+            )
             raise RefusedError(Reason.NOT_FOUND, detail)
         return {"status": status}
 

@@ -70,7 +70,7 @@ class _Calls:
     async def lookup(self, request: Message) -> Fields:
         query = _query(request, members=request.cluster)
         if "subject" not in query:
-            raise RefusedError(Reason.INVALID, "subject: missing. Name a key or an address.")
+            raise RefusedError(Reason.INVALID, "subject: missing. Specify a key or an address.")
         call = operations.lookup(wait=query.pop("wait_s", None), local=not request.cluster, **query)
         return _fields("LookupResponse", await self._daemon.document(call))
 

@@ -159,6 +159,6 @@ def _require_all_responded(unanswered: Sequence[SilentMember]) -> None:
     if unanswered:
         raise RefusedError(
             Reason.NOT_READY,
-            f"daemon {unanswered[0]} does not answer, and may have an allocation of this Service; "
+            f"daemon {unanswered[0]} is not responding, and may have an allocation of this Service; "
             f"{advice_about(unanswered)}",
         )

@@ -122,7 +122,10 @@ def _ttl_s(expiry: str) -> int | None:
         detail = f'expiryTime: expected "never" or a time such as {now:%FT%TZ}, not {expiry[:100]!r}.'
         raise RefusedError(Reason.INVALID, detail) from None
     if left_s <= 0:
-        detail = f"expiryTime: {expiry} is over, as the server has {now:%FT%TZ}. Check the client's clock."
+        detail = (
+            f"expiryTime: {expiry} is in the past, because the server's time is {now:%FT%TZ}. Check the "
+            "client's clock."
+        )
         raise RefusedError(Reason.INVALID, detail)
     return min(math.ceil(left_s), TTL_MAX_S)
 

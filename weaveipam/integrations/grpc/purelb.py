@@ -102,7 +102,7 @@ def _parse_wanted(request: Message) -> dict[Family, str | None]:
     """
     if request.HasField("explicit"):
         if not request.explicit.ips:
-            raise RefusedError(Reason.INVALID, "explicit: name an address, or ask for families")
+            raise RefusedError(Reason.INVALID, "explicit: specify an address, or ask for families")
         return _parse_addresses(request.explicit.ips)
     requested = {Family.V4: request.families.want_ipv4, Family.V6: request.families.want_ipv6}
     return {family: None for family in Family if requested[family]}
@@ -114,7 +114,7 @@ def _parse_addresses(texts: Iterable[str]) -> dict[Family, str | None]:
         try:
             family, number = parse_address(text.strip())
         except ValueError:
-            raise RefusedError(Reason.INVALID, f"{text[:100]!r} is no IP address") from None
+            raise RefusedError(Reason.INVALID, f"{text[:100]!r} is not an IP address") from None
         address = format_address(family, number)
         if wanted.setdefault(family, address) != address:
             detail = f"a Service has one address of each family. Ask for {wanted[family]} or for {address}."

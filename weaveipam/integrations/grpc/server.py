@@ -66,7 +66,7 @@ def listen_tcp(server: grpc.aio.Server, endpoint: Endpoint, tls: grpc.ServerCred
             server.add_secure_port(str(endpoint), tls)
     except RuntimeError:
         raise ConfigError(
-            f"cannot listen on {endpoint}. Name an address of this host, and a port that is free"
+            f"cannot listen on {endpoint}. Specify an address of this host, and a port that is free"
         ) from None
 
 

@@ -123,15 +123,15 @@ class Credentials:
             context.load_cert_chain(port.certificate, port.key, password="")
         except OSError as error:
             raise ConfigError(
-                f"{port.certificate} and {port.key} are not a certificate and its key ({error.strerror})."
-                " Give both as PEM, without a password"
+                f"{port.certificate} and {port.key} are not a certificate and its key ({error.strerror}). "
+                "Provide both in PEM format, without a password"
             ) from None
         if port.client_ca is not None:
             try:
                 context.load_verify_locations(port.client_ca)
             except OSError:
                 raise ConfigError(
-                    f"--client-ca {port.client_ca} has no certificate. Give it as PEM"
+                    f"--client-ca {port.client_ca} has no certificate. Provide it in PEM format"
                 ) from None
         # The ssl module has read the files from disk, so make sure that it validated the same contents.
         if self._read() != contents:

@@ -334,7 +334,7 @@ def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:
     is_same_address = key in {text.partition("/")[0] for text in texts} or key in texts
     if not is_same_address and (_is_address(key) or _DOTTED.fullmatch(key)):
         raise ValueError(
-            f"{short(key)} is a second address, and no key; give each address a line, or {_NAME_COLUMNS}"
+            f"{short(key)} is a second address, not a key; give each address a line, or {_NAME_COLUMNS}"
         )
     return [SourceEntry(where, address, key or PREFIX + format_address(*address)) for address in addresses]
 

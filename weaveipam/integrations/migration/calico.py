@@ -241,7 +241,10 @@ def _settings(spec: Object, *, in_use: bool) -> tuple[dict[str, Any], list[str]]
         try:
             selector = translate(text)
         except (ValueError, RecursionError) as error:
-            notes.append(f"{key} {text!r} is left out, so only requests that name the pool get one: {error}")
+            notes.append(
+                f"{key} {text!r} is left out, so only requests that specify the pool get an address from "
+                f"it: {error}"
+            )
             selector = None
         if selector is None:
             settings["manual"] = True

@@ -26,7 +26,7 @@ _SUBSTRING_OPERATORS = {
     **dict.fromkeys(("ends", "endswith"), "ends with"),
 }
 """Maps the keywords of Calico's substring operators to their names in error messages."""
-_UNSUPPORTED = "selectors of Kubernetes have no"
+_UNSUPPORTED = "Kubernetes selectors do not support"
 _OPPOSITE = {
     Operator.IN: Operator.NOT_IN,
     Operator.NOT_IN: Operator.IN,
@@ -206,4 +206,4 @@ class _Parser:
         return found[kind]
 
     def unexpected(self) -> ValueError:
-        return ValueError(f"character {self.at + 1} is not part of a selector of Calico")
+        return ValueError(f"character {self.at + 1} is not part of a Calico selector")

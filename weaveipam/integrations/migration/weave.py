@@ -104,7 +104,7 @@ def _read_json(text: str, name: str) -> Findings:
     if isinstance(document.get("IPAM"), dict):
         return Findings((), (), _report_facts(document["IPAM"]))
     if "owned" not in document:
-        raise FormatError("expected the answer of GET /ip or `weave report`, with a field owned or IPAM")
+        raise FormatError("expected the response to GET /ip or `weave report`, with a field owned or IPAM")
     found: list[tuple[str, Attachment | str, str]] = []
     for entry in map(_as_dict, _as_list(document["owned"])):
         ident = _as_str(entry.get("containerid"))
@@ -132,8 +132,8 @@ def _read_lines(text: str, name: str) -> Findings:
     """
     if _STATUS_LINE.search(text):
         raise FormatError(
-            "`weave status ipam` only counts addresses. Use weave-netdata.db, or the "
-            "answer of curl http://127.0.0.1:6784/ip"
+            "`weave status ipam` only counts addresses. Use weave-netdata.db, or the output of curl "
+            "http://127.0.0.1:6784/ip"
         )
     found: list[tuple[str, Attachment | str, str]] = []
     for number, line in enumerate(text.split("\n"), 1):
@@ -141,7 +141,7 @@ def _read_lines(text: str, name: str) -> Findings:
         if fields and not (fields[1:] and _MAC.fullmatch(fields[1])):
             raise FormatError(
                 f"line {number}: expected a line of `weave ps`: an id, a hardware address, and addresses; "
-                "or use weave-netdata.db, or the answer of GET /ip"
+                "or use weave-netdata.db, or the response to GET /ip"
             )
         found += [(f"{name}:{number}", PREFIX + fields[0], text) for text in fields[2:]]
     return _parse_entries(found)

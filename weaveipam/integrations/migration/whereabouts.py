@@ -338,7 +338,7 @@ def _allocations(
 
 def _address_at(offset: str, addresses: Range) -> int:
     if not offset.isdecimal() or int(offset) >= addresses.size:
-        raise FormatError(f"{short(offset)} is no position among its {addresses.size} addresses")
+        raise FormatError(f"{short(offset)} is not a position among its {addresses.size} addresses")
     return addresses.start + int(offset)
 
 

@@ -123,7 +123,7 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
         namespace, name = (spec.part(field).only(*_REFERENCE).text(key) for key in ("namespace", "name"))
     name = name or spec.part("selector").part("matchLabels").text(INSTANCE_LABEL)
     if not name:
-        raise spec.wrong("networkInstance.name", "is missing. Name a NetworkInstance")
+        raise spec.wrong("networkInstance.name", "is missing. Specify a NetworkInstance")
     return InstanceName(namespace or DEFAULT_NAMESPACE, name), owner
 
 

@@ -102,7 +102,7 @@ class DocumentFields:
         if value is None:
             return ""
         if not isinstance(value, str):
-            raise self.wrong(key, f"is {value!r:.60}. Write a text, in quotes")
+            raise self.wrong(key, f"is {value!r:.60}. Write a string, in quotes")
         if len(value) > TEXT_CHARACTERS_MAX or not (value.isascii() and value.strip().isprintable()):
             raise self.wrong(key, f"is {value!r:.60}. Write up to {TEXT_CHARACTERS_MAX} characters of ASCII")
         return value.strip()
@@ -154,7 +154,7 @@ class DocumentFields:
             raise self.wrong(
                 key,
                 f"has over {FREE_TEXTS_CHARACTERS_MAX} characters in labels whose values are long, or have "
-                "spaces or other signs. Shorten them",
+                "spaces or special characters. Shorten them",
             )
         return labels
 

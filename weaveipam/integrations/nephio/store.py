@@ -147,7 +147,7 @@ class PlanStore:
         """Returns an instance's plan. Raises PlanError if the instance does not exist."""
         if plan := (await self.plans()).get(instance):
             return plan
-        detail = f"The network instance {instance} does not exist. Create it, or name another one."
+        detail = f"The network instance {instance} does not exist. Create it, or specify another one."
         raise PlanError(Reason.NO_INSTANCE, detail)
 
     async def open(self, instance: InstanceName) -> None:
@@ -354,6 +354,6 @@ def _check_complete(unanswered: Sequence[SilentMember]) -> None:
     if unanswered:
         raise PlanError(
             Reason.UNAVAILABLE,
-            f"The daemon {unanswered[0]} does not answer, and may have addresses of this network instance; "
-            f"{advice_about(unanswered)}",
+            f"The daemon {unanswered[0]} is not responding, and may have addresses of this network "
+            f"instance; {advice_about(unanswered)}",
         )

@@ -77,9 +77,9 @@ def api_url(text: str) -> URL:
     except ValueError:
         url = URL()
     if url.user or url.password or url.query_string:
-        raise ManagerError("the URL of NetBox has a user, a password or a query. Remove them")
+        raise ManagerError("the NetBox URL has a user, a password or a query. Remove them")
     if url.scheme not in {"http", "https"} or not url.host:
-        raise ManagerError(f"{text!r} is no URL of NetBox. Write it as https://netbox.example.org")
+        raise ManagerError(f"{text!r} is not a valid NetBox URL. Write it as https://netbox.example.org")
     return url.with_path(url.path.rstrip("/").removesuffix("/api") + "/api/")
 
 
@@ -165,7 +165,7 @@ class NetBox:
             paging: Filters = {"ordering": "id", "id__gt": last, "limit": PAGE, "fields": _FIELDS}
             page = (await self.ask("GET", path, {**filters, **paging})).body
             if not isinstance(page, dict) or not isinstance(page.get("results"), list):
-                raise DeniedError(f"{self.url}{path} is no list of NetBox. Correct the URL")
+                raise DeniedError(f"{self.url}{path} did not return a NetBox list. Correct the URL")
             for record in page["results"]:
                 if record["id"] <= last:
                     raise DeniedError(f"{self.url}{path} ignores `ordering` or `id__gt`. Check its proxy")
@@ -253,21 +253,21 @@ class NetBox:
                 return Response(response.status, response.headers, _decode_json(await response.read()))
         except aiohttp.ClientConnectorCertificateError as error:
             why = f"the certificate of {self.url} is not trusted: {error.certificate_error}"
-            raise DeniedError(f"{why}. Name the file of your CA in ca_file or $SSL_CERT_FILE") from None
+            raise DeniedError(f"{why}. Specify your CA file in ca_file or $SSL_CERT_FILE") from None
         except TimeoutError:
             raise ManagerUnavailableError(
-                f"NetBox at {self.url} did not answer within {self._timeout_s:g} s"
+                f"NetBox at {self.url} did not respond within {self._timeout_s:g} s"
             ) from None
         except aiohttp.ClientError as error:
             # Avoid the error's repr, which contains the request headers and therefore the token.
             why = getattr(error, "strerror", None) or type(error).__name__
-            raise ManagerUnavailableError(f"NetBox at {self.url} does not answer: {why}") from None
+            raise ManagerUnavailableError(f"NetBox at {self.url} is not responding: {why}") from None
 
     def _check(self, method: str, path: str, response: Response) -> None:
         status = response.status
         if status < HTTPStatus.MULTIPLE_CHOICES:
             if response.body is None and status != HTTPStatus.NO_CONTENT:
-                raise DeniedError(f"{self.url} does not answer with JSON. Correct the URL of NetBox")
+                raise DeniedError(f"{self.url} does not respond with JSON. Correct the URL of NetBox")
             return
         if status < HTTPStatus.BAD_REQUEST:
             target = response.headers.get("Location", "").partition("?")[0]
@@ -275,7 +275,7 @@ class NetBox:
                 f"NetBox at {self.url} redirects to {target!r}. If that is a login page, the token is wrong "
                 "or has expired. Otherwise correct the URL"
             )
-        message = f"NetBox answers {method} {path} with status {status}{_detail(response.body)}"
+        message = f"NetBox responded to {method} {path} with status {status}{_detail(response.body)}"
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
             raise ManagerUnavailableError(message)
         if status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:

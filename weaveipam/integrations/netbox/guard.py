@@ -136,7 +136,7 @@ class Guard:
         pool, exposure = f"pool {self.source.pool}", survey.exposure
         offered = (*exposure.uncovered, *self._ranges_of(exposure.open_ranges))
         kinds = (
-            ("unreserved", survey.unreserved, f"NetBox has it for another use, and {pool} may give it out"),
+            ("unreserved", survey.unreserved, f"NetBox has it for another use, and {pool} may allocate it"),
             ("unprotected", exposure.gateways, f"this gateway of {pool} has no record"),
             ("unprotected", offered, f"{pool} has it, and NetBox offers it"),
         )

@@ -53,7 +53,7 @@ async def _available(netbox: NetBox, prefix: Record, limit: int) -> list[int]:
     path = f"{PREFIXES}{prefix['id']}/available-ips/"
     listed = (await netbox.ask("GET", path, {"limit": limit})).body
     if not isinstance(listed, list):
-        raise DeniedError(f"{netbox.url}{path} is no list of NetBox. Correct the URL")
+        raise DeniedError(f"{netbox.url}{path} did not return a NetBox list. Correct the URL")
     return sorted(int(ip_interface(entry["address"]).ip) for entry in listed)
 
 

@@ -119,7 +119,7 @@ class Synchronizer:
                 more = await guard.differences(await guard.survey(pool, self._assigned()))
                 found += [difference for difference in more if difference[:3] not in listed]
         if pools.silent:
-            found.append(Discrepancy("unanswered", "", "", f"{', '.join(pools.silent)} did not answer"))
+            found.append(Discrepancy("unanswered", "", "", f"{', '.join(pools.silent)} did not respond"))
         return found
 
     async def _publish_periodically(self) -> None:

@@ -75,7 +75,7 @@ class Mirror:
         self.unknown_pools = sorted(names - present)
         pools: list[str | None] = [None] if "*" in names else [*present]
         wanted, silent = await read_entries(self._daemon, self._config, self._mark, pools)
-        hold = f"{', '.join(silent)} did not answer" if silent else ""
+        hold = f"{', '.join(silent)} did not respond" if silent else ""
         self._blocked = {
             place: why for place, why in self._blocked.items() if wanted.get(place) == self._wanted.get(place)
         }

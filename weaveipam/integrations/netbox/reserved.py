@@ -90,7 +90,7 @@ class ReservedAddresses(Manager):
         self._netbox = NetBox(url, token)
         self._tenant = tenant.strip()
         if not self._tenant:
-            raise ManagerError("the tenant is empty. Name the slug of a tenant in NetBox")
+            raise ManagerError("the tenant is empty. Specify the slug of a tenant in NetBox")
         self._vrf = vrf
         self._custom_fields = custom_fields or {}
         if vrf is None:
@@ -191,15 +191,15 @@ class ReservedAddresses(Manager):
         duplicates = self._by_host(await self._records_at(choice)).get(choice)
         if not duplicates:
             raise ManagerError(
-                f"{choice} is no reserved address of {self._name} in NetBox. Add it, or use another"
+                f"{choice} is not a reserved address of {self._name} in NetBox. Add it, or use another"
             )
         used = [record for record in duplicates if not _is_free(record)]
         key = wanted.sharing_key
         if others := [record for record in used if not key or self._note(record).sharing_key != key]:
             users = ", ".join(self._note(others[0]).services)
             raise ManagerError(
-                f"{choice} is in use{f' by {users}' if users else ''}, as NetBox says"
-                f"{self._vrf_hint([duplicates])}"
+                f"{choice} is in use{f' by {users}' if users else ''}, according to "
+                f"NetBox{self._vrf_hint([duplicates])}"
             )
         return (used or duplicates)[:1]
 
@@ -328,4 +328,4 @@ def _normalize(text: str) -> str:
     try:
         return str(ip_address(text.strip()))
     except ValueError:
-        raise ManagerError(f"{text!r} is no IP address") from None
+        raise ManagerError(f"{text!r} is not an IP address") from None

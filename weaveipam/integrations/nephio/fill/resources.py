@@ -103,7 +103,7 @@ class Checkout:
             if stat.S_ISREG(path.stat().st_mode):
                 self._add(File(str(path), real, path.read_bytes()), named=named)
             else:
-                self.problems.append(f"{path}: this is no regular file. Use - to read from a pipe")
+                self.problems.append(f"{path}: this is not a regular file. Use - to read from a pipe")
         except OSError as error:
             self._report_unreadable(error)
 

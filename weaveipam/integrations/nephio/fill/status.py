@@ -83,6 +83,6 @@ def _write_statuses(checkout: Checkout, file: File, statuses: Mapping[TextNode, 
         problem = f"{file.name}: cannot write it: {error.strerror}"
     else:
         return True
-    advice = ". Its claims are carried out. Correct this, and repeat the command with --adopt"
+    advice = ". Its claims have been applied. Correct this, and repeat the command with --adopt"
     checkout.problems.append(problem + (advice if save else ""))
     return False

@@ -46,7 +46,8 @@ def read_config_maps(checkout: Checkout) -> None:
                 claims = list(_claims(DocumentFields(node.value), checkout.namespace))
             except (PlanError, TextError, ValueError) as error:
                 checkout.problems.append(
-                    f"{file.name}:{node.line}: this ConfigMap is not as k8s-ipam writes it: {error}"
+                    f"{file.name}:{node.line}: this ConfigMap is not in the format that k8s-ipam writes: "
+                    f"{error}"
                 )
             else:
                 checkout.resources += [Resource(file, node, CLAIM, claim) for claim in claims]

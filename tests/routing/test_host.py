@@ -152,7 +152,7 @@ def test_a_pool_that_would_cut_hosts_off_is_left_out(kernel: Kernel) -> None:
     hosts = RoutedPool("hosts", (ip_network("172.30.0.0/16"),))
 
     assert kernel.follow(replace(VIEW, pools=(hosts, *VIEW.pools))) == ALL
-    assert "Take the pool out of routes.pools" in kernel.events()["pool-not-routed"]
+    assert "Remove the pool from routes.pools" in kernel.events()["pool-not-routed"]
     assert {"hosts": kernel.events()["pool-not-routed"]} == kernel.unrouted
 
 
@@ -162,7 +162,7 @@ def test_a_manual_pool_for_the_network_of_the_hosts_is_no_problem(kernel: Kernel
 
     assert kernel.follow(replace(VIEW, pools=(lan._replace(manual=True), *VIEW.pools)), config) == ALL
     assert "pool-not-routed" not in kernel.events()
-    assert "only for further interfaces" in kernel.unrouted["lan"]
+    assert "only for secondary pod interfaces" in kernel.unrouted["lan"]
 
     assert kernel.follow(replace(VIEW, pools=(lan, *VIEW.pools)), config) == ALL
     assert "weaveipam pool change lan --manual" in kernel.events()["pool-not-routed"]

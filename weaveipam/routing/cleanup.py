@@ -51,9 +51,9 @@ def undo_kernel(config: RoutesConfig) -> Iterator[str]:
         yield from remove_all(netlink)
     try:
         if names := remove_rules():
-            yield f"removed the chains {', '.join(sorted(set(names)))} of iptables"
+            yield f"removed the iptables chains {', '.join(sorted(set(names)))}"
     except IptablesError as error:
-        yield f"cannot look for rules of iptables: {error}"
+        yield f"cannot list the iptables rules: {error}"
 
 
 def _release_tunnel_addresses(client: RoutesClient) -> Iterator[str]:

@@ -241,7 +241,7 @@ class Host:
             "Otherwise give it ranges that are in no network of the hosts"
         )
         if pool.manual:
-            remedy = "Use it only for further interfaces of pods"
+            remedy = "Use it only for secondary pod interfaces"
         return why_unroutable(pool.prefixes, underlay, nodes, remedy)
 
     def _is_named(self, pool: RoutedPool) -> bool:

@@ -74,7 +74,7 @@ class Iptables:
         name = PROGRAMS[version] + (f"-{self.variant}" if self.variant else "") + suffix
         program = shutil.which(name)
         if program is None:
-            raise IptablesError(f"there is no program {name}: install the package iptables")
+            raise IptablesError(f"{name} was not found: install the package iptables")
         try:
             return subprocess.run(  # noqa: S603 - an iptables binary, run without a shell
                 [program, *arguments],
@@ -86,7 +86,7 @@ class Iptables:
                 check=False,
             )
         except subprocess.TimeoutExpired:
-            raise IptablesError(f"{name} did not end within {_TIMEOUT_S:g} s") from None
+            raise IptablesError(f"{name} did not finish within {_TIMEOUT_S:g} s") from None
 
 
 def installed() -> list[Iptables]:

@@ -147,7 +147,7 @@ class RoutesLoop:
                         self._reconcile(host, view, why if view == seen else "the daemon reported a change")
                         seen = view
                     else:
-                        why = "the daemon has not answered yet" if view is None else self._why_unknown(view)
+                        why = "the daemon has not responded yet" if view is None else self._why_unknown(view)
                         self._state.publish(State(ready=False, detail=self._owners.trouble or why))
                 why = self._wait(netlink, events, host.devices)
         if not self._config.pod_network:
@@ -191,7 +191,7 @@ class RoutesLoop:
             outcome = host.follow(view, self._tunnel_addresses.addresses, why)
         except OSError as error:
             advice = ". The process needs the capability NET_ADMIN" if error.errno == errno.EPERM else ""
-            message = f"the kernel refuses: {error.strerror}{advice}"
+            message = f"the kernel rejected a change: {error.strerror}{advice}"
             self._log.update("kernel", Report.error("kernel-refused", why=message))
             self._state.publish(State(ready=False, detail=message))
             return
@@ -230,7 +230,7 @@ class RoutesLoop:
                 State(ready=False, detail=f"none of the pools can be routed. {'. '.join(reasons)}")
             )
         elif self._applied_needs != self._needs:
-            self._state.publish(State(ready=False, detail="the rules of iptables are not set yet"))
+            self._state.publish(State(ready=False, detail="the iptables rules are not set yet"))
         else:
             prefixes = tuple(map(str, outcome.prefixes))
             detail = "all routes are set" if prefixes else "no pool needs routes"

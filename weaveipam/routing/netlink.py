@@ -115,7 +115,9 @@ class Netlink(socket.socket):
                 if kind == NLMSG_DONE:
                     break
                 if kind == NLMSG_ERROR:
-                    raise _parse_error(payload) or OSError(errno.EPROTO, "the kernel has sent no list")
+                    raise _parse_error(payload) or OSError(
+                        errno.EPROTO, "the kernel did not send the requested list"
+                    )
                 if keep(payload):
                     entries.append(payload)
             if is_consistent:

@@ -60,7 +60,7 @@ class OwnersWatch:
         """The latest view with known owners or, until there is one, the latest view. None at first."""
         self._version = ""
         """The version of the last response, even if that response was not stored in `view`."""
-        self.trouble = "the daemon has not answered yet"
+        self.trouble = "the daemon has not responded yet"
         """Why `view` may be out of date, or an empty string if it is current."""
         self.gossip_ports = frozenset({GOSSIP_PORT})
         """The gossip ports that the daemon listens on and advertises. They are updated before `view`."""
@@ -167,7 +167,7 @@ def read(document: Any, resolved: Mapping[str, Address | None] = NOTHING_RESOLVE
     try:
         return _parse_view(document, resolved)
     except (AttributeError, KeyError, TypeError, ValueError, OSError) as error:
-        raise ValueError(f"cannot read the daemon's answer: {type(error).__name__}: {error}") from None
+        raise ValueError(f"cannot read the daemon's response: {type(error).__name__}: {error}") from None
 
 
 def names(document: Any) -> frozenset[str]:

@@ -58,7 +58,7 @@ def _plan_family(view: View, before: Iterable[NodeRoute], family: Family) -> Ite
     for start, stop, hop in aggregated(
         stretches, sorted({stretch.hop for stretch in stretches}, key=_hop_sort_key)
     ):
-        assert hop is not _UNKNOWN, "what is not known is as before"
+        assert hop is not _UNKNOWN, "unknown hops were replaced by the previous ones"
         yield NodeRoute(prefix_of(family, Range(start, stop)), hop)
 
 

@@ -92,8 +92,8 @@ class PodRoutes:
         reports = [Report.error("pod-cut-off", why=why) for why in lasting]
         if now < self._recurred_at + SHOWN_S:
             why = (
-                "another program deletes routes to pods on this host again and again. They are restored, but "
-                "packets are lost meanwhile. Make it leave the devices veth* alone. For NetworkManager, add "
+                "another program keeps deleting routes to pods on this host. They are restored, but packets "
+                "are lost meanwhile. Make it leave the devices veth* alone. For NetworkManager, add "
                 "unmanaged-devices+=interface-name:veth* to the section [keyfile] of its configuration"
             )
             reports.append(Report.warning("pod-routes-deleted", why=why))
@@ -141,7 +141,7 @@ def _never_routed(seen: Mapping[Part, str]) -> list[str]:
     routed = {(part.device, part.address.version) for part in seen if part.is_route}
     return [
         f"the pod behind {name} has no IPv{part.address.version} route, and its address is not known. "
-        f"Restart the pod. If it has ended, run: ip link delete {name}"
+        f"Restart the pod. If it has terminated, run: ip link delete {name}"
         for part, name in seen.items()
         if (part.device, part.address.version) not in routed
     ]

@@ -60,7 +60,7 @@ def keep_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
     change = ""
     if link is not None and (difference := _difference(link, plan)):
         netlink.demand(Request(RTM_DELLINK, {"index": link["index"]}), errno.ENODEV)
-        link, change = None, f"created again, as it had {difference}"
+        link, change = None, f"recreated, because it had {difference}"
     if link is None:
         # If the device cannot be brought up because its port is in use, the kernel discards it.
         netlink.demand(_create_request(plan))
@@ -71,7 +71,7 @@ def keep_device(netlink: Netlink, plan: TunnelPlan) -> tuple[int, str]:
         change = f"its MTU was {link.get_attr('IFLA_MTU')} and is {plan.mtu}"
     if not link["flags"] & _UP:
         netlink.demand(Request(RTM_NEWLINK, {"index": index, "flags": _UP, "change": _UP}))
-        change = "set up, as it was down"
+        change = "brought up, because it was down"
     return index, change
 
 

@@ -180,7 +180,7 @@ def why_unroutable(
     prefixes: Iterable[Prefix],
     underlay: Underlay,
     nodes: Iterable[Address],
-    remedy: str = "Take the pool out of routes.pools, or give it ranges that are in no network of the hosts",
+    remedy: str = "Remove the pool from routes.pools, or give it ranges that are in no network of the hosts",
 ) -> str | None:
     """
     Returns why routing a pool would make hosts unreachable and how to fix that, or None if it is safe.
@@ -209,7 +209,7 @@ def why_unroutable(
         }
         overlaps |= {f"{node}, the address of a node": node in prefix for node in known}
         for overlap in (text for text, applies in overlaps.items() if applies):
-            return f"its range {prefix} contains {overlap}, so routes would cut hosts off. {remedy}"
+            return f"its range {prefix} contains {overlap}, so routes would make hosts unreachable. {remedy}"
     return None
 
 

@@ -230,9 +230,9 @@ def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
     }
     if facts.borrows and len(devices) > 1 and facts.strict:
         why = (
-            "pods here have addresses that other nodes own, so their packets take two ways, and the strict "
-            f"reverse path filter of {', '.join(sorted(facts.strict))} drops some. On all nodes, run: "
-            "sysctl -w net.ipv4.conf.all.rp_filter=2"
+            "pods here have addresses that other nodes own, so their packets take asymmetric paths, and the "
+            f"strict reverse path filter of {', '.join(sorted(facts.strict))} drops some. On all nodes, "
+            "run: sysctl -w net.ipv4.conf.all.rp_filter=2"
         )
         yield Report.warning("reverse-path-strict", why=why)
 
@@ -282,9 +282,9 @@ def _check_duplicates(facts: Facts) -> Iterator[Report]:
     """
     for address, device, hardware in facts.duplicates:
         why = (
-            f"two hosts have the node address {address}: this one on {device}, and the one with the hardware "
-            f"address {hardware}. So nodes that run can seem dead. Do not remove them. Give one of the two "
-            "hosts another address. To see the hardware addresses of a host: ip -brief link"
+            f"two hosts have the node address {address}: this one on {device}, and the one with the "
+            f"hardware address {hardware}. So running nodes can appear dead. Do not remove them. Give one "
+            "of the two hosts another address. To see the hardware addresses of a host: ip -brief link"
         )
         yield Report.warning("node-address-duplicate", why=why)
 
@@ -307,17 +307,17 @@ def _describe_foreign_route(path: PathToAddress, protocol: int) -> str:
         return ""
     if lookup.table != MAIN_TABLE:
         return (
-            f"go to {lookup.device.name or 'another way'}, because table {lookup.table} comes before our "
-            f"routes and has a route to {lookup.route}. VPNs make such tables. Put a rule before it: "
-            f"{ip} rule add to {path.prefix} lookup main priority 100"
+            f"go to {lookup.device.name or 'another device'}, because table {lookup.table} comes before our "
+            f"routes and has a route to {lookup.route}. VPNs create such tables. Put a rule before it: {ip} "
+            f"rule add to {path.prefix} lookup main priority 100"
         )
     is_pod = lookup.route.num_addresses == 1
     # A route that is shorter than the pool prefix only matches because our routes are not installed yet.
     if path.node is None or is_pod or lookup.route.prefixlen < path.prefix.prefixlen:
         return ""
     return (
-        f"on {path.member} go to {lookup.device.name or 'another way'}, because another program's route to "
-        f"{lookup.route} comes before ours. Stop that program, and run: {ip} route del {lookup.route} "
+        f"on {path.member} go to {lookup.device.name or 'another device'}, because another program's route "
+        f"to {lookup.route} comes before ours. Stop that program, and run: {ip} route del {lookup.route} "
         f"proto {lookup.protocol}"
     )
 
@@ -331,7 +331,7 @@ def _check_mtu(facts: Facts) -> Iterator[Report]:
     limit, narrowest = min(limits, key=lambda entry: entry[0], default=(facts.mtu, RouteLookup()))
     if limit < facts.mtu:
         why = (
-            f"pods have the MTU {facts.mtu}, but the way to other nodes over {narrowest.device.name} has "
+            f"pods have the MTU {facts.mtu}, but the path to other nodes over {narrowest.device.name} has "
             f"room for {limit}. Set mtu = {limit} in [routes] on all nodes, and create the pods again"
         )
         yield Report.warning("mtu-too-large", why=why)
@@ -341,8 +341,8 @@ def _check_nat(facts: Facts) -> Iterator[Report]:
     sources = [path.to_node.source for path in facts.ways if path.is_tunnelled and path.to_node.source]
     if not facts.has_own and sources:
         why = (
-            f"the tunnel sends from {facts.own}, which is no address of this host. If the node is behind "
-            f"NAT, forward UDP port {facts.port} to it, and run weaveipam routes with --node-address "
+            f"the tunnel sends from {facts.own}, which is not an address of this host. If the node is "
+            f"behind NAT, forward UDP port {facts.port} to it, and run weaveipam routes with --node-address "
             f"{sources[0]}. If not, correct the daemon's --advertise, or routes.node_address"
         )
         yield Report.warning("node-behind-nat", why=why)
@@ -363,8 +363,8 @@ def _check_pod_firewall(facts: Facts) -> Iterator[Report]:
             drop = facts.drops[pair[0]]
             command = for_pods(drop, prefix, NODES)
             why = (
-                f"{drop.place} drops packets from other nodes to pods in {prefix}, as those of the API "
-                f"server to webhooks. Let them pass: {command}"
+                f"{drop.place} drops packets from other nodes to pods in {prefix}, such as those from the "
+                f"API server to webhooks. Let them pass: {command}"
             )
             yield Report.warning("firewall-drops-pods", why=why)
 
@@ -384,7 +384,8 @@ def _check_gossip_firewall(facts: Facts) -> Iterator[Report]:
         for packet in group:
             drop, side = facts.drops[packet], "from" if packet.hook == "input" else "to"
             why = (
-                f"{drop.place} drops packets {side} other daemons at port {packet.port}, so nodes that run "
-                f"can seem dead. Do not remove them. Open the port: {for_gossip(drop, packet, facts.nodes)}"
+                f"{drop.place} drops packets {side} other daemons at port {packet.port}, so running nodes "
+                "can appear dead. Do not remove them. Open the port: "
+                f"{for_gossip(drop, packet, facts.nodes)}"
             )
             yield Report.warning("firewall-drops-gossip", why=why)

@@ -52,14 +52,14 @@ def diagnose_losses(results: Sequence[ProbeResult], port: int) -> Iterator[Repor
         yield Report.warning("packets-lost", why=why)
     if vxlan := [result for result in silent if result.device == DEVICE]:
         why = (
-            f"no packet through the tunnel is answered by {_nodes(vxlan)}. {_OTHER_CAUSES} tcpdump -ni any "
-            f"udp port {port}. If they do not arrive, allow UDP port {port} between the nodes in all "
+            f"probes through the tunnel get no response from {_nodes(vxlan)}. {_OTHER_CAUSES} tcpdump -ni "
+            f"any udp port {port}. If they do not arrive, allow UDP port {port} between the nodes in all "
             f"firewalls and security groups, and forward it if a node is behind NAT. {_PING}"
         )
         yield Report.warning("packets-lost", why=why)
     if direct := [result for result in silent if result.device not in {"", DEVICE}]:
         why = (
-            f"no packet between addresses of pods is answered by {_nodes(direct)}. {_OTHER_CAUSES} tcpdump "
+            f"probes between pod addresses get no response from {_nodes(direct)}. {_OTHER_CAUSES} tcpdump "
             "-ni any icmp or icmp6. If they do not arrive, the network may drop unknown source addresses, as "
             f'most clouds do. Turn that check off, or set mode = "vxlan" in [routes] on all nodes. {_PING}'
         )

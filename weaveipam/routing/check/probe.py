@@ -128,7 +128,7 @@ class Prober:
         """Returns why `node` cannot be probed in an IP version, or an empty string if it can."""
         if version not in sources:
             why = self._errors.get(version, "its daemon was too slow")
-            return f"{own_name} has got no IPv{version} address for the probe: {why}"
+            return f"{own_name} could not get an IPv{version} address for the probe: {why}"
         return (
             ""
             if version in targets

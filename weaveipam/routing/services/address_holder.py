@@ -49,7 +49,7 @@ Daemons need a moment to start or to fail over. The previous node can also brief
 if its bond responds with the MAC address of one of its ports.
 """
 _TAKEN_BY_KUBELET = (
-    "the kubelet has taken it for the node's own address. Give the kubelet --node-ip, or on Talos set "
+    "the kubelet has mistaken it for the node's own address. Give the kubelet --node-ip, or on Talos set "
     "machine.kubelet.nodeIP.validSubnets without the pool. Then restart the weaveipam pod of this node"
 )
 
@@ -332,7 +332,10 @@ class AddressHolder:
         errors = dict(zip(requests, self._netlink.change([*requests.values()]), strict=True))
         for assigned, choice in wanted.items():
             if error := errors.get(assigned):
-                self._failures[choice.address] = now + RETRY_S, f"the kernel refuses: {error.strerror}"
+                self._failures[choice.address] = (
+                    now + RETRY_S,
+                    f"the kernel rejected a change: {error.strerror}",
+                )
             else:
                 self._note_announced(assigned, choice, now)
 

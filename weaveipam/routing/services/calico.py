@@ -28,7 +28,7 @@ _SKIPPED_PREFIXES = (
     *("podman", "tunl", "veth", "virbr", "vxlan-v6.calico", "vxlan.calico", "wg-v6.cali", "wireguard.cali"),
 )
 """The name prefixes of the interfaces that Calico skips by default."""
-_RISK = "Calico could take it for the node's own address"
+_RISK = "Calico could mistake it for the node's own address"
 _BUCKETS = 256
 """Older kernels list the interfaces by their index modulo this number."""
 

@@ -189,7 +189,7 @@ def test_a_dry_run_says_what_it_cannot_know(site: Site) -> None:
     result = site.run("--dry-run", ".")
 
     assert "+  prefix: not allocated yet\n" in result.stdout
-    assert "pool.yaml:1: IPClaim default/pool: a dry run cannot know" in result.stderr
+    assert "pool.yaml:1: IPClaim default/pool: a dry run cannot determine" in result.stderr
     assert site.state() == before
 
 
@@ -310,9 +310,9 @@ def test_a_misspelled_key_is_an_error(site: Site) -> None:
     ("table", "said"),
     [
         ("", "contain no ConfigMap ipam-INSTANCE"),
-        ("nonsense: {a: ipam.resource.nephio.org}", "is not as k8s-ipam writes it: 'nonsense'"),
-        ("10.0.0.0/8: ipam.resource.nephio.org", "is not as k8s-ipam writes it"),
-        ("[ipam.resource.nephio.org", "is not as k8s-ipam writes it"),
+        ("nonsense: {a: ipam.resource.nephio.org}", "is not in the format that k8s-ipam writes: 'nonsense'"),
+        ("10.0.0.0/8: ipam.resource.nephio.org", "is not in the format that k8s-ipam writes"),
+        ("[ipam.resource.nephio.org", "is not in the format that k8s-ipam writes"),
         ("10.0.0.0/8: {a: ipam.resource.nephio.org}", "metadata.name is missing"),
     ],
 )

@@ -42,8 +42,8 @@ def test_templates_are_filled_as_by_kubectl(template: str, expected: str) -> Non
         ("{.ready", "brace"),
         ('{"x}', "quotation mark"),
         ("{range .pools[*]}{.name}", "end"),
-        ("{end}", "no path"),
-        ("{}", "no path"),
+        ("{end}", "not a path"),
+        ("{}", "not a path"),
     ],
 )
 def test_errors_are_explained(template: str, why: str) -> None:

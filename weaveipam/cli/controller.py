@@ -132,4 +132,6 @@ def controller(  # noqa: PLR0913 - one for each option
     except ConfigError as error:
         raise Failure(str(error)) from None
     except OSError as error:
-        raise Failure(f"cannot listen on the address of --http: {error}") from None
+        raise Failure(
+            f"the controller failed: {error}. If it cannot listen on a port, check --http"
+        ) from None

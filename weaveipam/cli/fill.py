@@ -125,7 +125,10 @@ def _report_problems(checkout: Checkout) -> None:
         if resource.problem is not None:
             problems.append(f"{subject}: {resource.problem}")
         elif resource.outcome == "unknown":
-            notes.append(f"{subject}: a dry run cannot know what this gets, or whether it is refused")
+            notes.append(
+                f"{subject}: a dry run cannot determine which address this resource gets, or whether it is "
+                "rejected"
+            )
     for text in notes:
         note(printable(text))
     if problems or checkout.problems:

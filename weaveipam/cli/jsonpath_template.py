@@ -86,7 +86,7 @@ def _parse_string(expression: str) -> str:
     try:
         return str(ast.literal_eval(expression))
     except (SyntaxError, ValueError):
-        raise ValueError(f"{{{expression}}} is no string") from None
+        raise ValueError(f"{{{expression}}} is not a valid string") from None
 
 
 def _bracketed(field: re.Match[str]) -> str:
@@ -99,7 +99,7 @@ def _compile_path(expression: str) -> Path:
     """Converts a path from kubectl's dialect to standard JSONPath, and compiles it."""
     path = expression.strip().lstrip("$@")
     if path[:1] not in {".", "[", ""} or not expression:
-        raise ValueError(f"{{{expression}}} is no path. Paths begin with a dot: {{.name}}")
+        raise ValueError(f"{{{expression}}} is not a path. Paths begin with a dot: {{.name}}")
     path = _DOTTED.sub(_bracketed, path)
     try:
         return jsonpath.compile("$" + path.replace(".[", "[") if path != "." else "$")

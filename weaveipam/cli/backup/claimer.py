@@ -128,7 +128,7 @@ class BackupClaimer(RecordClaimer):
                 continue
             detail = f"{each} is not in the block that {record.node or target} has of pool {pool.name}"
             if holder:
-                detail += f". To give the key to {holder}, restore there with --node {record.node}"
+                detail += f". To move the key to {holder}, restore there with --node {record.node}"
             return Result.failed(Reason.INVALID, detail)
         return None
 

@@ -220,7 +220,9 @@ def _facts(results: _Results, elsewhere: Mapping[str, int]) -> dict[str, str]:
         facts["skipped"] = f"{results.released}, which were released after the export"
     unnamed = sum(isinstance(entry.holder, str) for entry in results.claimed)
     if unnamed:
-        facts["no container"] = f"{unnamed}, as for tunnels; only weaveipam release --key frees them"
+        facts["no container"] = (
+            f"{unnamed}, such as tunnel addresses; only weaveipam release --key frees them"
+        )
     nodes = sorted(filter(None, elsewhere))
     parts = []
     if nodes:

@@ -72,7 +72,8 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     results = _load_results(out.with_suffix(".json"), BenchmarkRun)
     chosen = _parts() if only is None else {PART_ALIASES.get(name, name) for name in only}
     status = _run_jobs((_run_part(name, share) for name in _parts() if name in chosen), results)
-    out.write_text(benchmarks_page([*results]))
+    # The file rounds the values, and the page must be reproducible from the file.
+    out.write_text(benchmarks_page([*_load_results(out.with_suffix(".json"), BenchmarkRun)]))
     sys.exit(status)
 
 
@@ -156,6 +157,7 @@ def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: 
     chosen = [measurement for name, measurement in ALL.items() if only is None or name in only]
     done = set() if again else {run.key for run in results}
     status = _run_jobs([fleet_runs(chosen, sizes, _print_progress, done)], results)
+    results = _load_results(json_file, FleetRun)  # with the file's rounding, as in `bench`
     tables = [*scale_tables([*results])]
     out.write_text(scale_page(tables, {run.commit for run in results}))
     _print_tables(tables)

@@ -131,7 +131,7 @@ def run(  # noqa: PLR0913 - an argument for each option
     if seed is not None and seeds is not None:
         raise click.UsageError("use either --seed or --seeds")
     if jobs is not None and dask is not None:
-        raise click.UsageError("--jobs is for this machine only. Use either --jobs or --dask")
+        raise click.UsageError("--jobs applies only to local runs. Use either --jobs or --dask")
     if seeds is None:
         first = secrets.randbelow(_RANDOM_SEEDS_COUNT) if seed is None else seed
         seeds = range(first, first + 1)

@@ -116,7 +116,7 @@ def fault_names(
     known = known_faults()
     for name in names:
         if name not in known:
-            hint = _suggestion(name, known) or f"Use {NO_FAULTS}, or some of {', '.join(known)}."
+            hint = _suggestion(name, known) or f"Use {NO_FAULTS}, or one or more of {', '.join(known)}."
             raise click.BadParameter(f"there is no fault {name!r}. {hint}")
     return tuple(names)
 
@@ -146,7 +146,9 @@ def names_option(
         names = [name for name in value.split(",") if name]
         for name in names:
             if name not in known():
-                raise click.BadParameter(f"there is no {kind} {name!r}. Use some of {', '.join(known())}")
+                raise click.BadParameter(
+                    f"there is no {kind} {name!r}. Use one or more of {', '.join(known())}"
+                )
         return names
 
     return check

@@ -88,7 +88,7 @@ class Bounded:
                 runs_max = 2 * len(members) * (ranges + blocks[ring]) + pinned + 2 * orphaned
                 if len(runs) > runs_max:
                     yield (
-                        f"{machine} holds {len(runs)} runs of {ring}, where {len(members)} members, {ranges} "
-                        f"ranges, {pinned} allocations and {orphaned} runs of lives that are over need at "
-                        f"most {runs_max}"
+                        f"{machine} has {len(runs)} runs in ring {ring}, but {len(members)} members, "
+                        f"{ranges} ranges, {pinned} allocations and {orphaned} runs of former identities "
+                        f"need at most {runs_max}"
                     )

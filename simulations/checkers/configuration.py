@@ -61,4 +61,6 @@ def _compare(machine: str, config: Configuration, other: str, other_config: Conf
             for part, value, other_value in zip(config._fields, config, other_config, strict=True)
             if value != other_value
         )
-        yield f"after decision {config.decisions}, {machine} has other {' and '.join(parts)} than {other}"
+        yield (
+            f"after decision {config.decisions}, {machine} has different {' and '.join(parts)} than {other}"
+        )

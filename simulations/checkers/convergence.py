@@ -47,16 +47,16 @@ def disagreements(views: Mapping[str, View], *, lost: bool = False) -> Iterator[
     profiled = next((name for name, view in views.items() if view.profiles is not None), "")
     for name, view in views.items():
         if not view.serving:
-            yield f"{name} runs, and does not serve"
+            yield f"{name} is running but not serving"
         elif view.rings != views[first].rings:
-            yield f"{name} holds another ring than {first}"
+            yield f"{name} has a different ring than {first}"
         elif view.pools != views[first].pools:
-            yield f"{name} knows other pools than {first}"
+            yield f"{name} has different pools than {first}"
         elif view.profiles is not None and view.profiles != views[profiled].profiles:
-            yield f"{name} knows other profiles than {profiled}"
+            yield f"{name} has different node profiles than {profiled}"
         if view.alive != views.keys():
             missing = sorted(views.keys() - view.alive)
             unexpected = sorted(view.alive - views.keys())
-            yield f"{name} does not see {missing} alive, and sees {unexpected} who are not"
+            yield f"{name} has a wrong membership view: missing {missing}, wrongly alive {unexpected}"
         if view.outgoing and not lost:
-            yield f"{name} has {view.outgoing} grants that nobody has acknowledged"
+            yield f"{name} has {view.outgoing} unacknowledged grants"

@@ -116,8 +116,8 @@ class Cooldown:
                     and elapsed_s < self._shortest_cooldown_s(address)
                 ):
                     yield (
-                        f"{show(address)} was given to {asked.key} at {asked.machine} "
-                        f"{elapsed_s:.3f} s after its release, with {given.free_before} free"
+                        f"{show(address)} was allocated to {asked.key} at {asked.machine} {elapsed_s:.3f} s "
+                        f"after its release, although {given.free_before} addresses were free"
                     )
 
     def _forget_moved(self, machine: str, given: Collection[Address]) -> None:

@@ -64,7 +64,7 @@ class Coverage:
                 for run in runs:
                     if run.owner in self._departed:
                         text = format_range(ring.family, Range(run.start, run.stop))
-                        yield f"{machine} holds that {text} is {run.owner}'s, who has left"
+                        yield f"{machine} believes that {text} belongs to {run.owner}, which has left"
 
 
 def _check_ring(
@@ -86,12 +86,15 @@ def _check_ring(
         for owner, ranges in _ranges_by_owner(runs).items():
             if owner in removed and owner not in own:
                 texts = ", ".join(format_range(ring.family, addresses) for addresses in ranges)
-                yield f"{machine} believes that {texts} is {owner}'s, who was removed"
+                yield f"{machine} believes that {texts} belongs to {owner}, which was removed"
             if owner not in own:
                 continue
             for lost in subtract(ranges, own[owner]):
                 text = format_range(ring.family, lost)
-                yield f"{machine} believes that {text} is {owner.name}'s, who does not know of it"
+                yield (
+                    f"{machine} believes that {text} belongs to {owner.name}, but that daemon does not know "
+                    "it"
+                )
 
 
 def _ranges_by_owner(runs: Sequence[Run]) -> dict[Peer, list[Range]]:

@@ -41,7 +41,7 @@ class Durability:
             case Observed(settled=True) if not self._has_lost_disk and not fact.gone:
                 for machine, key in self._awaiting_move:
                     if self._acknowledged.held((machine, key)) is not None:
-                        yield f"{machine} has left, and nobody else has what {key} holds"
+                        yield f"{machine} has left, and no other daemon has the allocation of {key}"
             case _:
                 pass
         if not isinstance(fact, Taken) or tracked is None or tracked.may_be_outdated or tracked.held is None:
@@ -49,8 +49,8 @@ class Durability:
         for address in tracked.held.addresses:
             if address not in fact.addresses:
                 yield (
-                    f"{tracked.asked.machine} had given {show(address)} to {tracked.asked.key}, "
-                    "and found nothing of it when it was given back"
+                    f"{tracked.asked.machine} had allocated {show(address)} to {tracked.asked.key}, but had "
+                    "no record of it when it was released"
                 )
 
     def _check_departure(self, departed: Departed) -> Iterator[str]:

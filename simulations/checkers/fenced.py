@@ -37,7 +37,7 @@ class Fenced:
         for name, view in fact.views.items():
             details = f": {'; '.join(view.conflicts)}" if view.conflicts else ""
             if view.twice and not self._restored:
-                yield f"{name} has {view.twice} addresses that are in use twice{details}"
+                yield f"{name} has {view.twice} duplicate IPs{details}"
             if view.withheld > view.lent and not change_may_wait:
                 yield f"{name} withholds {view.withheld} addresses, but only {view.lent} are lent{details}"
             if view.foreign > view.twice and not (fact.gone or self._has_lost_disk):

@@ -57,7 +57,10 @@ def _check_same_addresses(tracked: TrackedRequest, given: Given) -> Iterator[str
         second = ", ".join(map(show, given.addresses))
         first = ", ".join(map(show, tracked.held.addresses))
         asked = tracked.asked
-        yield f"{asked.machine} told {asked.key} that it has {first}, and when asked again {second}"
+        yield (
+            f"{asked.machine} allocated {first} to {asked.key}, but returned {second} when the request was "
+            "repeated"
+        )
 
 
 def _check_refusal(tracked: TrackedRequest, refused: Refused, *, same: bool) -> Iterator[str]:
@@ -70,7 +73,7 @@ def _check_refusal(tracked: TrackedRequest, refused: Refused, *, same: bool) -> 
     if refused.reason == NOT_OWNER and (asked.durable or not asked.give):
         return
     if not asked.give:
-        yield f"{asked.machine} refused to take back what {asked.key} holds: {refused.detail}"
+        yield f"{asked.machine} rejected the release of {asked.key}: {refused.detail}"
     elif (
         held is not None
         and held.since <= asked.when
@@ -78,4 +81,7 @@ def _check_refusal(tracked: TrackedRequest, refused: Refused, *, same: bool) -> 
         and (same or refused.reason not in CLIENT_ERRORS)
     ):
         has = ", ".join(map(show, held.addresses))
-        yield f"{asked.machine} told {asked.key} that it has {has}, and when asked again: {refused.detail}"
+        yield (
+            f"{asked.machine} allocated {has} to {asked.key}, but rejected the repeated request: "
+            f"{refused.detail}"
+        )

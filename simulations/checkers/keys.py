@@ -66,7 +66,10 @@ class Keys:
             case Given() if tracked is not None:
                 for held in self._held.values():
                     if meet(held.addresses, self._ordinary.addresses(tracked.holder)):
-                        yield f"{_describe(held)}, and {tracked.asked.machine} gave it to {tracked.asked.key}"
+                        yield (
+                            f"{_describe(held)}, but {tracked.asked.machine} allocated it to "
+                            f"{tracked.asked.key}"
+                        )
             case Forgot() | Condemned() | Removed() | Emptied(for_good=True):
                 self._invalidate(lambda _asked: True)
             case Emptied():  # containers do not outlive their host
@@ -101,7 +104,7 @@ class Keys:
             return
         new = _Held(asked, response.addresses, response.when)
         if asked.wish.durable and not response.durable:
-            yield f"{_describe(new)}, but not as durable, which the client asked for"
+            yield f"{_describe(new)}, but not as a durable allocation, which the client requested"
         # An outdated response is wrong only if the other key held the address throughout the request.
         since = asked.when if is_outdated else response.when
         for held in (held for held in self._held.values() if held.since <= since):

@@ -52,7 +52,9 @@ class Liveness:
                 is_named = asked.wish is not None and asked.wish.sticky
                 owner_may_be_down = self._has_absent_owners and is_named and fact.reason == "not-ready"
                 if fact.reason not in VALID_REFUSALS and not owner_may_be_down:
-                    yield f"all is settled, and {asked.machine} refuses {asked.key}: {fact.detail}"
+                    yield (
+                        f"the cluster has converged, but {asked.machine} rejected {asked.key}: {fact.detail}"
+                    )
             case _:
                 pass
 
@@ -67,4 +69,4 @@ class Liveness:
             if asked.request not in self._overdue and view is not None and view.life == asked.life:
                 self._overdue.add(asked.request)
                 waited_s = observed.when - asked.when
-                yield f"{asked.machine} has not answered {asked.key} for {waited_s:.1f} s"
+                yield f"{asked.machine} has not responded to {asked.key} for {waited_s:.1f} s"

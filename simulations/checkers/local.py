@@ -33,12 +33,12 @@ class Local:
         match fact:
             case Given() if fact.free_before and not fact.immediate:
                 yield (
-                    f"{asked.machine} had {fact.free_before} free addresses, "
-                    f"and yet {asked.key} had to wait {fact.when - asked.when:.3f} s for others"
+                    f"{asked.machine} had {fact.free_before} free addresses, but {asked.key} had to wait "
+                    f"{fact.when - asked.when:.3f} s for other daemons"
                 )
             case Refused() if asked.give and fact.free_before and fact.reason not in CLIENT_ERRORS:
                 yield (
-                    f"{asked.machine} had {fact.free_before} free addresses, and refused {asked.key}: "
+                    f"{asked.machine} had {fact.free_before} free addresses, but rejected {asked.key}: "
                     f"{fact.reason}, {fact.detail}"
                 )
             case _:

@@ -73,16 +73,16 @@ class Majority:
     def _check_overdue(self, now: float) -> Iterator[str]:
         for asked in [asked for asked in self._pending.values() if asked.when + PROMPT_S < now]:
             del self._pending[asked.request]
-            yield f"{_describe(asked)} has no answer after {now - asked.when:.1f} s"
+            yield f"{_describe(asked)} has no response after {now - asked.when:.1f} s"
 
 
 def _check_response(asked: Asked | Changing, response: Given | Changed | Refused | Vanished) -> Iterator[str]:
     if isinstance(response, Refused):
-        yield f"{_describe(asked)} was refused: {response.reason}, {response.detail}"
+        yield f"{_describe(asked)} was rejected: {response.reason}, {response.detail}"
     elif asked.when + PROMPT_S < response.when:
         yield f"{_describe(asked)} took {response.when - asked.when:.1f} s"
 
 
 def _describe(asked: Asked | Changing) -> str:
     subject = f"pool {asked.name}" if isinstance(asked, Changing) else f"{asked.key} at {asked.machine}"
-    return f"most electors are connected, but the request for {subject}"
+    return f"a quorum is connected, but the request for {subject}"

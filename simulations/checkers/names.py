@@ -80,7 +80,7 @@ class Names:
                 for machine, view in fact.views.items():
                     revived = (key for key in sorted(view.names) if self._names.get(key, _Name()).is_released)
                     yield from (
-                        f"the name {key[1]} was released, and {machine} has it again" for key in revived
+                        f"the name {key[1]} was released, but {machine} has it again" for key in revived
                     )
             case Forgot(apart=True):
                 self._served_stale = True
@@ -130,7 +130,10 @@ class Names:
         for other, name in self._names.items():
             if other != key and meet(name.addresses, given):
                 name.addresses = ()
-                yield f"{asked.machine} gave {_format(given)} of the name {other[1]} to {asked.key}"
+                yield (
+                    f"{asked.machine} allocated {_format(given)}, which belongs to the name {other[1]}, to "
+                    f"{asked.key}"
+                )
         if not _name_of(asked) or asked.request in self._overlapping:
             return
         name = self._names.setdefault(key, _Name())
@@ -138,12 +141,14 @@ class Names:
         name.holders = {asked.life, *(other.life for other in self._pending if _key_of(other) == key)}
         if previous and previous != given:
             new, old = _format(given), _format(previous)
-            yield f"{asked.machine} gave {new} to {asked.key} in the name {key[1]}, which had {old}"
+            yield f"{asked.machine} allocated {new} to {asked.key} under the name {key[1]}, which had {old}"
 
     def _check_release(self, asked: Asked, response: Taken) -> Iterator[str]:
         name, text = self._names.setdefault(_key_of(asked), _Name(holders={asked.life})), _name_of(asked)
         if name.is_released:
-            yield f"the name {text} was released, and {asked.machine} has {_format(response.addresses)} again"
+            yield (
+                f"the name {text} was released, but {asked.machine} has {_format(response.addresses)} again"
+            )
         name.is_released = asked.request not in self._overlapping
 
 

@@ -127,7 +127,7 @@ class Ownership:
                     common = subtract(common, (NAMES, *vacated))
                 for part in common:
                     text = show((claim.ring, part))
-                    yield f"both {other.machine} and {claim.machine} show that they own {text}"
+                    yield f"both {other.machine} and {claim.machine} report that they own {text}"
             overlapping.append(claim)
 
 

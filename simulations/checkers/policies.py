@@ -92,10 +92,10 @@ class Policies:
         self._allocated.add(asked.key)
         wants = request.wants or (Want(),) * len(given.addresses)
         if len(wants) != len(given.addresses):
-            yield f"{asked.key} wants {len(wants)} addresses, and was given {len(given.addresses)}"
+            yield f"{asked.key} requested {len(wants)} addresses, but got {len(given.addresses)}"
             return
         for want, address in zip(wants, given.addresses, strict=True):
-            description = f"{asked.machine} gave {show(address)} to {asked.key}"
+            description = f"{asked.machine} allocated {show(address)} to {asked.key}"
             problems = [
                 _violated_policy(pool, pool_range, request, want, address, asked.node_labels)
                 for pool, pool_range in self._pools_at(address)
@@ -108,7 +108,7 @@ class Policies:
                     yield f"{description}, although a pool with routes serves it"
             expected = self._selected_address(request, want, address[0].family, asked.node_labels)
             if expected is not None and address[1] != expected:
-                yield f"{description}, who should have {show((address[0], expected))}"
+                yield f"{description}, which should have received {show((address[0], expected))}"
         yield from self._check_node_limit(asked, request, given)
 
     def _pools_at(self, address: Address) -> Iterator[tuple[Pool, PoolRange]]:
@@ -190,15 +190,23 @@ class Policies:
             )
             highest = max(limit for limit in limits if limit is not None)
             if count > highest:
-                yield f"{asked.machine} has given {count} addresses of {name}, whose node_limit is {highest}"
+                yield (
+                    f"{asked.machine} has allocated {count} addresses from {name}, whose node_limit is "
+                    f"{highest}"
+                )
 
     # Refusals
 
     def _check_refusal(self, asked: Asked, request: Allocate, refused: Refused) -> Iterator[str]:
         if refused.reason in PERMANENT_REFUSALS and self._is_possible(request, asked.node_labels):
-            yield f"{asked.machine} refused {asked.key} what pools allow: {refused.detail}"
+            yield (
+                f"{asked.machine} rejected {asked.key}, although the pools allow the request: "
+                f"{refused.detail}"
+            )
         if NO_ADDRESSES in refused.detail and self._has_open_family(request, asked.node_labels):
-            yield f"{asked.machine} refused {asked.key} for a reserved family: {refused.detail}"
+            yield (
+                f"{asked.machine} rejected {asked.key} because of a reserved address family: {refused.detail}"
+            )
 
     def _has_open_family(self, request: Allocate, node_labels: Labels) -> bool:
         """Returns whether a request specifies no family, and its pools have unreserved addresses."""
@@ -285,9 +293,9 @@ def _violated_policy(
     """Returns why a client must not get an address from a pool range, or an empty string if it may."""
     ring, span = address
     if want.family not in {None, ring.family}:
-        return f"IPv{want.family} was wanted"
+        return f"IPv{want.family} was requested"
     if want.within and not any(addresses.covers(span) for addresses in want.within):
-        return "wanted another one"
+        return "a different address was requested"
     return _why_unavailable(pool, pool_range, request, want, span) or _why_not_served(
         pool, request, want, node_labels
     )
@@ -309,9 +317,9 @@ def _why_unavailable(pool: Pool, pool_range: PoolRange, request: Allocate, want:
             and preallocation.address in span
             and preallocation.name != request.name
         ):
-            return f"pool {pool.name} keeps it for {preallocation.name}"
+            return f"pool {pool.name} reserves it for {preallocation.name}"
     if not exact and span.start not in own and any(addresses.meet(span) for addresses in pool_range.reserved):
-        return f"it is reserved in pool {pool.name}, and was not asked for"
+        return f"it is reserved in pool {pool.name}, and was not requested"
     return ""
 
 
@@ -324,7 +332,7 @@ def _why_not_served(pool: Pool, request: Allocate, want: Want, node_labels: Labe
     if pool.name in want.pools:
         return ""
     if want.pools and not want.fallback:
-        return f"pool {pool.name} was not named"
+        return f"the request did not specify pool {pool.name}"
     if want.selector and not want.pools:
         matches = parse_selector(want.selector).matches(dict(pool.labels))
         return "" if matches else f"pool {pool.name} was not selected"
@@ -334,7 +342,7 @@ def _why_not_served(pool: Pool, request: Allocate, want: Want, node_labels: Labe
         return f"pool {pool.name} is manual"
     if selects:
         return ""
-    return f"pool {pool.name} does not select who asked"
+    return f"the selectors of pool {pool.name} do not match the client"
 
 
 def _selects(text: str, labels: Mapping[str, str] | None) -> bool:

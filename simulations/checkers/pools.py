@@ -129,7 +129,7 @@ class Pools:
         change = self._pending.pop(response.request)
         name, wanted = change.asked.name, change.asked.wanted
         if response.pool != wanted:
-            yield f"pool {name} was to be {wanted}, and the operator was told that it is {response.pool}"
+            yield f"pool {name} was requested as {wanted}, but the response was {response.pool}"
         concurrent = [other for other in change.concurrent_changes if not other.refused]
         self._confirmed[name] = (wanted, *(other.asked.wanted for other in concurrent))
         # A change that is still pending may take effect later. All others have failed or took effect earlier.
@@ -145,7 +145,7 @@ class Pools:
         if change in self._unconfirmed[name]:
             self._unconfirmed[name].remove(change)
         if response.reason not in REFUSALS:
-            yield f"a change of pool {name} was refused: {response.reason}, {response.detail}"
+            yield f"a change of pool {name} was rejected: {response.reason}, {response.detail}"
         yield from self._narrow_domains()
 
     def _possible_definitions(self, name: str) -> Iterator[Pool | None]:
@@ -177,8 +177,11 @@ class Pools:
     def _check_views(self, observed: Observed) -> Iterator[str]:
         for machine, view in observed.views.items():
             if view.serving and view.pools is not None:
-                yield from (f"{machine} has pools that cannot be: {clash}" for clash in clashes(view.pools))
+                yield from (f"{machine} has conflicting pools: {clash}" for clash in clashes(view.pools))
                 pools = {pool.name: pool for pool in view.pools if pool != automatic_pool(pool.network)}
                 for name in sorted(pools.keys() | self._confirmed.keys() | self._unconfirmed.keys()):
                     if pools.get(name) not in list(self._possible_definitions(name)):
-                        yield f"{machine} knows pool {name} as {pools.get(name)}, which nobody was told"
+                        yield (
+                            f"{machine} has pool {name} as {pools.get(name)}, which matches no confirmed or "
+                            "pending change"
+                        )

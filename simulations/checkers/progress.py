@@ -52,7 +52,10 @@ class Progress:
             and isinstance(fact, Observed | Changed | Reachable)
             and self._last_progress_at + bound_s < fact.when
         ):
-            yield f"most electors are connected, but no change of {len(self._open)} is made in {bound_s:g} s"
+            yield (
+                f"a quorum is connected, but none of {len(self._open)} pending changes completed in "
+                f"{bound_s:g} s"
+            )
             self._open.clear()
         match fact:
             case Changing(only_adds=True):
@@ -62,12 +65,12 @@ class Progress:
                 self._last_progress_at = self._created[self._open.pop(fact.request).name] = fact.when
             case Refused() if fact.request in self._open:
                 name = self._open.pop(fact.request).name
-                yield f"most electors are connected, but the change of pool {name} is refused: {fact.detail}"
+                yield f"a quorum is connected, but the change of pool {name} was rejected: {fact.detail}"
             case Vanished():
                 self._open.pop(fact.request, None)
             case Refused(reason="no-such-pool") if asked is not None and asked.wish is not None:
                 for name in (name for want in asked.wish.wants for name in want.pools):
                     if name in self._created and self._created[name] <= asked.when:
-                        yield f"pool {name} was created, and then {asked.machine} said: {fact.detail}"
+                        yield f"pool {name} was created, but {asked.machine} then responded: {fact.detail}"
             case _:
                 pass

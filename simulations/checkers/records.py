@@ -185,7 +185,7 @@ class Records:
                 yield from self._report("refused", key, text)
             return
         if old and old != new:
-            text = f"{asked.machine} gave {_format(new)} to {response.key}, which had {_format(old)}"
+            text = f"{asked.machine} allocated {_format(new)} to {response.key}, which had {_format(old)}"
             yield from self._report("changed", key, text)
         yield from self._check_taken(response.key, asked.machine, new)
         if old != new:
@@ -199,7 +199,7 @@ class Records:
         key = self._keys.setdefault(asked.key, _Key("ordinary"))
         if key.addresses == () and key.is_replicated:
             addresses = _format(response.addresses)
-            text = f"{asked.key} was released, and {asked.machine} had {addresses} for it again"
+            text = f"{asked.key} was released, but {asked.machine} had {addresses} for it again"
             yield from self._report("revived", key, text)
         if not any(other.give and other.key == asked.key for other in self._pending):
             key.addresses, key.stated_at, key.is_replicated = (), response.when, False
@@ -210,7 +210,7 @@ class Records:
     def _check_taken(self, new_key: str, machine: str, addresses: Sequence[Address]) -> Iterator[str]:
         for name, key in self._keys.items():
             if key.addresses and name != new_key and meet(key.addresses, addresses):
-                text = f"{machine} gave {_format(key.addresses)} to {new_key}, but {name} has it"
+                text = f"{machine} allocated {_format(key.addresses)} to {new_key}, but {name} has it"
                 yield from self._report("taken", key, text)
 
     def _audit(self, fact: Replicated) -> Iterator[str]:

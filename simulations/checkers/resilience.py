@@ -33,4 +33,4 @@ def weaknesses(quiet: Quiet) -> Iterator[str]:
             f"but a new cluster of the live members would tolerate {quiet.new_electors // 2}"
         )
     for peer in sorted(quiet.unmarked):
-        yield f"{peer.name} has been down for long, and is not marked as absent"
+        yield f"{peer.name} has been down for a long time, but is not marked as absent"

@@ -64,7 +64,7 @@ class Sequential:
         previous, earlier = self._last_allocated.get((pool, ring), (None, asked))
         if previous is not None and span.start < previous[1].start:
             yield (
-                f"{earlier.machine} gave {show(previous)} to {earlier.key}, and not {show(address)}, "
+                f"{earlier.machine} allocated {show(previous)} to {earlier.key} instead of {show(address)}, "
                 f"which was free in pool {pool}"
             )
         elif asked.request == self._sole_request:

@@ -41,4 +41,7 @@ class Terms:
             if held is None or held.durable or held.until == math.inf or view is None or not view.serving:
                 continue
             if key not in view.keys:
-                yield f"{machine} has let go what {key} holds until {held.until:.3f}"
+                yield (
+                    f"{machine} has released the allocation of {key}, which should last until "
+                    f"{held.until:.3f}"
+                )

@@ -51,7 +51,7 @@ class Uniqueness:
             self._holders.remove(address, holder)
         for address in now:
             for other in self._holders.overlapping(address):
-                yield f"{show(address)} was given to {_describe(holder)}, but {_describe(other)} has it"
+                yield f"{show(address)} was allocated to {_describe(holder)}, but {_describe(other)} has it"
             self._holders.put(address, holder)
         if now:
             self._indexed[holder] = now

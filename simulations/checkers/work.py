@@ -108,8 +108,8 @@ class Work:
             for name in sorted(self._possible_donors.pop(asked.request)):
                 free = _free(now, name)
                 yield (
-                    f"{asked.machine} refused {asked.key} as exhausted at {refused.when:.3f}, "
-                    f"while {name} was in reach and had {free} free addresses: {refused.detail}"
+                    f"{asked.machine} rejected {asked.key} as exhausted at {refused.when:.3f}, while {name} "
+                    f"was reachable and had {free} free addresses: {refused.detail}"
                 )
         self._previous, self._refused, self._stopped = now, [], set()
         self._changed = bool(self._changes)

@@ -29,7 +29,7 @@ _STEPS_MAX = 300
     "explore                                 all worlds, about a minute for each",
     "explore --world four --states 5000000 --walks 0",
     "explore --world joining --walks 100000 --seed 7",
-    "explore --without R3                    the shortest way to a failure without rule R3",
+    "explore --without R3                    the shortest path to a failure without rule R3",
 )
 @click.command()
 @click.option(
@@ -110,7 +110,7 @@ def _explore_world(name: str, case: Case, depth: int, states: int, walks: int, s
     if searched.found is None and walks and not searched.is_exhaustive:
         started_at = time.monotonic()
         searched = walk(make, Random(seed), walks, _STEPS_MAX, watch)
-        walked = f"{searched.walks:,} walks of {searched.steps:,} steps in all"
+        walked = f"{searched.walks:,} walks of {searched.steps:,} steps in total"
         print(f"{name}: {walked}, {time.monotonic() - started_at:.1f} s", flush=True)
     if searched.found is not None:
         _print_counterexample(case, searched.found)
@@ -118,7 +118,7 @@ def _explore_world(name: str, case: Case, depth: int, states: int, walks: int, s
 
 
 def _format_coverage(searched: SearchResult) -> str:
-    extent = "all there are" if searched.is_exhaustive else f"including all within {searched.depth} steps"
+    extent = "exhaustive" if searched.is_exhaustive else f"including all within {searched.depth} steps"
     return f"{searched.states:,} states, {extent}"
 
 

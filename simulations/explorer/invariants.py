@@ -88,7 +88,7 @@ class Checker:
 
     def _check_assertions(self, members: Sequence[Member]) -> str:
         return next(
-            (f"{member.me.name} breaks an assertion: {member.broken}" for member in members if member.broken),
+            (f"{member.me.name} fails an assertion: {member.broken}" for member in members if member.broken),
             "",
         )
 
@@ -112,7 +112,8 @@ class Checker:
             for other in later:
                 if taken := user.used.intersection(other.owned()):
                     return (
-                        f"{min(taken)} has two owners: {user.me.name} uses it, and {other.me.name} has got it"
+                        f"{min(taken)} has two owners: {user.me.name} uses it, and {other.me.name} has "
+                        "received it"
                     )
         return ""
 

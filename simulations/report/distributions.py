@@ -87,10 +87,10 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
         shares: Their `p50`, `p99` and `max` in seconds, as in `Outcome.convergence_seconds`.
         ident: An element ID that is unique within the page.
     """
-    periods = noun(len(times_s), "spell of disagreement", "spells of disagreement")
-    title = "Time until all agree"
+    periods = noun(len(times_s), "period of disagreement", "periods of disagreement")
+    title = "Convergence time"
     if not times_s:
-        note = el("p", "Daemons that reached each other always held the same rings.", class_="note")
+        note = el("p", "Connected daemons always had the same rings.", class_="note")
         return el("figure", el("figcaption", el("b", title)), note)
     axis = LogAxis.of(times_s)
     ordered = sorted(max(seconds, LEAST_S) for seconds in times_s)
@@ -109,8 +109,8 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
     )
     legend = el(
         "span",
-        el("span", el("i", class_="swatch column"), "spells"),
-        el("span", el("i", class_="swatch line-ecdf"), "share of them so far, 0 to 100 %"),
+        el("span", el("i", class_="swatch column"), "periods"),
+        el("span", el("i", class_="swatch line-ecdf"), "cumulative share, 0 to 100%"),
         class_="key",
         aria_hidden="true",
     )
@@ -188,12 +188,12 @@ def draw_totals(chart: Chart, palette: Palette, ident: str) -> Markup:
     area = Area(
         ident=ident,
         title="Bytes sent by machine",
-        text=f"{size(sum(totals))} in all; the most, {size(most[0])}, by {most[1]}.",
+        text=f"{size(sum(totals))} in total; {most[1]} sent the most, {size(most[0])}.",
         height_px=HEIGHT_PX,
         ticks=names,
         stretched=columns,
         values=value_marks(scale),
         kind="spread totals",
     )
-    unit = f"in the whole run; {size(sum(totals))} in all"
+    unit = f"over the whole run; {size(sum(totals))} in total"
     return el("figure", el("figcaption", el("b", "Bytes sent by machine"), " ", el("span", unit)), draw(area))

@@ -23,17 +23,17 @@ def tiles(outcome: Outcome) -> Markup:
     shown: list[tuple[str, str, str]] = [
         ("nodes", count(outcome.nodes), ""),
         ("virtual time", duration(outcome.virtual_seconds), f"{count(outcome.events)} events"),
-        ("wall time", duration(outcome.wall_seconds), f"{number(speed)} times as fast" if speed else ""),
+        ("wall time", duration(outcome.wall_seconds), f"{number(speed)} times real time" if speed else ""),
         ("allocations", count(outcome.allocations), f"{count(refusals)} refused"),
         (
-            "until all agree, p99",
+            "convergence, p99",
             duration(convergence["p99"]) if "p99" in convergence else "none",
             f"p50 {duration(convergence['p50'])}, max {duration(convergence['max'])}"
             if {"p50", "max"} <= convergence.keys()
-            else "they always agreed",
+            else "the daemons always agreed",
         ),
-        ("ring runs, most", count(outcome.ring_runs_max), f"{count(outcome.ring_runs_final)} at the end"),
-        ("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s", "by each node"),
+        ("ring runs, max", count(outcome.ring_runs_max), f"{count(outcome.ring_runs_final)} at the end"),
+        ("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s", "per node"),
     ]
     return tiled(shown)
 
@@ -64,7 +64,7 @@ def command(text: str) -> Markup | None:
 
 def origin(outcome: Outcome) -> Markup:
     """Returns a line with the commit and the trace hash that identify the run."""
-    items = [("commit", outcome.commit or "not known")]
+    items = [("commit", outcome.commit or "unknown")]
     if outcome.trace_hash:
         items.append(("trace", outcome.trace_hash))
     return el("p", many(el("span", f"{name} ", el("code", text)) for name, text in items), class_="origin")
@@ -107,12 +107,16 @@ def tail(lines: Sequence[str]) -> Markup | None:
 def lists(outcome: Outcome) -> Markup:
     """Returns the injected faults and the rejection reasons side by side, with the rare states below them."""
     columns = [
-        el("div", el("h3", "Faults drawn"), _pairs(sorted(outcome.faults.items()), "None: a calm run.")),
+        el(
+            "div",
+            el("h3", "Faults injected"),
+            _pairs(sorted(outcome.faults.items()), "No faults were injected."),
+        ),
         el("div", el("h3", "Refusals"), failures(outcome.failures_by_reason)),
     ]
     missing = many(el("li", sentence) for sentence in outcome.unavailable)
     if missing:
-        columns.append(el("div", el("h3", "Could not be done here"), el("ul", missing)))
+        columns.append(el("div", el("h3", "Not supported on this machine"), el("ul", missing)))
     states = el("div", el("h3", "Rare states reached"), reached(outcome.reached), class_="wide")
     return many([el("div", many(columns), class_="columns"), states])
 
@@ -138,7 +142,7 @@ def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) ->
         for name in occurred
     ]
     rows += [(name, "never", "never") for name in never]
-    note = el("p", f"{count(len(occurred))} of {count(len(states))} came about.", class_="note")
+    note = el("p", f"{count(len(occurred))} of {count(len(states))} were reached.", class_="note")
     items = (
         el("div", el("dt", name), el("dd", occurrences), class_=kind) for name, occurrences, kind in rows
     )
@@ -148,7 +152,7 @@ def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) ->
 def failures(by_reason: Mapping[str, int]) -> Markup:
     """Returns a bar chart of counts by reason, most frequent first."""
     if not any(by_reason.values()):
-        return el("p", "Nobody was refused.", class_="note")
+        return el("p", "No request was rejected.", class_="note")
     most = max(by_reason.values())
     ordered = sorted(by_reason.items(), key=lambda pair: (-pair[1], pair[0]))
     return el(

@@ -65,7 +65,7 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     signs, kinds = draw_signs(scene.marks, heights, scene)
     area = Area(
         ident=f"{scene.ident}-machines",
-        title="Timeline of the machines",
+        title="Machine timeline",
         text=_describe(chart),
         height_px=height,
         ticks=scene.axis.ticks,
@@ -193,7 +193,11 @@ def _draw_violation_numbers(scene: Scene) -> Markup:
 
 
 def _draw_legend(kinds: Sequence[str], *, grouped: bool, paused: bool) -> Markup:
-    states = [("crowd", "share of the group that runs")] if grouped else [("up", "runs"), ("none", "down")]
+    states = (
+        [("crowd", "share of the group that is running")]
+        if grouped
+        else [("up", "running"), ("none", "down")]
+    )
     if paused and not grouped:
         states.append(("held", "paused"))
     entries = [el("span", el("i", class_=f"state {name}"), text) for name, text in states]

@@ -122,9 +122,9 @@ def table(marks: Sequence[Mark]) -> Markup | None:
     head = many(el("th", name, scope="col") for name in ("from", "until", "kind", "machines", "what"))
     return el(
         "details",
-        el("summary", f"What happened, as a table of {noun(len(marks), 'line')}"),
+        el("summary", f"Event table ({noun(len(marks), 'line')})"),
         el("div", el("table", el("thead", el("tr", head)), el("tbody", rows)), class_="scroll", tabindex=0),
-        el("p", f"{count(hidden)} later ones are left out.", class_="note") if hidden > 0 else None,
+        el("p", f"Later events omitted: {count(hidden)}.", class_="note") if hidden > 0 else None,
     )
 
 

@@ -88,7 +88,7 @@ class Measures:
         return self._render(
             Sketch(
                 plot="space",
-                title="Space in the cluster",
+                title="Addresses in the cluster",
                 unit="addresses",
                 text=f"{describe_series('Used', used)} {describe_series('Free', free)}",
                 lines=[Line("used", used), Line("free", free)],
@@ -118,8 +118,8 @@ class Measures:
             used = Line("used", [at(sample.used, place) for sample in samples])
             free = Line("free", [at(sample.free, place) for sample in samples])
             charts.append(self._draw_machine(place, edges, used, free, scale))
-        unit = f"addresses; each is {count(scale.top)} high"
-        return el("figure", _caption("Space by machine", unit), el("div", many(charts), class_="smalls"))
+        unit = f"addresses; each chart ranges from 0 to {count(scale.top)}"
+        return el("figure", _caption("Addresses by machine", unit), el("div", many(charts), class_="smalls"))
 
     def _draw_machine(self, place: int, edges: Sequence[int], used: Line, free: Line, scale: Scale) -> Markup:
         name, plot = self._chart.machines[place], f"m{place}"
@@ -130,7 +130,7 @@ class Measures:
         above = [(x, scale.y(value)) for x, value in zip(edges, both, strict=True)]
         area = Area(
             ident=f"{self._scene.ident}-{plot}",
-            title=f"Space of {name} over time",
+            title=f"Addresses of {name} over time",
             text=f"{describe_series('Used', used.values)} {describe_series('Free', free.values)}",
             height_px=SMALL_PX,
             ticks=(),
@@ -152,8 +152,8 @@ class Measures:
             self._spread_sketch(
                 spread,
                 plot="free",
-                title="Free space by machine",
-                unit="addresses, of machines that run",
+                title="Free addresses by machine",
+                unit="addresses, on running machines",
                 text=describe_series("Median of free addresses", spread.middle),
             )
         )
@@ -182,9 +182,10 @@ class Measures:
         return self._render(
             Sketch(
                 plot="answers",
-                title="Answers",
-                unit="each second",
-                text=f"At most {number(most)} allocations and {number(worst)} refusals a second, by sample.",
+                title="Responses",
+                unit="per second",
+                text=f"The samples peak at {number(most)} allocations and {number(worst)} refusals per "
+                "second.",
                 lines=[Line("allocations", allocated, "/s"), Line("refusals", refused, "/s")],
                 height_px=round(zero + low),
                 values=[*value_marks(up), *lower],
@@ -203,9 +204,9 @@ class Measures:
         return self._render(
             Sketch(
                 plot="opinions",
-                title="Different opinions",
-                unit="rings held at once; at 1 all agree",
-                text=f"All agreed in {count(agreed)} of {noun(len(self._chart.samples), 'sample')}; "
+                title="Ring divergence",
+                unit="distinct rings; 1 means that all daemons agree",
+                text=f"All daemons agreed in {count(agreed)} of {noun(len(self._chart.samples), 'sample')}; "
                 f"there were at most {count(max(values, default=0))} different rings.",
                 lines=[Line("different rings", values)],
                 height_px=LOW_PX,
@@ -244,8 +245,8 @@ class Measures:
                 spread,
                 plot="traffic",
                 title="Bytes sent by a node",
-                unit="each second, of nodes that run",
-                text=f"Between samples a node sent at most {size(max(spread.most, default=0))} a second.",
+                unit="per second, on running nodes",
+                text=f"Between samples, a node sent at most {size(max(spread.most, default=0))} per second.",
                 line_unit="bytes/s",
             )
         )
@@ -261,7 +262,7 @@ class Measures:
             height_px=HEIGHT_PX,
             values=value_marks(scale),
             shapes=many([_area_between(most, least, "area-range"), middle]),
-            key=(("line-plain", "median"), ("area-range", "least to most")),
+            key=(("line-plain", "median"), ("area-range", "minimum to maximum")),
         )
 
     def _points(self, values: Sequence[float], scale: Scale) -> list[tuple[int, float]]:

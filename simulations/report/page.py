@@ -92,7 +92,7 @@ def _omitted_runs_note(outcomes: Sequence[Outcome], idents: Sequence[str | None]
     hidden = idents.count(None)
     if not hidden:
         return None
-    text = f"{hidden:,} of {len(outcomes):,} runs are in the table only; their seeds replay them."
+    text = f"{hidden:,} of {len(outcomes):,} runs appear only in the table. Use their seeds to replay them."
     return el("p", text, class_="note")
 
 
@@ -120,7 +120,7 @@ def _charts(outcome: Outcome, ident: str) -> Markup:
     """Draws all charts of a run."""
     chart = outcome.chart
     if chart is None:
-        return el("p", "Nothing was recorded to draw.", class_="note")
+        return el("p", "No data was recorded for charts.", class_="note")
     scene = Scene.of(outcome, ident)
     colours = Palette(chart.machines, chart.owners)
     measures = Measures(chart, scene, colours)
@@ -135,11 +135,11 @@ def _charts(outcome: Outcome, ident: str) -> Markup:
         draw_timeline(chart, scene, colours),
         el("h3", "Ownership of the ring"),
         draw_rings(chart, scene, colours),
-        el("h3", "Space and answers"),
+        el("h3", "Addresses and responses"),
         measures.space(),
         measures.machines(),
         measures.answers(),
-        el("h3", "Agreement and traffic"),
+        el("h3", "Convergence and traffic"),
         measures.opinions(),
         measures.runs(),
         measures.traffic(),

@@ -12,8 +12,8 @@ from simulations.report.markup import Markup, el, many
 from simulations.simulator.outcome import Outcome, percentiles
 
 _COLUMNS = (
-    "seed", "scenario", "verdict", "nodes", "allocations", "refusals", "agree, p99", "runs, most",
-    "gossip by node", "wall time",
+    "seed", "scenario", "verdict", "nodes", "allocations", "refusals", "convergence, p99", "runs, max",
+    "gossip per node", "wall time",
 )  # fmt: skip
 
 
@@ -31,7 +31,11 @@ def draw_summary(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> M
         _lists(outcomes),
         _agreement(outcomes),
         el("h3", "Runs"),
-        el("p", "Choose one to see it below; a column's head sorts by it.", class_="note scripted"),
+        el(
+            "p",
+            "Select a run to see its details below. Click a column header to sort.",
+            class_="note scripted",
+        ),
         _table(outcomes, idents),
         class_="summary",
         aria_label="All runs",
@@ -50,8 +54,8 @@ def _sums(outcomes: Sequence[Outcome]) -> Markup:
             ("virtual time", duration(virtual), f"{count(sum(o.events for o in outcomes))} events"),
             ("wall time", duration(sum(o.wall_seconds for o in outcomes)), "of all runs"),
             ("allocations", count(allocations), f"{count(refusals)} refused"),
-            ("until all agree, most", duration(worst) if worst else "none", ""),
-            ("ring runs, most", count(max(o.ring_runs_max for o in outcomes)), ""),
+            ("convergence, max", duration(worst) if worst else "none", ""),
+            ("ring runs, max", count(max(o.ring_runs_max for o in outcomes)), ""),
         ]
     )
 
@@ -73,7 +77,7 @@ def _lists(outcomes: Sequence[Outcome]) -> Markup:
         missing.update(outcome.unavailable)
     columns = [
         el("div", el("h3", "Violations by checker"), failures(broken)) if broken else None,
-        el("div", el("h3", "Faults, by runs that had them"), failures(faults)) if faults else None,
+        el("div", el("h3", "Faults, by number of runs"), failures(faults)) if faults else None,
         el("div", el("h3", "Refusals"), failures(reasons)),
         _missing(missing) if missing else None,
     ]
@@ -85,7 +89,7 @@ def _missing(sentences: Counter[str]) -> Markup:
     items = many(
         el("li", f"{text} ({noun(occurrences, 'run')})") for text, occurrences in sorted(sentences.items())
     )
-    return el("div", el("h3", "Could not be done here"), el("ul", items))
+    return el("div", el("h3", "Not supported on this machine"), el("ul", items))
 
 
 def _agreement(outcomes: Sequence[Outcome]) -> Markup | None:

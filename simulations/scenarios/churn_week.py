@@ -43,7 +43,7 @@ def play(stage: Stage) -> None:
         stage.split([name], others)
         stage.run(min(CUT_S, day_s / 20))
         sides = [name, others[0]]
-        stage.claim(f"both sides of the cut of day {day} serve", serve(stage, sides))
+        stage.claim(f"both sides of the partition on day {day} keep allocating", serve(stage, sides))
         stage.heal()
         stage.load(adds_per_s / 10, hold_s=day_s / 10)
         if day == DAYS - 1:

@@ -17,12 +17,16 @@ def play(stage: Stage) -> None:
     copy = stage.clone(original)
     count = min(stage.pool_size // 8, 32)
     stage.claim(
-        "the original serves half of those who ask both", stage.burst(2 * count, [original, copy]) == count
+        "half of the requests succeed when they are divided between the original and its clone",
+        stage.burst(2 * count, [original, copy]) == count,
     )
     stage.run(stage.seconds / 6)
-    stage.claim("the copy serves nobody", not stage.burst(count, [copy]))
-    stage.claim("the original serves", serve(stage, [original]))
+    stage.claim("the clone allocates nothing", not stage.burst(count, [copy]))
+    stage.claim("the original keeps allocating", serve(stage, [original]))
     stage.scrap(copy)
     stage.run(stage.seconds / 6)
-    stage.claim("all serve", serve(stage, [name for name in stage.names if name != copy]))
+    stage.claim(
+        "all daemons allocate after the clone is gone",
+        serve(stage, [name for name in stage.names if name != copy]),
+    )
     stage.run(stage.seconds / 6)

@@ -21,6 +21,6 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 10)
     stage.start(*names)
     stage.run(stage.seconds * 3 / 10)
-    stage.claim("each daemon serves alone", stage.burst(count, names) == count)
+    stage.claim("each daemon allocates while it is isolated", stage.burst(count, names) == count)
     stage.heal()
     stage.run(stage.seconds * 2 / 5)

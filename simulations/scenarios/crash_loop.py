@@ -21,5 +21,5 @@ def play(stage: Stage) -> None:
         stage.run(turn_s / 3)
         stage.start(victim)
         stage.run(turn_s * 2 / 3)
-    stage.claim("it serves once it is left alone", serve(stage, [victim]))
+    stage.claim("the daemon allocates again after the crash loop", serve(stage, [victim]))
     stage.run(stage.seconds * 3 / 10)

@@ -13,8 +13,8 @@ def play(stage: Stage) -> None:
     names, size = stage.names, stage.pool_size
     stage.run(stage.seconds / 4)
     for _ in range(2):
-        stage.claim(f"all {size} addresses are handed out", stage.burst(size, names) == size)
-        stage.claim("one more is refused everywhere", stage.burst(len(names), names) == 0)
+        stage.claim(f"all {size} addresses are allocated", stage.burst(size, names) == size)
+        stage.claim("every daemon rejects one more request", stage.burst(len(names), names) == 0)
         stage.run(stage.seconds / 8)
         stage.release()
         stage.run(stage.seconds / 4)

@@ -27,6 +27,6 @@ def play(stage: Stage) -> None:
             stage.set_keys([name], *keys)
             stage.run(step_s / len(names) / 2)
         stage.run(step_s / 2)
-        stage.claim("no packet is refused", stage.reported(UNDECRYPTABLE_EVENTS) == 0)
+        stage.claim("no packet is rejected", stage.reported(UNDECRYPTABLE_EVENTS) == 0)
     stage.run(step_s)
-    stage.claim("all serve, sealed", serve(stage, names))
+    stage.claim("all daemons allocate with encryption enabled", serve(stage, names))

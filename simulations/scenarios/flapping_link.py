@@ -20,5 +20,5 @@ def play(stage: Stage) -> None:
         stage.run(stage.seconds * 3 / 10 / FLAPS)
         stage.heal()
         stage.run(stage.seconds * 3 / 10 / FLAPS)
-    stage.claim("it serves after all that", serve(stage, [flapping]))
+    stage.claim("the daemon allocates after its link stops flapping", serve(stage, [flapping]))
     stage.run(stage.seconds * 3 / 10)

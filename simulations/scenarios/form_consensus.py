@@ -37,6 +37,6 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 20)
     stage.start(*names)
     stage.run(stage.seconds * 3 / 20)
-    stage.claim("all of them serve", serve(stage, names))
+    stage.claim("all daemons allocate", serve(stage, names))
     stage.load(adds_per_s=2.0, hold_s=5.0)
     stage.run(stage.seconds / 5)

@@ -19,4 +19,4 @@ def play(stage: Stage) -> None:
     stage.release()
     stage.run(stage.seconds / 5)
     size = stage.pool_size
-    stage.claim(f"all {size} addresses can be handed out again", stage.burst(size, stage.names) == size)
+    stage.claim(f"all {size} addresses can be allocated again", stage.burst(size, stage.names) == size)

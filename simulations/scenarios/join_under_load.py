@@ -17,6 +17,6 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     for wave in range(WAVES):
         fresh = stage.join(first * (wave + 1) // WAVES - first * wave // WAVES)
-        stage.claim("newcomers serve as soon as they are asked", serve(stage, fresh))
+        stage.claim("new daemons allocate as soon as they receive requests", serve(stage, fresh))
         stage.run(stage.seconds * 3 / 10)
     stage.run(stage.seconds / 5)

@@ -23,6 +23,6 @@ def play(stage: Stage) -> None:
     stage.release()
     stage.run(stage.seconds / 5)
     given = stage.burst(stage.pool_size, staying)
-    stage.claim("all of the pool can be had from those who stay", given == stage.pool_size)
+    stage.claim("the remaining daemons can allocate the whole pool", given == stage.pool_size)
     stage.release()
-    stage.claim("they serve", serve(stage, staying))
+    stage.claim("the remaining daemons keep allocating", serve(stage, staying))

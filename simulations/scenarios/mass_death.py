@@ -22,14 +22,17 @@ def play(stage: Stage) -> None:
     stage.load(adds_per_s=1.0, hold_s=5.0)
     stage.run(stage.seconds / 5)
     stage.lose(*dead)
-    stage.claim("the survivors serve at once", stage.burst(count, survivors) == count)
+    stage.claim("the survivors allocate immediately", stage.burst(count, survivors) == count)
     stage.run(stage.seconds / 5)
-    stage.claim("and still do when they know the others dead", stage.burst(count, survivors) == count)
-    stage.claim("one command removes all the dead", stage.remove(dead, survivors[0], stage.seconds / 5))
+    stage.claim(
+        "the survivors keep allocating after they declare the others dead",
+        stage.burst(count, survivors) == count,
+    )
+    stage.claim("one command removes all dead daemons", stage.remove(dead, survivors[0], stage.seconds / 5))
     stage.load(adds_per_s=0.0, hold_s=5.0)
     stage.run(stage.seconds / 5)
     stage.release()
     stage.run(stage.seconds / 5)
-    stage.claim(f"the survivors hand out all {size} addresses", stage.burst(size, survivors) == size)
+    stage.claim(f"the survivors allocate all {size} addresses", stage.burst(size, survivors) == size)
     stage.release()
     stage.run(stage.seconds / 5)

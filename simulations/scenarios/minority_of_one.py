@@ -17,9 +17,12 @@ def play(stage: Stage) -> None:
     stage.load(adds_per_s=1.0, hold_s=5.0)
     stage.run(stage.seconds / 5)
     stage.split([lone], others)
-    stage.claim("the lone daemon serves as soon as it is cut off", stage.burst(count, [lone]) == count)
-    stage.claim("so do the others", stage.burst(count, others) == count)
+    stage.claim("the isolated daemon allocates immediately", stage.burst(count, [lone]) == count)
+    stage.claim("the other daemons allocate too", stage.burst(count, others) == count)
     stage.run(stage.seconds * 2 / 5)
-    stage.claim("it still serves when it takes all others for dead", stage.burst(count, [lone]) == count)
+    stage.claim(
+        "the isolated daemon keeps allocating after it declares all others dead",
+        stage.burst(count, [lone]) == count,
+    )
     stage.heal()
     stage.run(stage.seconds * 2 / 5)

@@ -22,18 +22,21 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     stage.split(*([name] for name in names))
     count = USED * len(names)
-    stage.claim("each daemon hands out its block alone", stage.burst(count, names) == count)
+    stage.claim(
+        "each daemon allocates from its block while it is isolated", stage.burst(count, names) == count
+    )
     stage.run(stage.seconds / 5)
     stage.heal()
     stage.run(stage.seconds / 5)
     fresh = stage.join(1)
     stage.run(stage.seconds / 5)
-    stage.claim("a newcomer has a block, too", stage.burst(USED, fresh) == USED)
+    stage.claim("a new daemon gets a block too", stage.burst(USED, fresh) == USED)
     gone, *remaining = names
     stage.lose(gone)
     stage.remove([gone], remaining[0], stage.seconds / 10, force=True)
     stage.release()
     stage.run(stage.seconds / 5)
     stage.claim(
-        "the others keep their blocks", stage.burst(USED * len(remaining), remaining) == USED * len(remaining)
+        "the remaining daemons keep their blocks",
+        stage.burst(USED * len(remaining), remaining) == USED * len(remaining),
     )

@@ -19,11 +19,13 @@ def play(stage: Stage) -> None:
     The first time, every node is isolated. The second time, half of the daemons are down.
     """
     names = stage.names
-    stage.claim("each daemon has a first address", stage.burst(len(names), names) == len(names))
+    stage.claim("each daemon allocates a first address", stage.burst(len(names), names) == len(names))
     stage.run(stage.seconds / 5)
     stage.split(*([name] for name in names))
     more = (USED - 1) * len(names)
-    stage.claim("each one hands out its subnet alone", stage.burst(more, names) == more)
+    stage.claim(
+        "each daemon allocates from its subnet while it is isolated", stage.burst(more, names) == more
+    )
     stage.run(stage.seconds / 5)
     stage.heal()
     stage.release()
@@ -32,7 +34,7 @@ def play(stage: Stage) -> None:
     remaining = [name for name in names if name not in down]
     stage.kill(*down)
     count = USED * len(remaining)
-    stage.claim("who is left serves its subnet", stage.burst(count, remaining) == count)
+    stage.claim("the remaining daemons allocate from their subnets", stage.burst(count, remaining) == count)
     stage.run(stage.seconds / 5)
     stage.start(*down)
     stage.run(stage.seconds / 5)

@@ -38,9 +38,11 @@ def play(stage: Stage) -> None:
     steps = len(staying)
     for step in range(steps):
         staying = [*staying[1:], _replace(stage, step, staying, stage.seconds * 0.8 / steps)]
-    stage.claim("new nodes serve", serve(stage, staying))
+    stage.claim("the new nodes allocate", serve(stage, staying))
     stage.run(stage.seconds / 10)
-    stage.claim("the removals end when the last node is removed", stage.remove(down, staying[0], REMOVAL_S))
+    stage.claim(
+        "the removals complete when the last node is removed", stage.remove(down, staying[0], REMOVAL_S)
+    )
     stage.use_name("first", staying[-1])
 
 

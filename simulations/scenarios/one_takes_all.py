@@ -13,7 +13,7 @@ def play(stage: Stage) -> None:
     size = stage.pool_size
     stage.run(stage.seconds / 4)
     for name in (stage.names[0], stage.names[-1]):
-        stage.claim(f"{name} hands out all {size} addresses", stage.burst(size, [name]) == size)
+        stage.claim(f"{name} allocates all {size} addresses", stage.burst(size, [name]) == size)
         stage.run(stage.seconds / 8)
         stage.release()
         stage.run(stage.seconds / 4)

@@ -34,11 +34,16 @@ def play(stage: Stage) -> None:
     for number in range(POOLS):
         stage.set_pool(f"new-{number}", [f"10.{90 + number}.0.0/16"], names[-1])
     stage.run(3 * tenth_s)
-    stage.claim("the cluster is calm after new pools", _measure_cpu_s(stage, tenth_s) <= recovered_s)
+    stage.claim(
+        "CPU usage returns to normal after pools are created", _measure_cpu_s(stage, tenth_s) <= recovered_s
+    )
     pods = PODS_PER_NODE * len(names)
     stage.claim(f"each of {pods} pods has an address", stage.burst(pods, names[::2]) == pods)
     stage.run(3 * tenth_s)
-    stage.claim("the cluster is calm after the rush", _measure_cpu_s(stage, tenth_s) <= recovered_s)
+    stage.claim(
+        "CPU usage returns to normal after the burst of requests",
+        _measure_cpu_s(stage, tenth_s) <= recovered_s,
+    )
     stage.claim("no daemon was declared dead", stage.reported({"member-dead"}) == 0)
 
 

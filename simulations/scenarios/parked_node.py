@@ -46,7 +46,10 @@ def play(stage: Stage) -> None:
         moved = stage.use_name(name, staying[step % len(staying)])
         stage.claim(f"the sticky pod of {spot} restarts elsewhere", moved)
     lost = stage.unreachable(staying[0]) - before
-    stage.claim(f"at most a tenth of the pool is newly unreachable, not {lost}", lost <= stage.pool_size / 10)
+    stage.claim(
+        f"at most a tenth of the pool becomes unreachable ({lost} addresses did)",
+        lost <= stage.pool_size / 10,
+    )
     stage.settle()
-    stage.claim("the parked node serves again", serve(stage, [parked]))
-    stage.claim("no address is in use twice", not stage.used_twice())
+    stage.claim("the parked node allocates again", serve(stage, [parked]))
+    stage.claim("there are no duplicate IPs", not stage.used_twice())

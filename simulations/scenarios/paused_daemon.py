@@ -19,8 +19,8 @@ def play(stage: Stage) -> None:
         others = [other for other in names if other != name]
         stage.pause(name)
         stage.run(stage.seconds * number / 20)
-        stage.claim(f"the others serve without {name}", serve(stage, others))
+        stage.claim(f"the other daemons keep allocating while {name} is paused", serve(stage, others))
         stage.resume(name)
         stage.run(stage.seconds / 10)
-    stage.claim("all serve again", serve(stage, names))
+    stage.claim("all daemons allocate again", serve(stage, names))
     stage.run(stage.seconds * 3 / 10)

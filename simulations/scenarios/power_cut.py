@@ -22,5 +22,5 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 20)
     stage.start(*names)
     stage.run(stage.seconds * 2 / 10)
-    stage.claim("every daemon serves again", serve(stage, names))
+    stage.claim("all daemons allocate again", serve(stage, names))
     stage.run(stage.seconds * 3 / 10)

@@ -20,11 +20,11 @@ def play(stage: Stage) -> None:
     results = [stage.remove([dead], side[0], 0.0) for side in (left, right)]
     stage.run(stage.seconds / 5)
     results += [stage.remove([dead], side[0], 0.0) for side in (left, right)]
-    stage.claim("neither side removes it while they are apart", not any(results))
+    stage.claim("neither side completes the removal during the partition", not any(results))
     stage.heal()
     wait_s = stage.seconds / 5
     done = [stage.remove([dead], side[0], wait_s) for side in (left, right)]
-    stage.claim("both have removed it when they have met", all(done))
+    stage.claim("both sides complete the removal after the partition heals", all(done))
     stage.run(stage.seconds / 5)
     stage.start(dead)
     stage.run(stage.seconds / 5)

@@ -18,7 +18,7 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     stage.lose(victim)
     done = stage.remove([victim], others[0], stage.seconds / 20, force=True)
-    stage.claim("force does not wait until nobody hears of it any more", done)
+    stage.claim("a forced removal does not wait for the daemon's delayed packets", done)
     stage.run(stage.seconds / 5)
     stage.heal()
     stage.run(stage.seconds / 5)

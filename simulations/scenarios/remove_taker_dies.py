@@ -22,7 +22,7 @@ def play(stage: Stage) -> None:
     stage.heal()
     stage.run(stage.seconds / 5)
     done = stage.remove([victim, proposer], others[0], stage.seconds / 5)
-    stage.claim("another one removes both", done)
+    stage.claim("another daemon removes both lost daemons", done)
     stage.run(stage.seconds / 5)
     stage.start(proposer)
     stage.run(stage.seconds / 5)

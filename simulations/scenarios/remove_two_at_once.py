@@ -19,7 +19,7 @@ def play(stage: Stage) -> None:
     stage.remove([other], remaining[-1], 0.0)
     wait_s = stage.seconds / 5
     done = stage.remove([one, other], remaining[0], wait_s), stage.remove([other], remaining[-1], wait_s)
-    stage.claim("both are done", all(done))
+    stage.claim("both removals complete", all(done))
     stage.run(stage.seconds / 5)
     stage.start(one, other)
     stage.run(stage.seconds * 2 / 5)

@@ -38,5 +38,5 @@ def _replace(stage: Stage, old: Sequence[str], seconds: float) -> Sequence[str]:
     stage.run(seconds / 4)
     stage.delete(*old)
     stage.run(seconds / 2)
-    stage.claim("new nodes serve", serve(stage, new))
+    stage.claim("the new nodes allocate", serve(stage, new))
     return new

@@ -23,6 +23,6 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 20)
     stage.start(*both)
     stage.run(stage.seconds * 3 / 20)
-    stage.claim("both serve on their own side", serve(stage, both))
+    stage.claim("both restarted daemons allocate during the partition", serve(stage, both))
     stage.heal()
     stage.run(stage.seconds * 2 / 5)

@@ -24,4 +24,4 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     stage.release(others)
     stage.run(stage.seconds / 5)
-    stage.claim("it serves again", serve(stage, [restored]))
+    stage.claim("the restored daemon allocates again", serve(stage, [restored]))

@@ -31,11 +31,11 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 10)
     for batch, tenths in zip(batches, (2, 1, 1), strict=True):
         _switch_release(stage, "newer", batch, stage.seconds * tenths / 10)
-    stage.claim("all serve when all are upgraded", serve(stage, stage.names))
+    stage.claim("all nodes allocate after the upgrade", serve(stage, stage.names))
     stage.run(stage.seconds / 10)
     for batch in reversed(batches):
         _switch_release(stage, "older", batch, stage.seconds / 10)
-    stage.claim("all serve when all are back", serve(stage, stage.names))
+    stage.claim("all nodes allocate after the downgrade", serve(stage, stage.names))
     stage.run(stage.seconds / 10)
 
 
@@ -53,9 +53,12 @@ def _switch_release(stage: Stage, release: Release, batch: Sequence[str], turn_s
     stage.stop(*batch)
     stage.install(release, *batch)
     stage.run(turn_s / 4)
-    stage.claim(f"who stays serves while others get the {release} release", serve(stage, remaining))
+    stage.claim(
+        f"the remaining nodes keep allocating while a batch switches to the {release} release",
+        serve(stage, remaining),
+    )
     stage.start(*batch)
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(turn_s * 3 / 4)
-    stage.claim(f"who has the {release} release serves", serve(stage, batch))
+    stage.claim(f"the batch allocates with the {release} release", serve(stage, batch))
     stage.settle()

@@ -30,6 +30,6 @@ def play(stage: Stage) -> None:
         stage.stop(names[-1])
         stage.start(names[-1])
         stage.run(step_s / 4)
-        stage.claim("no packet is refused", stage.reported(UNDECRYPTABLE_EVENTS) == 0)
+        stage.claim("no packet is rejected", stage.reported(UNDECRYPTABLE_EVENTS) == 0)
     stage.run(step_s)
-    stage.claim("all serve under the new key", serve(stage, names))
+    stage.claim("all daemons allocate with the new encryption key", serve(stage, names))

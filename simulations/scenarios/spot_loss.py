@@ -22,5 +22,5 @@ def play(stage: Stage) -> None:
     stage.delete(*lost)
     new = stage.join(1)
     stage.run(stage.seconds * 3 / 4)
-    stage.claim("new nodes serve", serve(stage, [*new, last]))
+    stage.claim("the new node and the surviving node allocate", serve(stage, [*new, last]))
     stage.use_name("db", new[0])

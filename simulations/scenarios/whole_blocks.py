@@ -22,4 +22,4 @@ def play(stage: Stage) -> None:
     stage.load(adds_per_s=0.0, hold_s=HOLD_S)
     stage.release()
     stage.run(stage.seconds / 5)
-    stage.claim("all addresses can be handed out again", stage.burst(size, stage.names) == size)
+    stage.claim("all addresses can be allocated again", stage.burst(size, stage.names) == size)

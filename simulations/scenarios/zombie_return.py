@@ -19,8 +19,10 @@ def play(stage: Stage) -> None:
     stage.resume(zombie)
     stage.run(stage.seconds / 5)
     given += stage.burst(size - given, [zombie])
-    stage.claim("it hands out what the others could not, and nothing else", given == size)
-    stage.claim("then there is no more", stage.burst(len(stage.names), stage.names) == 0)
+    stage.claim(
+        "the returning daemon allocates exactly the addresses that the others could not", given == size
+    )
+    stage.claim("the pool is then exhausted", stage.burst(len(stage.names), stage.names) == 0)
     stage.run(stage.seconds / 10)
     stage.release()
     stage.run(stage.seconds / 5)

@@ -42,7 +42,7 @@ def play(stage: Stage) -> None:
     # The last node takes minutes to declare all others dead, and new nodes must not have to wait for that.
     new = stage.join(1)
     stage.run(tenth_s)
-    stage.claim("a new node serves beside the last one", serve(stage, new))
+    stage.claim("a new node allocates after joining the last remaining node", serve(stage, new))
     stage.use_name(f"new-{len(ZONES)}", new[0])
     new = [*new, *stage.join(len(first) - 2)]
     stage.run(tenth_s)

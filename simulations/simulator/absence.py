@@ -30,7 +30,7 @@ def switch_off(state: FaultState, rng: Random) -> str:
         survivors = state.world.machines.keys() - state.gone
         is_needed = machine.name in state.seeds[:1] or len(survivors) <= SURVIVORS_MIN
         if state.is_formed and not is_needed and len(state.off) < limit:
-            state.observer.mark("crash", f"{machine.name} is off, and nobody removes it", [machine.name])
+            state.observer.mark("crash", f"{machine.name} is powered off, and is not removed", [machine.name])
             state.count("off")
             state.off.add(machine.name)
             state.lose([machine])

@@ -68,13 +68,13 @@ def _connect(scheduler: str) -> Any:
         from distributed import Client  # noqa: PLC0415 - an optional dependency, and slow to import
     except ImportError:
         raise ClusterError(
-            f"--dask needs a package that is not installed; this installs it: "
-            f"{sys.executable} -m pip install '{REQUIREMENT}'"
+            f"--dask needs a package that is not installed. To install it, run: {sys.executable} -m pip "
+            f"install '{REQUIREMENT}'"
         ) from None
     try:
         return Client(scheduler, timeout=CONNECT_TIMEOUT_S, set_as_default=False)
     except (OSError, ValueError) as error:
-        raise ClusterError(f"no Dask scheduler answers at {scheduler}: {error}") from None
+        raise ClusterError(f"no Dask scheduler responds at {scheduler}: {error}") from None
 
 
 def _check_sources(client: Any) -> None:
@@ -86,9 +86,11 @@ def _check_sources(client: Any) -> None:
         scheduler = error
     for place, response in [("scheduler", scheduler), *sorted(responses.items())]:
         if not isinstance(response, str):
-            raise ClusterError(f"weaveipam cannot be imported at the Dask cluster's {place}: {response}")
+            raise ClusterError(f"weaveipam cannot be imported on the Dask cluster's {place}: {response}")
         if response != identity():
-            raise ClusterError(f"the Dask cluster's {place} has {response}; here are {identity()}")
+            raise ClusterError(
+                f"the Dask cluster's {place} has {response}, but this machine has {identity()}"
+            )
 
 
 def _collect_outcomes(
@@ -147,14 +149,14 @@ def _outcome(future: Any, plan: Plan) -> Outcome:
     reason = (
         future.exception()
         if future.status == "error"
-        else f"it was {future.status}, as when the scheduler ends"
+        else f"the task was {future.status}, which can happen when the scheduler exits"
     )
-    return failed(plan, f"the Dask cluster has no outcome: {reason}")
+    return failed(plan, f"the Dask cluster returned no result: {reason}")
 
 
 def _run_on_worker(plan: Plan, job: Runner, sources: str) -> Outcome:
     """Runs one plan on a worker. It checks the source code again, because the worker may have joined late."""
     if sources != identity():
-        return failed(plan, f"the Dask worker had {identity()}; asked for were {sources}")
+        return failed(plan, f"the Dask worker had {identity()}, but the run requires {sources}")
     with _run_lock:  # a worker may have several threads, but runs in one process share cached values
         return job(plan)

@@ -152,7 +152,7 @@ def _partial(world: World, names: list[str]) -> str:
     first, second = names[:1], names[1 : 1 + len(names) // 2]
     world.network.cut(first, second)
     world.network.cut(second, first)
-    return f"{names[0]} from {', '.join(sorted(second))}, but from nobody else"
+    return f"{names[0]} from {', '.join(sorted(second))} only"
 
 
 def _one_link(state: FaultState, rng: Random) -> str:
@@ -243,13 +243,13 @@ def _power_cut(state: FaultState, rng: Random) -> str:
     def cut(machine: Machine) -> None:
         victims = list(state.world.machines.values()) if all_hosts else [machine]
         victims = [machine for machine in victims if machine.name not in state.gone]
-        state.observer.mark("power-cut", "no power", [machine.name for machine in victims])
+        state.observer.mark("power-cut", "power failure", [machine.name for machine in victims])
         state.cut_power(victims)
         for victim in victims:
             state.world.timeline.after(rng.expovariate(1 / state.downtime_s), state.restart_daemon, victim)
 
     state.every_on_random_machine(mean_s, rng, cut)
-    return f"{'of all' if all_hosts else 'of one'}, every {mean_s:g} s"
+    return f"{'all hosts' if all_hosts else 'one host'}, every {mean_s:g} s"
 
 
 def _pause(state: FaultState, rng: Random) -> str:
@@ -257,7 +257,7 @@ def _pause(state: FaultState, rng: Random) -> str:
 
     def pause(machine: Machine) -> None:
         seconds = rng.expovariate(1 / duration_s)
-        state.observer.mark("pause", f"{machine.name} is stopped for a while", [machine.name], seconds)
+        state.observer.mark("pause", f"{machine.name} is paused", [machine.name], seconds)
         machine.pause()
         state.world.timeline.after(seconds, machine.resume)
 
@@ -309,7 +309,7 @@ def _leave(state: FaultState, rng: Random) -> str:
     def leave(machine: Machine) -> None:
         if not state.is_formed or machine.name in state.clients.cordoned:
             return
-        state.observer.mark("stop", f"{machine.name} is to leave", [machine.name])
+        state.observer.mark("stop", f"{machine.name} is told to leave", [machine.name])
         state.tell_to_leave(machine)
         if rng.random() < cancel_chance:
             state.world.timeline.after(rng.expovariate(1 / duration_s), state.tell_to_stay, machine)
@@ -337,7 +337,7 @@ def _cordon(state: FaultState, rng: Random) -> str:
     def fail(machine: Machine) -> None:
         """Powers off the only node that is not cordoned, as in a node pool upgrade that goes wrong."""
         if not state.over and machine.name not in state.gone:
-            state.observer.mark("power-cut", "no power", [machine.name])
+            state.observer.mark("power-cut", "power failure", [machine.name])
             state.keep_off([machine], duration_s)
 
     state.every_on_random_machine(mean_s, rng, cordon)
@@ -359,7 +359,7 @@ def _profiles(state: FaultState, rng: Random) -> str:
 def _slow_machine(state: FaultState, rng: Random) -> str:
     machine = rng.choice(list(state.world.machines.values()))
     machine.processor.slowness = rng.choice((2.0, 30.0))
-    return f"{machine.name} takes {machine.processor.slowness:g} times as long for its work"
+    return f"{machine.name} is {machine.processor.slowness:g} times slower"
 
 
 def _join(state: FaultState, rng: Random) -> str:
@@ -397,7 +397,7 @@ def _rekey(state: FaultState, rng: Random) -> str:
             world.keyring = steps.pop(0)
             if not steps:
                 state.count("rekeyed")
-                state.observer.mark("phase", f"all use key {world.keyring.used.id}")
+                state.observer.mark("phase", f"all daemons use key {world.keyring.used.id}")
 
     state.every(mean_s, rng, step)
     return f"at a daemon every {mean_s:g} s"
@@ -407,11 +407,11 @@ def _readdress(state: FaultState, rng: Random) -> str:
     mean_s, numbers = rng.choice((2.0, 10.0)), count()
 
     def move(machine: Machine) -> None:
-        state.observer.mark("phase", f"{machine.name} gets another address", [machine.name])
+        state.observer.mark("phase", f"{machine.name} gets a new address", [machine.name])
         readdress(state.world, machine, next(numbers))
 
     state.every_on_random_machine(mean_s, rng, move)
-    return f"of one every {mean_s:g} s"
+    return f"one host every {mean_s:g} s"
 
 
 def _uses_keyring(world: World, machine: Machine, ring: KeyRing) -> bool:
@@ -464,7 +464,7 @@ def _slow_disk(state: FaultState, rng: Random) -> str:
     slowness = rng.choice((5.0, 50.0, 300.0))
     for machine in state.world.machines.values():
         machine.disk.slowness = slowness
-    return f"{slowness:g} times as slow as usual"
+    return f"{slowness:g} times slower than usual"
 
 
 def _roll_back(state: FaultState, rng: Random) -> str:

@@ -99,7 +99,7 @@ class Bootstrap:
     def _result_handler(self, consume: Callable[[Any], None]) -> Callable[[Any], None]:
         def on_result(result: Any) -> None:
             if result is FAILED:
-                self.formation.failed("no answer")
+                self.formation.failed("no response")
             else:
                 consume(result)
             self._poll()

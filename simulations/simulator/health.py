@@ -86,7 +86,7 @@ class HealthMonitor:
         if len(machines) <= 1:
             return "there is no second disk"
         if self._starts != self._count_starts():
-            return "a daemon has started or ended"
+            return "a daemon has started or exited"
         for machine in machines:
             if not machine.running or machine.paused:
                 return f"{machine.name} is down or paused"

@@ -207,7 +207,9 @@ class FaultState:
 
     def remove(self, names: Collection[str], at: str, rng: Random, *, force: bool = False) -> Removal:
         """Asks the daemon `at` to remove lost daemons, and keeps retrying until the removal is done."""
-        self.observer.mark("phase", f"{at} is to remove {', '.join(sorted(names))}", [at, *sorted(names)])
+        self.observer.mark(
+            "phase", f"{at} is asked to remove {', '.join(sorted(names))}", [at, *sorted(names)]
+        )
         lives = tuple(self.world.machines[name].life for name in sorted(names) if name in self.world.machines)
         self.world.emit(Condemned(self.world.now, lives))
         removal = Removal(self, names, at, rng, force=force)
@@ -267,7 +269,7 @@ class FaultState:
         machine.ask(self.world.next_request(), request, on_result)
 
     def _change_pool(self, machine: Machine, request: ChangePool, callback: ResponseCallback) -> None:
-        self.observer.mark("phase", f"{machine.name} is to change pool {request.name}", [machine.name])
+        self.observer.mark("phase", f"{machine.name} is asked to change pool {request.name}", [machine.name])
         self.changing += 1
 
         def on_response(response: Response | None) -> None:

@@ -74,6 +74,6 @@ class NetworkChecks:
             if isinstance(member.response, MemberReport) and member.response.network is not None:
                 for finding in member.response.network.findings:
                     assert finding.detail == member.peer.name, (
-                        f"{member.peer} has the finding of another node"
+                        f"{member.peer} reports a finding of another node"
                     )
                     self._clients.counters["finding-shown"] += 1

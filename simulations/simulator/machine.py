@@ -213,7 +213,7 @@ class Machine:
 
     def start(self) -> None:
         """Starts the daemon from its disk. If the disk is empty, the daemon gets a new identity."""
-        assert self.node is None, f"{self.name} runs already"
+        assert self.node is None, f"{self.name} is already running"
         opened = self.disk.open()
         identity = next((record.peer for record in opened.records if isinstance(record, Identity)), None)
         if any(isinstance(record, Left) and record.peer == self.life for record in opened.records):
@@ -441,7 +441,7 @@ class Machine:
         at, count = self._wakes
         self._wakes = (now, count + 1 if at == now else 1)
         if self._wakes[1] > WAKES_MAX:
-            raise NodeError(f"{self.name} wants to be woken for ever at {self._timeline.now}")
+            raise NodeError(f"{self.name} is stuck in a loop of wake-ups at {self._timeline.now}")
 
     def _call(self, method: Callable[Inputs, Result], *args: Inputs.args, **options: Inputs.kwargs) -> Result:
         """

@@ -61,7 +61,7 @@ class Network:
                 for a datagram, and an ephemeral port on the sender's host for a stream.
         """
         medium = self._medium
-        assert endpoint not in medium.listeners, f"{endpoint} is taken"
+        assert endpoint not in medium.listeners, f"{endpoint} is already in use"
         listener = Listener(name, endpoint, deliver)
         medium.listeners[endpoint] = listener
         medium.machines[endpoint] = name

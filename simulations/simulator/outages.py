@@ -40,7 +40,7 @@ def churn_names(state: FaultState, rng: Random) -> str:
 
     if is_fatal:
         state.world.on_name_allocated, state.world.on_name_granted = on_name_served, on_name_granted
-    return "begin, move and end" + (", and a node is lost amid that" if is_fatal else "")
+    return "are created, moved and released" + (", and a node is lost meanwhile" if is_fatal else "")
 
 
 def long_absence(state: FaultState, rng: Random) -> str:
@@ -51,7 +51,7 @@ def long_absence(state: FaultState, rng: Random) -> str:
     def power_off(machine: Machine) -> None:
         if not state.is_formed or state.kept_off:
             return
-        state.observer.mark("power-cut", f"{machine.name} is away", [machine.name], down_s)
+        state.observer.mark("power-cut", f"{machine.name} is down", [machine.name], down_s)
         state.count("away")
         state.keep_off([machine], down_s)
         state.world.timeline.after(down_s + rng.choice((0.5, 2.0)), lose_another, machine)
@@ -62,7 +62,7 @@ def long_absence(state: FaultState, rng: Random) -> str:
             _lose_and_remove(state, rng.choice(others), rng)
 
     state.every_on_random_machine(down_s / 2, rng, power_off)
-    return f"for {down_s:.1f} s, while names end and begin"
+    return f"for {down_s:.1f} s, while names are released and created"
 
 
 def late_return(state: FaultState, rng: Random) -> str:

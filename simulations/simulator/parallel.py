@@ -156,10 +156,10 @@ class _Worker:
 def _describe_exit(exit_code: int | None) -> str:
     """Returns a description of how a process exited."""
     if exit_code == -signal.SIGKILL:
-        return "was killed with signal 9; most often that is the kernel, for want of memory"
+        return "was killed with signal 9, which usually means that the machine ran out of memory"
     if exit_code is not None and exit_code < 0:
         return f"was killed with signal {-exit_code}"
-    return f"ended with status {exit_code} and without an outcome"
+    return f"exited with status {exit_code} without a result"
 
 
 def _worker_main(pipe: Connection, job: Runner) -> None:

@@ -185,7 +185,7 @@ class _Rounds:
         faults.begin(self._faults, state, f"{self._seed}/{state.phase}")
         machine = rng.choice([host for name, host in world.machines.items() if name not in state.gone])
         if rng.random() < OUTAGE:
-            state.observer.mark("power-cut", "no power", [machine.name], seconds)
+            state.observer.mark("power-cut", "power failure", [machine.name], seconds)
             state.keep_off([machine], seconds)
         elif may_downgrade and rng.random() < DOWNGRADE:
             self._records.downgrade(machine.name)

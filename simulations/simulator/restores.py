@@ -44,7 +44,7 @@ def restore_elector(state: FaultState, rng: Random) -> str:
             chosen.clear()
 
     state.every_on_random_machine(0.5, rng, choose)
-    return "of an elector, while the others that know a decision are off"
+    return "of an elector, while the others that know a decision are down"
 
 
 class _Restore:
@@ -86,7 +86,7 @@ class _Restore:
         return True
 
     def _switch_off(self, machines: Sequence[Machine]) -> None:
-        self._state.observer.mark("power-cut", "no power", [machine.name for machine in machines])
+        self._state.observer.mark("power-cut", "power failure", [machine.name for machine in machines])
         self._state.keep_off(machines, OFF_S)
 
     def _restore(

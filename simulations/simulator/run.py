@@ -238,7 +238,7 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
         "first pools": f"{len(pools)} of {size} addresses" + (", with policies" if node_labels else ""),
         "clients": _describe_habits(habits),
         "seal": _describe_encryption(layout),
-        "birth": "by agreement" if layout.consensus else f"by {layout.seeds} seeds",
+        "birth": "by consensus" if layout.consensus else f"by {layout.seeds} seeds",
         **choices,
     }
 
@@ -453,18 +453,20 @@ def _with_ttls(seed: str, habits: ClientBehaviour) -> ClientBehaviour:
 
 def _describe_habits(habits: ClientBehaviour) -> str:
     chances = {
-        "ask twice": habits.repeat,
+        "repeated": habits.repeat,
         "vanish": habits.vanish,
         "cross": habits.cross,
         "durable": habits.durable,
         "blocks": habits.block,
-        "of every pool": habits.pair,
+        "from every pool": habits.pair,
         f"for {habits.ttl_s} s": habits.ttl,
         "choosy": habits.choosy,
-        "in a name": habits.sticky,
+        "sticky": habits.sticky,
     }
     shown = ", ".join(f"{chance:.0%} {name}" for name, chance in chances.items() if chance)
-    return f"{habits.adds_per_s:.1f} a second, who stay {habits.hold_s:g} s" + (f"; {shown}" if shown else "")
+    return f"{habits.adds_per_s:.1f} per second, held for {habits.hold_s:g} s" + (
+        f"; {shown}" if shown else ""
+    )
 
 
 def _build_outcome(plan: Plan, stage: SimulatedStage, choices: Mapping[str, str], wall_s: float) -> Outcome:

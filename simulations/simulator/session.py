@@ -90,7 +90,7 @@ def run_session(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int
         lines = summarize_runs(outcomes, results.wall_seconds) if outcomes else []
     _print_lines(lines, options.screen)
     if results.interrupted:
-        progress = f"{len(outcomes)} of {noun(len(plans), 'run')} were made"
+        progress = f"{len(outcomes)} of {noun(len(plans), 'run')} completed"
         _print_lines([f"interrupted: {progress}; the first is `{plans[0].command()}`"], sys.stderr)
     _write_files(outcomes, options)
     failure = next((outcome for outcome in outcomes if not outcome.held), None)
@@ -168,13 +168,13 @@ def _shrink(plan: Plan, run: Run, options: SessionOptions) -> None:
     def show_progress(line: str) -> None:
         _print_lines([f"  {line}"], screen)
 
-    _print_lines(["", "looking for the smallest run that fails like it:"], screen)
+    _print_lines(["", "searching for the smallest run that fails in the same way:"], screen)
     try:
         smallest = shrink(plan, partial(attempt, run=run, draw=False), show_progress, faults=options.faults)
     except NotFailingError as error:
-        _print_lines([f"{error}: the failure is not one of the run itself, but of where it was made"], screen)
+        _print_lines([f"{error}: the failure depends on the environment, not on the run itself"], screen)
     except KeyboardInterrupt:
-        _print_lines(["interrupted: the last one is the smallest so far"], screen)
+        _print_lines(["interrupted: the last run shown is the smallest so far"], screen)
     else:
         _print_lines(["", "to replay the smallest one:", "", f"  {smallest.command()}"], screen)
 

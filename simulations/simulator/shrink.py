@@ -60,7 +60,7 @@ def shrink(
         while search.smaller():
             pass
     except _ExhaustedError:
-        progress(f"{runs_max} runs were made: enough")
+        progress(f"stopped at the limit of {runs_max} runs")
     return search.plan
 
 
@@ -157,7 +157,7 @@ class _Search:
             return False
         if plan != self.plan:
             self.plan = plan
-            self._progress(f"still with {self._describe_size(outcome)}: {plan.command()}")
+            self._progress(f"still fails with {self._describe_size(outcome)}: {plan.command()}")
         return True
 
     def _faults_of(self, outcome: Outcome) -> list[str]:

@@ -126,7 +126,7 @@ class SimulatedStage:
         self.clients.load(ClientBehaviour(adds_per_s=adds_per_s, hold_s=hold_s), at)
 
     def burst(self, count: int, at: Sequence[str]) -> int:
-        self.observer.mark("load", f"{count} ADDs at once", at)
+        self.observer.mark("load", f"{count} concurrent ADDs", at)
         running = [self.world.machines[name] for name in at if self.world.machines[name].running]
         pools = self.clients.open_pools()
         clients = [
@@ -216,7 +216,7 @@ class SimulatedStage:
             machine.kill()
 
     def stop(self, *names: str) -> None:
-        self.observer.mark("stop", "stopped in good order", names)
+        self.observer.mark("stop", "stopped gracefully", names)
         for machine in self._machines(names):
             machine.stop()
 
@@ -248,7 +248,7 @@ class SimulatedStage:
         self._kubernetes.drain(names)
 
     def delete(self, *names: str) -> None:
-        self.observer.mark("crash", "deleted, and switched off", names)
+        self.observer.mark("crash", "deleted and powered off", names)
         self._kubernetes.delete(names)
 
     @cached_property
@@ -267,11 +267,11 @@ class SimulatedStage:
             machine.settings = replace(machine.settings, wire=RELEASES[release])
 
     def power_cut(self, *names: str) -> None:
-        self.observer.mark("power-cut", "no power", names)
+        self.observer.mark("power-cut", "power failure", names)
         self.fault_state.cut_power(self._machines(names))
 
     def lose(self, *names: str) -> None:
-        self.observer.mark("crash", "lost for good", names)
+        self.observer.mark("crash", "permanently lost", names)
         self.fault_state.lose(self._machines(names))
 
     def remove(self, names: Sequence[str], at: str, wait_s: float, *, force: bool = False) -> bool:
@@ -285,12 +285,12 @@ class SimulatedStage:
             machine.processor.slowness = times
 
     def pause(self, *names: str) -> None:
-        self.observer.mark("pause", "stopped for a while", names)
+        self.observer.mark("pause", "paused", names)
         for machine in self._machines(names):
             machine.pause()
 
     def resume(self, *names: str) -> None:
-        self.observer.mark("pause", "goes on", names)
+        self.observer.mark("pause", "resumed", names)
         for machine in self._machines(names):
             machine.resume()
 
@@ -299,7 +299,7 @@ class SimulatedStage:
         self._snapshots[name] = self.fault_state.snapshot(self.world.machines[name])
 
     def roll_back(self, name: str, *, apart: bool = False) -> None:
-        self.observer.mark("disk", "back to the snapshot", [name])
+        self.observer.mark("disk", "restored from the snapshot", [name])
         self.fault_state.roll_back(self.world.machines[name], self._snapshots[name], apart=apart)
 
     def clone(self, name: str) -> str:
@@ -369,7 +369,7 @@ class SimulatedStage:
         for machine in self.world.machines.values():
             if not machine.running:
                 self._boot(machine)
-        self.observer.mark("phase", "all is healed")
+        self.observer.mark("phase", "all faults are healed")
         began = self.world.now
         wait_s = SETTLE_ROUNDS * self.world.gossip.probe_interval_s
         has_converged = self.wait(
@@ -381,12 +381,12 @@ class SimulatedStage:
             wait_s += self.world.allocation.sync_wait_s  # the last member is right to wait for lost ones
             has_converged = self.wait(self._has_converged, wait_s, self.world.gossip.probe_interval_s)
         if not has_converged:
-            state = "; ".join(self._convergence_obstacles()) or "they go on changing"
+            state = "; ".join(self._convergence_obstacles()) or "the daemons' state keeps changing"
             self.checkers.report(
-                "convergence", self.world.now, f"no agreement within {wait_s:g} s after healing: {state}"
+                "convergence", self.world.now, f"no convergence within {wait_s:g} s after healing: {state}"
             )
         else:
-            self.observer.mark("phase", f"agreed after {self.world.now - began:.1f} s")
+            self.observer.mark("phase", f"converged after {self.world.now - began:.1f} s")
 
     def judge(self) -> None:
         """Waits for convergence and cooldowns, checks the final state, and allocates every address."""
@@ -457,11 +457,11 @@ class SimulatedStage:
         names = self._rng.sample(list(views), min(len(views), FINAL_DAEMONS_MAX))
         count = self._allocate_sequentially(names) + self._exhaust_pools(names)
         if count != expected:
-            text = f"{count} of {expected} addresses could be had in the end; {used} are in use"
+            text = f"{count} of {expected} addresses could be allocated at the end; {used} are in use"
             self.checkers.report("work", self.world.now, text)
         count = self._allocate_reserved(list(views)) if reserved else 0
         if count != reserved:
-            text = f"{count} of {reserved} addresses that are kept could be had by asking for them in the end"
+            text = f"{count} of {reserved} reserved addresses could be allocated on request at the end"
             self.checkers.report("work", self.world.now, text)
 
     def _held_keys(self, name: str) -> set[str]:
@@ -541,7 +541,7 @@ class SimulatedStage:
         lost = bool(self.fault_state.gone - self.fault_state.removed) or self.world.has_lost_records
         # After a loss, the change may be waiting for the lost daemon.
         if self.fault_state.changing and not lost:
-            return ["a change of a pool is not decided"]
+            return ["a pool change is still undecided"]
         deleted = self._kubernetes.pending if "_kubernetes" in vars(self) else ()
         if deleted:
             return [f"{', '.join(deleted)} deleted, and not removed"]

@@ -26,7 +26,7 @@ def summarize_run(outcome: Outcome) -> list[str]:
     took = f"{duration(outcome.virtual_seconds)} in {duration(outcome.wall_seconds)}"
     lines = [f"{_verdict(outcome)}: {head}, {took}, {noun(outcome.events, 'event')}"]
     lines += _row("allocations", _format_allocations(outcome.allocations, outcome.failures_by_reason))
-    lines += _row("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s by each node")
+    lines += _row("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s per node")
     convergence = [f"{name} {duration(taken_s)}" for name, taken_s in outcome.convergence_seconds.items()]
     lines += _row("convergence", ", ".join(convergence))
     lines += _row(
@@ -77,7 +77,7 @@ def summarize_runs(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
     for failure in failures[:FULL_FAILURES_MAX]:
         lines += ["", *describe_failure(failure)]
     if failures[FULL_FAILURES_MAX:]:
-        lines += ["", "failed too:"]
+        lines += ["", "also failed:"]
         lines += [
             f"  {failure.replay}  # {failure.violations[0].checker}"
             for failure in failures[FULL_FAILURES_MAX:]
@@ -94,7 +94,7 @@ def describe_failure(outcome: Outcome) -> list[str]:
     if len(outcome.violations) > VIOLATIONS_MAX:
         lines.append(f"  and {count(len(outcome.violations) - VIOLATIONS_MAX)} more")
     if outcome.tail:
-        lines += ["", "the last events before the first of them:", *(f"  {line}" for line in outcome.tail)]
+        lines += ["", "the last events before the first violation:", *(f"  {line}" for line in outcome.tail)]
     return lines
 
 

@@ -123,7 +123,7 @@ class ApiServer:
             if has_exited or time.monotonic() > deadline:
                 self.stop()
                 log_tail = (self._folder / "kube-apiserver.log").read_text()[-1000:]
-                raise RuntimeError(f"kube-apiserver {'ended' if has_exited else 'is not ready'}: {log_tail}")
+                raise RuntimeError(f"kube-apiserver {'exited' if has_exited else 'is not ready'}: {log_tail}")
             time.sleep(0.1)
 
     def stop(self) -> None:

@@ -59,7 +59,7 @@ def unpack(suite: str, packages: Sequence[str], root: Path) -> None:
     """
     mirror = _local_mirrors().get("Debian")
     if mirror is None:
-        raise OSError("apt knows no mirror of Debian on this machine. On Debian, run `apt-get update`")
+        raise OSError("apt has no Debian mirror on this machine. On Debian, run `apt-get update`")
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         (folder / "lists" / "partial").mkdir(parents=True)
@@ -133,7 +133,7 @@ def _make_slim(root: Path) -> None:
 def _run(command: Sequence[str], folder: Path) -> None:
     result = subprocess.run(command, check=False, capture_output=True, text=True, cwd=folder)
     if result.returncode != 0:
-        raise OSError(f"{command[0]} has failed: {result.stderr.strip()}")
+        raise OSError(f"{command[0]} failed: {result.stderr.strip()}")
 
 
 def _output(*command: str) -> str:

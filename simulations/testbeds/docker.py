@@ -131,7 +131,7 @@ class DriverProcess(Closable):
         assert process is not None
         _wait(lambda: bool(self.events(event)) or process.poll() is not None, f"no {event}", self.log)
         if process.poll() is not None:
-            raise DockerError(f"the driver has ended:\n{self.log.read_text()}")
+            raise DockerError(f"the driver has exited:\n{self.log.read_text()}")
 
     def close(self) -> None:
         """Kills the driver with SIGKILL, if it is running."""
@@ -165,7 +165,7 @@ class Engine(Closable):
         self._records.add(
             _INIT, in_network(path, lambda: spawn(command, self._log), CLONE_NEWPID | CLONE_NEWNS)
         )
-        _wait((self.directory / "run" / "booted").exists, "no boot", self._log)
+        _wait((self.directory / "run" / "booted").exists, "the host has not booted", self._log)
 
     def start_dockerd(self, *options: str, storage: str = "vfs") -> None:
         """Starts containerd and dockerd unless they are running, and waits until dockerd responds."""
@@ -174,7 +174,7 @@ class Engine(Closable):
         self._launch(CONTAINERD, [program(CONTAINERD), f"--config={config}", f"--address={runtime}"])
         # Wait for containerd, as systemd does. If dockerd starts first, it reports its old containers as
         # running, but without their networks.
-        _wait(lambda: _is_listening(runtime), "no answer of containerd", self._log)
+        _wait(lambda: _is_listening(runtime), "no response from containerd", self._log)
         command = [
             program(self.dockerd),
             f"--host={self._url}",
@@ -185,7 +185,7 @@ class Engine(Closable):
         command += ["--exec-opt=native.cgroupdriver=cgroupfs", f"--containerd={runtime}"]
         # Docker 29 rejects older clients by default.
         self._launch(DOCKERD, [program("env"), "DOCKER_MIN_API_VERSION=1.24", *command, "--ip6tables=false"])
-        _wait(lambda: self._run(["docker", "version"]).returncode == 0, "no answer of dockerd", self._log)
+        _wait(lambda: self._run(["docker", "version"]).returncode == 0, "no response from dockerd", self._log)
 
     def end(self, name: str, number: signal.Signals = signal.SIGKILL) -> None:
         """Sends a signal to `DOCKERD` or `CONTAINERD`, and waits for the process to exit."""
@@ -302,4 +302,4 @@ if __name__ == "__main__":
     try:
         install(Path(sys.argv[1]))
     except OSError as error:
-        sys.exit(f"the dockerd of Debian's testing is not installed, so its tests are skipped: {error}")
+        sys.exit(f"dockerd from Debian testing is not installed, so its tests are skipped: {error}")

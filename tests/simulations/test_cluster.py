@@ -14,7 +14,7 @@ def test_an_address_held_by_two_is_a_duplicate() -> None:
     ledger.given("one", ["10.0.0.1"])
     ledger.given("two", ["10.0.0.2", "10.0.0.1"])
 
-    assert ledger.duplicates == ["10.0.0.1 was given to two, but one has it"]
+    assert ledger.duplicates == ["10.0.0.1 was allocated to two, but one has it"]
 
 
 def test_an_address_that_was_returned_may_be_given_again() -> None:

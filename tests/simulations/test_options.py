@@ -73,7 +73,9 @@ def test_faults_are_a_set() -> None:
 def test_unknown_faults_are_refused() -> None:
     """The error for an unknown fault suggests a similar fault, or lists all of them."""
     assert "there is no fault 'crsh'. Did you mean crash?" in refused("--faults", "loss,crsh")
-    assert "Use none, or some of away, clock-jump, cordon, core, corrupt" in refused("--faults", "xyzzy")
+    assert "Use none, or one or more of away, clock-jump, cordon, core, corrupt" in refused(
+        "--faults", "xyzzy"
+    )
 
 
 def test_unknown_scenarios_are_refused() -> None:

@@ -278,7 +278,7 @@ class AnnouncingCluster(Closable):
         while not (found := condition()):
             if time.monotonic() > deadline:
                 logs = [f"{name}:\n{routes.log.read_text()[-1500:]}" for name, routes in self.routes.items()]
-                raise TimeoutError("\n".join([f"waited in vain until {what}", *logs]))
+                raise TimeoutError("\n".join([f"timed out waiting until {what}", *logs]))
             time.sleep(0.05)
         return found
 

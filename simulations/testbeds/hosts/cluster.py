@@ -43,11 +43,11 @@ class ResponseLog:
             for address in addresses:
                 holder = self._holders.setdefault(address, container)
                 if holder != container:
-                    self.duplicates.append(f"{address} was given to {container}, but {holder} has it")
+                    self.duplicates.append(f"{address} was allocated to {container}, but {holder} has it")
             if container not in self._held:
                 self.assigned_count += len(addresses)
             elif self._held[container] != tuple(addresses):
-                self.duplicates.append(f"{container} had {self._held[container]}, was told {addresses}")
+                self.duplicates.append(f"{container} had {self._held[container]}, but received {addresses}")
             self._held[container] = tuple(addresses)
 
     def returned(self, container: str) -> None:

@@ -101,7 +101,7 @@ class Segment(Closable):
 
     def _require_nft(self) -> None:
         if not self._has_nft:
-            raise UnsupportedError("cuts and loss need the program nft (apt-get install nftables)")
+            raise UnsupportedError("partitions and packet loss require nft (apt-get install nftables)")
 
     def _apply_ruleset(self) -> None:
         if self._has_nft:

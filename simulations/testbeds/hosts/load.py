@@ -169,7 +169,7 @@ class Clients:
                 found.append((pod, addresses_in(namespace)))
         with self._changed:  # ignore pods that are being deleted, whose addresses are unpredictable
             return [
-                f"{pod.container} holds {addresses}, and was told {pod.addresses}"
+                f"{pod.container} holds {addresses}, but received {pod.addresses}"
                 for pod, addresses in found
                 if pod.container in self._pods and addresses != tuple(sorted(pod.addresses))
             ]
@@ -233,7 +233,7 @@ class Clients:
             self._busy_count -= 1
         error = None if job.cancelled() else job.exception()
         if error is not None and not self._closing:
-            self._journal.report_violation("claim", f"the CNI program answers: {error!r}")
+            self._journal.report_violation("claim", f"the CNI plugin returned: {error!r}")
 
     # CNI calls
 

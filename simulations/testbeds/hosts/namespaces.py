@@ -65,12 +65,12 @@ def why_unavailable() -> str | None:
     if sys.platform != "linux":
         return "network namespaces exist on Linux only"
     if os.geteuid() != 0:
-        return "making network namespaces needs root"
+        return "creating network namespaces requires root"
     name = f"weaveipam-{os.getpid()}-probe"
     try:
         _create(name)
     except OSError as error:
-        return f"this root may not make network namespaces ({error})"
+        return f"root is not permitted to create network namespaces here ({error})"
     netns.remove(name)
     return None
 

@@ -181,7 +181,7 @@ class Daemon(Closable):
 
     def start(self) -> None:
         """Starts the daemon without waiting for it to become ready. Its output is appended to `log`."""
-        assert self.pid is None, f"{self.name} runs already"
+        assert self.pid is None, f"{self.name} is already running"
         self.plan.directory.mkdir(parents=True, exist_ok=True)
         self._process = self.launch(self.plan.command(), self.log)
 
@@ -249,7 +249,7 @@ class Daemon(Closable):
             raise self._failure("was not started")
         status = self._process.poll()
         if status is not None:
-            raise self._failure(f"has ended with status {status}")
+            raise self._failure(f"has exited with status {status}")
 
     def kill(self) -> None:
         """Kills the daemon with SIGKILL, and waits until it has exited."""
@@ -275,7 +275,7 @@ class Daemon(Closable):
             return self._process.wait(timeout_s)
         except subprocess.TimeoutExpired:
             self.kill()
-            raise self._failure(f"did not end within {timeout_s:g} s of SIGTERM") from None
+            raise self._failure(f"did not exit within {timeout_s:g} s of SIGTERM") from None
 
     def wait_for_exit(self, timeout_s: float = 10.0) -> int:
         """
@@ -288,7 +288,7 @@ class Daemon(Closable):
         try:
             return self._process.wait(timeout_s)
         except subprocess.TimeoutExpired:
-            raise self._failure(f"did not end by itself within {timeout_s:g} s") from None
+            raise self._failure(f"did not exit on its own within {timeout_s:g} s") from None
 
     def close(self) -> None:
         """Stops the daemon if it is running, by force if necessary. Safe to call more than once."""

@@ -54,7 +54,7 @@ class RoutesProcess(Closable):
 
     def start(self, prefix: Sequence[str] = ()) -> None:
         """Starts the process without waiting for it. `prefix` is an optional wrapper command."""
-        assert self.pid is None, "it runs already"
+        assert self.pid is None, "the process is already running"
         self._process = self._daemon.launch([*prefix, *self._command], self.log)
 
     def kill(self) -> None:

@@ -77,7 +77,7 @@ def play(
     module = _load(scenario)
     reason = why_unavailable()
     if reason is not None:
-        raise UnsupportedError(f"real hosts cannot be had here: {reason}")
+        raise UnsupportedError(f"real hosts are not available on this machine: {reason}")
     remove_leftovers()
     _remove_stale_directories()
     began = time.monotonic()
@@ -103,7 +103,7 @@ def _load(scenario: str) -> ModuleType:
         raise UnsupportedError(str(error.args[0])) from None
     if hasattr(module, "PER_NODE") or hasattr(module, "SUBNET_LENGTH"):
         raise UnsupportedError(
-            f"{scenario} plays in virtual time only: daemons on real hosts get a plain pool"
+            f"{scenario} runs in virtual time only, because daemons on real hosts get a plain pool"
         )
     if hasattr(module, "RECORDS"):
         raise UnsupportedError(f"{scenario} runs in virtual time only, because it needs simulated disks")
@@ -135,12 +135,10 @@ def _build_setting(
 def _note_scaled_down(stage: HostStage, module: ModuleType, nodes: int | None, minutes: float | None) -> None:
     """Notes in the outcome if the default limits make the run smaller than the scenario specifies."""
     if nodes is None and module.NODES > NODES_MAX:
-        stage.note_limitation(
-            f"the scenario is written for {module.NODES} daemons, here there were {NODES_MAX}"
-        )
+        stage.note_limitation(f"the scenario is written for {module.NODES} daemons, but ran with {NODES_MAX}")
     if minutes is None and module.MINUTES > MINUTES_MAX:
         stage.note_limitation(
-            f"the scenario is written for {module.MINUTES:g} minutes, here it had {MINUTES_MAX:g}"
+            f"the scenario is written for {module.MINUTES:g} minutes, but ran for {MINUTES_MAX:g}"
         )
 
 

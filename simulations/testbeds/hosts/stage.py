@@ -111,7 +111,9 @@ class HostStage:
         """Whether an old snapshot was restored, which leaves the old identity's addresses unavailable."""
         has_bridge = (DEBIAN_PLUGINS / "bridge").is_file()
         if not has_bridge:
-            self.note_limitation("pods are no namespaces: the bridge plugin is not installed")
+            self.note_limitation(
+                "pods have no network namespaces, because the bridge plugin is not installed"
+            )
         self.watcher = Watcher(self._hosts, (setting.pool,), self.journal, segment.sent_bytes)
         lab = segment.lab if has_bridge else None
         self.clients = Clients(self._hosts, self.journal, Random(f"{setting.seed}/clients"), lab)
@@ -186,12 +188,12 @@ class HostStage:
 
     def burst(self, count: int, at: Sequence[str]) -> int:
         """Adds pods concurrently on the given hosts, and returns how many of them got an address."""
-        self.journal.mark("load", at, f"{count} ADDs at once")
+        self.journal.mark("load", at, f"{count} concurrent ADDs")
         return self.clients.burst(count, at)
 
     def release(self, at: Sequence[str] = ()) -> None:
         """Deletes all pods on the given hosts, or on all hosts if `at` is empty."""
-        self.journal.mark("load", at, "all is given back")
+        self.journal.mark("load", at, "all addresses are released")
         self.clients.release(at)
 
     # Network faults
@@ -205,13 +207,15 @@ class HostStage:
             if source not in side or side[source] != side.get(target)
         ]
         text = " | ".join(" ".join(group) for group in groups)
-        self._cut(pairs, (), f"split: {text}" if text else "everybody alone")
+        self._cut(pairs, (), f"split: {text}" if text else "every host is isolated")
 
     def cut(self, sources: Sequence[str], targets: Sequence[str]) -> None:
         """Blocks all traffic from `sources` to `targets`, but not in the other direction."""
         pairs = [(source, other) for source in sources for other in targets if source != other]
         self._cut(
-            pairs, (*sources, *targets), f"nothing passes from {' '.join(sources)} to {' '.join(targets)}"
+            pairs,
+            (*sources, *targets),
+            f"all packets from {' '.join(sources)} to {' '.join(targets)} are dropped",
         )
 
     def heal(self) -> None:
@@ -282,13 +286,13 @@ class HostStage:
     def power_cut(self, *names: str) -> None:
         """Kills the hosts' daemons and pods. Unlike in a real power failure, unsynced writes survive."""
         self.note_limitation(
-            "a power cut ends all processes and pods of a host, but what they wrote without syncing survives"
+            "a power cut kills all processes and pods of a host, but their unsynced writes survive"
         )
         self._take_down(names, "power-cut", "power cut", self.clients.lose_power)
 
     def lose(self, *names: str) -> None:
         """Powers hosts off permanently, so that `settle` does not restart them."""
-        self._take_down(names, "crash", "lost for good", self.clients.lose_power)
+        self._take_down(names, "crash", "permanently lost", self.clients.lose_power)
         self._gone.update(names)
 
     def remove(self, names: Sequence[str], at: str, wait_s: float, *, force: bool = False) -> bool:
@@ -297,7 +301,7 @@ class HostStage:
 
         An unfinished removal continues in that daemon.
         """
-        self.journal.mark("phase", (at, *names), f"{at} is to remove {' '.join(names)}")
+        self.journal.mark("phase", (at, *names), f"{at} is asked to remove {' '.join(names)}")
         self.journal.state(partial(Condemned, lives=tuple(self._hosts[name].life for name in names)))
         deadline = time.monotonic() + wait_s
         survivors: list[str] | None = None
@@ -323,7 +327,9 @@ class HostStage:
 
     def delete(self, *names: str) -> None:
         """Powers hosts off permanently, and removes their daemons explicitly because no controller runs."""
-        self.note_limitation("hosts are no Kubernetes nodes here, so deleted ones are removed by a command")
+        self.note_limitation(
+            "hosts are not Kubernetes nodes here, so deleted hosts are removed with a command"
+        )
         self.lose(*names)
         self.remove(names, next(name for name in self._hosts if name not in self._gone), 0)
 
@@ -342,13 +348,13 @@ class HostStage:
 
     def expect_majority(self) -> None:
         """Only records a limitation, because this stage does not check response times."""
-        self.note_limitation("the time of answers is not judged here")
+        self.note_limitation("response times are not checked here")
 
     def install(self, release: Release, *names: str) -> None:
         """Only records a limitation, because all daemons run the same release."""
         assert release in RELEASES
         assert not any(self._hosts[name].daemon.pid for name in names)
-        self.note_limitation("every daemon is of the same release")
+        self.note_limitation("all daemons run the same release")
 
     def slow_down(self, names: Sequence[str], times: float) -> None:  # noqa: ARG002 - required by Stage
         """Only records a limitation, because this stage cannot slow daemons down."""
@@ -370,8 +376,9 @@ class HostStage:
     def snapshot(self, name: str) -> None:
         """Saves a copy of a host's disk and its list of pods, for `roll_back`."""
         self.note_limitation(
-            "a snapshot is a copy of the data directory and the spool, taken while the daemon stands still; "
-            "when it is put back, pods made since are gone, and those deleted since are deleted once more"
+            "a snapshot is a copy of the data directory and the spool, taken while the daemon is paused; "
+            "when it is restored, pods created since then are gone, and pods deleted since then are "
+            "deleted again"
         )
         host = self._hosts[name]
         host.save(self._snapshot_path(name))
@@ -456,11 +463,11 @@ class HostStage:
         self.heal()
         self.resume(*(name for name, host in self._hosts.items() if host.paused))
         self.start(*(name for name in self._hosts if name not in self._gone))
-        self.journal.mark("phase", (), "all is healed")
+        self.journal.mark("phase", (), "all faults are healed")
         deadline = time.monotonic() + SETTLE_S
         while problems := self._problems(self._observe()):
             if time.monotonic() > deadline:
-                text = f"no agreement within {SETTLE_S:g} s after healing: {'; '.join(problems)}"
+                text = f"no convergence within {SETTLE_S:g} s after healing: {'; '.join(problems)}"
                 self.journal.report_violation("convergence", text)
                 return
             time.sleep(OBSERVE_FAST_S)
@@ -487,7 +494,7 @@ class HostStage:
             expected = self.pool_size - self._count_stranded(views)
             allocated = self.burst(self.pool_size, remaining)
             if allocated != expected:
-                text = f"{allocated} of {expected} addresses could be had in the end"
+                text = f"{allocated} of {expected} addresses could be allocated at the end"
                 self.journal.report_violation("coverage", text)
         self._observe()
 
@@ -509,7 +516,7 @@ class HostStage:
             if host.expected and host.daemon.pid is None:
                 last_line = host.daemon.log_tail(1)
                 self.journal.report_violation(
-                    "node", f"the daemon of {name} has ended by itself; it said: {last_line}"
+                    "node", f"the daemon of {name} exited unexpectedly; its last log line was: {last_line}"
                 )
                 self.journal.state(partial(Down, machine=name))
                 host.expected = False
@@ -518,7 +525,7 @@ class HostStage:
     def _problems(self, views: dict[str, View]) -> list[str]:
         """Returns the reasons why the cluster does not count as converged yet."""
         wanted = [name for name in self._hosts if name not in self._gone | self._retired]
-        silent = [f"{name} does not answer" for name in wanted if name not in views]
+        silent = [f"{name} does not respond" for name in wanted if name not in views]
         return [*silent, *disagreements(views)]
 
     def _connectivity(self) -> Reach:

@@ -132,12 +132,14 @@ def _check_connectivity(cluster: Cluster, pods: Sequence[Pod]) -> list[str]:
         namespace = observe.network_namespace(nodes[pod.node], pod)
         others = {other.address: other for other in pods if other != pod}
         problems = [
-            f"{pod.name} on {pod.node} does not reach {others[address].name} on {others[address].node}: {why}"
+            f"{pod.name} on {pod.node} cannot reach {others[address].name} on {others[address].node}: {why}"
             for address, why in probes.unreachable(namespace, others, _RESPONSE_TIMEOUT_S).items()
         ]
         why = probes.fetch(namespace, service, workload.SERVICE_PORT, _RESPONSE_TIMEOUT_S)
         if why is not None:
-            problems.append(f"the Service {workload.NAME} does not answer {pod.name} on {pod.node}: {why}")
+            problems.append(
+                f"the Service {workload.NAME} does not respond to {pod.name} on {pod.node}: {why}"
+            )
         return problems
 
     with ThreadPoolExecutor(max_workers=16) as pool:

@@ -30,7 +30,7 @@ def _cluster_name(_context: click.Context, _option: click.Parameter, name: str) 
     from simulations.testbeds.kubernetes.layout import valid_name  # noqa: PLC0415 - keeps --help fast
 
     if not valid_name(name):
-        raise click.BadParameter(f"{name!r} is not made of a to z, 0 to 9 and -, at most 31 of them")
+        raise click.BadParameter(f"{name!r} must consist of at most 31 lowercase letters, digits and hyphens")
     return name
 
 
@@ -78,7 +78,7 @@ def _fault_names(
     for name in names:
         if name not in FAULTS:
             raise click.BadParameter(
-                f"there is no fault {name!r}. Use {NO_FAULTS}, or some of {', '.join(FAULTS)}."
+                f"there is no fault {name!r}. Use {NO_FAULTS}, or one or more of {', '.join(FAULTS)}."
             )
     return names
 
@@ -196,7 +196,7 @@ def up(*, name: str, nodes: int, detach: bool, with_image: bool, images: Path | 
     _remove_leftovers()
     cluster = Cluster(name)
     if cluster.exists:
-        raise CommandError(f"there is a cluster {name} already; `kubernetes down --name {name}` removes it")
+        raise CommandError(f"the cluster {name} already exists; `kubernetes down --name {name}` removes it")
     is_detached = False
     try:
         cluster.start(nodes, progress(), images, with_image=with_image, variant=Variant(**variant))

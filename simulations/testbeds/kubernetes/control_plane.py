@@ -103,7 +103,7 @@ class ControlPlane:
         deadline = time.monotonic() + _READY_TIMEOUT_S
         while self.kubectl(["get", "--raw", "/readyz"], quiet=True).returncode != 0:
             if self._records.pid(API_SERVER) is None:
-                raise CannotStartError(f"the API server has ended:\n{self._log_tail()}")
+                raise CannotStartError(f"the API server has exited:\n{self._log_tail()}")
             if time.monotonic() > deadline:
                 raise CannotStartError(
                     f"the API server is not ready after {_READY_TIMEOUT_S:.0f} s:\n{self._log_tail()}"

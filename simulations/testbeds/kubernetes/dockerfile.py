@@ -133,12 +133,12 @@ def build(say: Callable[[str], None]) -> None:
     base = f"localhost/debian:{release}-slim"
     with engine(KEPT / "docker", online=True) as docker:
         if not docker.docker(f"images --quiet {base}"):
-            say(f"Making {base} with debootstrap")
+            say(f"Creating {base} with debootstrap")
             debian.bootstrap(release, docker.directory / "base")
             docker.run(
                 ["bash", "-o", "pipefail", "-c", f"tar -C base -c . | docker import - {base}"], _TIMEOUT_S
             )
-        say(f"Building {DOCKERFILE.relative_to(ROOT)}. This takes minutes")
+        say(f"Building {DOCKERFILE.relative_to(ROOT)}. This takes several minutes")
         docker.environ["DOCKER_BUILDKIT"] = os.environ.get("DOCKER_BUILDKIT", "1")
         arguments = [
             f"BASE={base}",
@@ -170,7 +170,7 @@ def _connected(namespace: Path) -> Iterator[None]:
     ):
         os.close(write_end)
         if not ready.read(1):
-            raise DockerError(f"{shlex.join(command)} has failed. It needs /dev/net/tun")
+            raise DockerError(f"{shlex.join(command)} failed. It needs /dev/net/tun")
         yield
 
 
@@ -190,7 +190,11 @@ def _member(archive: tarfile.TarFile, name: str) -> bytes:
 
 
 @click.command()
-@click.option("--if-possible", is_flag=True, help="Do not fail if this machine lacks programs or rights.")
+@click.option(
+    "--if-possible",
+    is_flag=True,
+    help="Do not fail if this machine lacks the required binaries or privileges.",
+)
 def main(*, if_possible: bool) -> None:
     """Build the image for the tests, and print its size."""
     reason = why_not_buildable()

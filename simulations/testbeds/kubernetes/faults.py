@@ -77,7 +77,10 @@ def _stop_api_server(cluster: Cluster, _rng: Random, say: Say) -> None:
 def _partition(cluster: Cluster, rng: Random, say: Say) -> None:
     nodes = cluster.nodes
     group = rng.sample(nodes, max(1, len(nodes) // 2))
-    say(f"cut {', '.join(sorted(node.name for node in group))} off from all others for {_PARTITION_S:.0f} s")
+    say(
+        f"partition {', '.join(sorted(node.name for node in group))} from all other nodes for "
+        f"{_PARTITION_S:.0f} s"
+    )
     numbers = [node.number for node in group]
     cluster.network.cut(numbers)
     time.sleep(_PARTITION_S)
@@ -93,7 +96,7 @@ def _power_cut(cluster: Cluster, rng: Random, say: Say) -> None:
 
 def _replace_node(cluster: Cluster, rng: Random, say: Say) -> None:
     node = rng.choice(cluster.nodes)
-    say(f"delete {node.name} for ever, and start another node of that name with an empty disk")
+    say(f"delete {node.name} permanently, and start a new node with the same name and an empty disk")
     node.halt()
     kubectl(cluster, "delete", "node", node.name)
     cluster.replace(node)

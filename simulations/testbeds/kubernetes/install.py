@@ -22,7 +22,7 @@ def shipped_manifests() -> Path:
     """
     path = Path(simulations.__path__[0]).parent / "deploy" / "kubernetes"
     if not path.exists():
-        raise CannotStartError(f"{path} does not exist: --manifests names the directory with a kustomization")
+        raise CannotStartError(f"{path} does not exist. Set --manifests to a directory with a kustomization")
     return path
 
 

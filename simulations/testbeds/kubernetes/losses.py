@@ -82,7 +82,7 @@ def _wait_settled(cluster: Cluster, say: Say) -> None:
 def _replace(cluster: Cluster, victims: Sequence[Node], say: Say) -> None:
     """Deletes nodes and adds as many with new names. The first new node must run a pod within `JOIN_S`."""
     names = [node.name for node in victims]
-    say(f"power {', '.join(names)} off for good, and delete their Nodes")
+    say(f"power off {', '.join(names)} permanently, and delete their Nodes")
     for node in victims:
         node.halt()
     began = time.monotonic()

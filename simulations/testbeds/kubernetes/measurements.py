@@ -78,7 +78,7 @@ def _measure_install(plan: Plan, cluster: Cluster, _say: Say) -> list[Measure]:
 
 def _measure_idle(cluster: Cluster, say: Say) -> list[Measure]:
     """Measures the highest memory and CPU usage among the idle daemons."""
-    say(f"look at idle daemons for {_IDLE_S:.0f} s")
+    say(f"observe idle daemons for {_IDLE_S:.0f} s")
     pids = [pid for node in cluster.nodes for pid in faults.container_processes(cluster, node, "weaveipam")]
     before = {pid: resources(pid) for pid in pids}
     time.sleep(_IDLE_S)

@@ -93,7 +93,7 @@ def views(cluster: Cluster, addresses: Collection[str]) -> dict[str, NodeView]:
 def unreachable_pools(cluster: Cluster) -> list[str]:
     """Reports the pools in which some addresses have an unreachable owner. Raises `OSError` like `ask`."""
     return [
-        f"{pool['unreachable']} addresses of the pool {pool['name']} are out of reach, says {node.name}"
+        f"{node.name} reports that {pool['unreachable']} addresses of the pool {pool['name']} are unreachable"
         for node in cluster.nodes
         if node.is_up
         for pool in ask(node, "/v1/pools")

@@ -65,7 +65,7 @@ def replace_electors(cluster: Cluster, rng: Random, say: Say) -> None:
     electors = electors_of(cluster.nodes[0])
     down, deleted = rng.sample([node for node in cluster.nodes if node.name in electors], 2)
     with _spare_node(cluster, say) as spare, _powered_off(cluster, down, say):
-        until(f"{down.name} is no elector", lambda: down.name not in electors_of(spare), say)
+        until(f"{down.name} is not an elector", lambda: down.name not in electors_of(spare), say)
         _delete(cluster, deleted, say)
         cluster.replace(deleted)
         wait_ready(cluster, deleted, say)
@@ -80,12 +80,12 @@ def delete_another(cluster: Cluster, rng: Random, say: Say) -> None:
     """
     down, deleted = rng.sample(cluster.nodes, 2)
     with _spare_node(cluster, say) as spare, _powered_off(cluster, down, say):
-        until(f"{down.name} is no elector", lambda: down.name not in electors_of(spare), say)
+        until(f"{down.name} is not an elector", lambda: down.name not in electors_of(spare), say)
         _drain(cluster, deleted, say)
         _delete(cluster, deleted, say)
         until("the removal has begun", lambda: ask(spare, "/v1/decisions")["fenced"], say)
         until(
-            "an event says what it waits for",
+            "an event reports what the removal is waiting for",
             lambda: _event_advises_taint(cluster, "RemovalWaits", down.name),
             say,
         )
@@ -177,7 +177,7 @@ def _spare_node(cluster: Cluster, say: Say) -> Iterator[Node]:
     wait_ready(cluster, node, say)
     yield node
     _drain(cluster, node, say)
-    until(f"{node.name} is no elector", lambda: node.name not in electors_of(cluster.nodes[0]), say)
+    until(f"{node.name} is not an elector", lambda: node.name not in electors_of(cluster.nodes[0]), say)
     _delete(cluster, node, say)
     shutil.rmtree(node.directory)
     until(f"{node.name} is removed", lambda: f"{node.name}#" not in bindings_of(cluster), say)
@@ -207,11 +207,11 @@ def _drain(cluster: Cluster, node: Node, say: Say) -> None:
     def has_no_free_addresses() -> bool:
         return all(pool["owned"] == pool["used"] for pool in ask(node, "/v1/pools"))
 
-    until(f"{node.name} is drained, and has given its free addresses away", has_no_free_addresses, say)
+    until(f"{node.name} is drained, and has transferred its free addresses", has_no_free_addresses, say)
 
 
 def _delete(cluster: Cluster, node: Node, say: Say) -> None:
-    say(f"power {node.name} off for good, and delete its Node")
+    say(f"power off {node.name} permanently, and delete its Node")
     node.halt()
     kubectl(cluster, "delete", "node", node.name)
 

@@ -62,7 +62,7 @@ def count_lost(namespace: Path, target: str, stop: Event, interval_s: float = 0.
 
 
 def _ping_all(waiting: set[str], timeout_s: float) -> dict[str, str]:
-    reasons = dict.fromkeys(waiting, f"no answer within {timeout_s:g} s")
+    reasons = dict.fromkeys(waiting, f"no response within {timeout_s:g} s")
     deadline = time.monotonic() + timeout_s
     with socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_ICMP) as raw:
         sequence = 0

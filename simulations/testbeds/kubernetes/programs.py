@@ -67,7 +67,11 @@ def program(name: str) -> str:
     if path is not None:
         return path
     package = DEBIAN_PACKAGES.get(name)
-    remedy = f"apt-get install {package}" if package else f"${ASSETS} must name the directory that has it"
+    remedy = (
+        f"apt-get install {package}"
+        if package
+        else f"${ASSETS} must be set to the directory that contains it"
+    )
     raise CannotStartError(f"{name} is missing: {remedy}")
 
 
@@ -104,7 +108,7 @@ def why_unavailable(images: Path | None = None) -> str | None:
     if not has_images and find("busybox") is None:
         packages.append("busybox-static")
     if packages:
-        return f"programs are missing: apt-get install {' '.join(packages)}"
+        return f"binaries are missing: apt-get install {' '.join(packages)}"
     if os.geteuid() != 0:
-        return "making nodes needs root"
+        return "creating nodes requires root"
     return None

@@ -74,7 +74,7 @@ def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> lis
     for name in draw(plan):
         if problems:
             return problems
-        say(f"all is well: {pods_count} pods reach each other and their Service")
+        say(f"all checks passed: {pods_count} pods reach each other and their Service")
         try:
             FAULTS[name](cluster, rng, say)
         except (FaultError, OSError) as error:
@@ -82,7 +82,7 @@ def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> lis
         _replace_pods(cluster, rng)
         problems = _label_problems(f"after the fault {name}", checks.wait_healthy(cluster, pods_count))
     if not problems:
-        say("all is well; looking for addresses that nobody can use")
+        say("all checks passed; searching for leaked addresses")
         problems = _label_problems("at the end", checks.wait_no_leaks(cluster) or checks.wait_quiet(cluster))
     return problems
 

@@ -70,7 +70,7 @@ def apply_pool(cluster: Cluster, name: str, ranges: Sequence[str], say: Say, *, 
             found["metadata"]["generation"],
         )
 
-    until(f"the WeavePool {name} with {', '.join(ranges)} is in force", is_applied, say)
+    until(f"the WeavePool {name} with {', '.join(ranges)} is applied", is_applied, say)
 
 
 def delete_pool(cluster: Cluster, name: str, node: Node, say: Say) -> None:

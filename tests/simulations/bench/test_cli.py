@@ -92,7 +92,7 @@ def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[...,
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        (["bench", "--only", "cnl"], "there is no part 'cnl'. Use some of cni"),
+        (["bench", "--only", "cnl"], "there is no part 'cnl'. Use one or more of cni"),
         (["bench", "--share", "0"], "0"),
         (["bench", "--out", "/nowhere/b.md"], "the directory /nowhere does not exist"),
         (["scale", "--nodes", "ten"], "not a list of numbers"),

@@ -35,7 +35,7 @@ def test_one_number_has_one_content(look: Look) -> None:
     checker = SameConfiguration()
 
     assert look(checker, n1=FIRST) == []
-    assert look(checker, n3=OTHER) == ["after decision 2, n3 has other networks than n1"]
+    assert look(checker, n3=OTHER) == ["after decision 2, n3 has different networks than n1"]
 
 
 def test_a_member_may_be_behind_until_the_end(look: Look) -> None:

@@ -50,12 +50,15 @@ def test_agreement_is_fine(judged: Judged) -> None:
 @pytest.mark.parametrize(
     ("what", "text"),
     [
-        ({"rings": OTHER}, "n2 holds another ring than n1"),
-        ({"rings": {}}, "n2 holds another ring than n1"),
-        ({"alive": frozenset({"n2"})}, "n2 does not see ['n1'] alive, and sees [] who are not"),
-        ({"alive": frozenset({"n1", "n2", "n3"})}, "n2 does not see [] alive, and sees ['n3'] who are not"),
-        ({"pools": ()}, "n2 knows other pools than n1"),
-        ({"outgoing": 2}, "n2 has 2 grants that nobody has acknowledged"),
+        ({"rings": OTHER}, "n2 has a different ring than n1"),
+        ({"rings": {}}, "n2 has a different ring than n1"),
+        ({"alive": frozenset({"n2"})}, "n2 has a wrong membership view: missing ['n1'], wrongly alive []"),
+        (
+            {"alive": frozenset({"n1", "n2", "n3"})},
+            "n2 has a wrong membership view: missing [], wrongly alive ['n3']",
+        ),
+        ({"pools": ()}, "n2 has different pools than n1"),
+        ({"outgoing": 2}, "n2 has 2 unacknowledged grants"),
     ],
     ids=["token", "no ring", "not alive", "alive", "pools", "open"],
 )
@@ -83,7 +86,7 @@ def test_agreement_is_about_all(view: Callable[..., View]) -> None:
 
 def test_who_does_not_serve_is_found(judged: Judged) -> None:
     """A running daemon that does not serve in the settled cluster is a violation."""
-    assert "n2 runs, and does not serve" in judged({"serving": False})
+    assert "n2 is running but not serving" in judged({"serving": False})
 
 
 def test_nothing_is_asked_while_things_move(judged: Judged) -> None:

@@ -95,7 +95,7 @@ def test_what_is_the_removed_ones_is_found(judged: Callable[..., list[str]]) -> 
 
     assert judged(ring, ring, removed=[Peer("n2", 5), Peer("n9", 0)]) == []
     (found,) = judged(ring, ring, removed=[OLD])
-    assert "who was removed" in found
+    assert "which was removed" in found
     assert "10.0.0.40/29" in found
 
 
@@ -110,7 +110,7 @@ def test_an_owner_who_does_not_know_is_found(judged: Callable[..., list[str]]) -
     """An address has no owner if the daemon that others see as its owner disagrees."""
     (found,) = judged(WHOLE, runs((0, 16, ONE), (32, 44, ONE), (44, 48, TWO)))[:1]
 
-    assert found == "n1 believes that 10.0.0.40/30 is n2's, who does not know of it"
+    assert found == "n1 believes that 10.0.0.40/30 belongs to n2, but that daemon does not know it"
 
 
 def test_an_owner_may_hold_it_in_pieces(judged: Callable[..., list[str]]) -> None:

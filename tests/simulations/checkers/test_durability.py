@@ -75,14 +75,17 @@ def test_what_was_forgotten_is_found(tell: Tell, story: str) -> None:
     """A missing allocation is a violation if it was acknowledged and certainly not released."""
     (text,) = tell(Durability(), story)
 
-    assert text.startswith("n1 had given 10.0.0.")
+    assert text.startswith("n1 had allocated 10.0.0.")
 
 
 @pytest.mark.parametrize(
     ("story", "said"),
     [
-        (DURABLE + "departed n1; moved n1 a n2; back 9 n2 a; taken 9", "n2 had given 10.0.0.1"),
-        (DURABLE + "departed n1; look n2 settled", "n1 has left, and nobody else has what a holds"),
+        (DURABLE + "departed n1; moved n1 a n2; back 9 n2 a; taken 9", "n2 had allocated 10.0.0.1"),
+        (
+            DURABLE + "departed n1; look n2 settled",
+            "n1 has left, and no other daemon has the allocation of a",
+        ),
         (HELD + "departed n1", "n1 has left while a held an address there"),
     ],
     ids=["forgotten where it went", "it went nowhere", "a pod's"],

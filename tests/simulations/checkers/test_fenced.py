@@ -40,7 +40,7 @@ def test_what_is_lent_is_fine(judged: Judged) -> None:
 @pytest.mark.parametrize(
     ("two", "text"),
     [
-        ({"twice": 1}, "n2 has 1 addresses that are in use twice: why"),
+        ({"twice": 1}, "n2 has 1 duplicate IPs: why"),
         ({"withheld": 3}, "n2 withholds 3 addresses, but only 0 are lent: why"),
         ({"foreign": 1}, "n2 has 1 addresses in use that it was not granted: why"),
     ],

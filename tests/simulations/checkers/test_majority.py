@@ -38,7 +38,7 @@ def test_what_a_majority_fails_to_do_is_found(tell: Tell, story: str) -> None:
     """A request that is refused or late causes one violation."""
     (text,) = tell(Majority(), story)
 
-    assert text.startswith("most electors are connected")
+    assert text.startswith("a quorum is connected")
 
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)

@@ -72,5 +72,5 @@ def test_a_released_name_that_a_daemon_shows_is_found(tell: Tell, view: Callable
 
     assert list(checker.on_fact(Observed(20.0, views))) == []
     assert list(checker.on_fact(Observed(21.0, views, settled=True))) == [
-        "the name a was released, and n2 has it again"
+        "the name a was released, but n2 has it again"
     ]

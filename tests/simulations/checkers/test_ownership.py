@@ -73,7 +73,7 @@ def run(owner: Peer, start: int, stop: int) -> Run:
 @pytest.mark.parametrize(
     ("what", "serving", "text"),
     [
-        (Range(5, 15), True, ["both n1 and n2 show that they own 0.0.0.5-0.0.0.9 of default"]),
+        (Range(5, 15), True, ["both n1 and n2 report that they own 0.0.0.5-0.0.0.9 of default"]),
         (Range(10, 15), True, []),
         (Range(5, 15), False, []),
     ],

@@ -56,7 +56,7 @@ def test_a_lower_one_that_was_free_is_found(settled: Observed) -> None:
     first = alone(1, "10.0.0.7")
     (text,) = judged(settled, *first, asked(2), asked(3), given(3, "10.0.0.3"), given(2, "10.0.0.8"))
 
-    assert "n1 gave 10.0.0.7 of default to k1, and not 10.0.0.3 of default" in text
+    assert "n1 allocated 10.0.0.7 of default to k1 instead of 10.0.0.3 of default" in text
 
 
 def test_a_pool_is_not_judged_while_some_of_it_cools(settled: Observed) -> None:

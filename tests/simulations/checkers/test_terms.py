@@ -41,7 +41,7 @@ def test_what_is_let_go_before_its_time_is_found(tell: Tell, story: str) -> None
     """A missing allocation whose TTL has certainly not expired causes one violation."""
     (text,) = tell(Terms(), story)
 
-    assert text.startswith("n1 has let go what a holds until ")
+    assert text.startswith("n1 has released the allocation of a, which should last until ")
 
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)

@@ -107,7 +107,7 @@ def test_every_holder_is_named(tell: Tell) -> None:
     third = "ask 10 n3 c; given 10 10.0.0.1"
 
     assert tell(Uniqueness(), HELD + ANOTHER + "; " + third) == [
-        "10.0.0.1 of default was given to b at n2, but a at n1 has it",
-        "10.0.0.1 of default was given to c at n3, but a at n1 has it",
-        "10.0.0.1 of default was given to c at n3, but b at n2 has it",
+        "10.0.0.1 of default was allocated to b at n2, but a at n1 has it",
+        "10.0.0.1 of default was allocated to c at n3, but a at n1 has it",
+        "10.0.0.1 of default was allocated to c at n3, but b at n2 has it",
     ]

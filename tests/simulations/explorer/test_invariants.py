@@ -96,11 +96,11 @@ def test_what_is_asserted_in_vain_is_wrong() -> None:
         assert Peer("a", 1) == Peer("b", 1), "they differ"
 
     turn = graph._turn(graph.first[0][0], "a breaks", breaks)
-    assert "a breaks an assertion: they differ" in Checker(graph, []).violation(((turn.after,), 0))
+    assert "a fails an assertion: they differ" in Checker(graph, []).violation(((turn.after,), 0))
 
 
 @pytest.mark.parametrize(
-    ("extent", "invariant", "wrong"),
+    ("extent", "invariant", "violation"),
     [
         (Range(0, 2), Invariant.NOTHING_LOST, "1 is lost: it has no owner"),
         (Range(1, 2), Invariant.INSIDE, "a knows an owner of 0, which is in no pool"),

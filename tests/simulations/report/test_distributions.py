@@ -39,13 +39,13 @@ def test_quantiles_are_named() -> None:
     drawn = draw_convergences([0.1, 0.2, 3.0], {"p50": 0.2, "p99": 3.0, "max": 3.0}, "x")
     assert "p50 0.2 s, p99 3 s, max 3 s." in drawn
     assert drawn.count('class="quantile') == 6
-    assert "3 spells of disagreement" in drawn
+    assert "3 periods of disagreement" in drawn
 
 
 def test_no_disagreement_is_said() -> None:
     """If daemons never disagreed, a sentence replaces the picture."""
     drawn = draw_convergences([], {}, "x")
-    assert "always held the same rings" in drawn
+    assert "always had the same rings" in drawn
     assert "<svg" not in drawn
 
 
@@ -56,8 +56,8 @@ def test_totals_name_the_machine_that_sent_most(make_outcome: Callable[..., Outc
     last = replace(run.chart.samples[-1], sent_bytes=(1000, 9000, 0, 0, 0, 0, 0))
     chart = replace(run.chart, samples=(last,))
     drawn = draw_totals(chart, Palette(chart.machines), "x")
-    assert "10 kB in all; the most, 9 kB, by n2." in drawn
+    assert "10 kB in total; n2 sent the most, 9 kB." in drawn
     assert "n2\n9 kB" in drawn
     assert ">n8</text>" in drawn
     empty = replace(chart, machines=(), samples=())
-    assert "0 B in all" in draw_totals(empty, Palette([]), "x")
+    assert "0 B in total" in draw_totals(empty, Palette([]), "x")

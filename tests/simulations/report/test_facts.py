@@ -29,7 +29,7 @@ def test_the_verdict_counts() -> None:
 def test_states_that_never_came_about_are_shown_as_such() -> None:
     """States that never occurred come last. The sentence above the list counts both kinds."""
     shown = reached({"b": 3, "never seen": 0, "a": 1})
-    assert "2 of 3 came about" in shown
+    assert "2 of 3 were reached" in shown
     assert shown.index(">a<") < shown.index(">b<") < shown.index("never seen")
     assert "once" in shown
     assert "3 times" in shown
@@ -51,7 +51,7 @@ def test_reasons_go_from_the_commonest() -> None:
     """The most frequent reasons come first. Equally frequent ones are sorted by name."""
     shown = failures({"rare": 1, "often": 9, "also-rare": 1})
     assert shown.index("often") < shown.index("also-rare") < shown.index(">rare")
-    assert "Nobody was refused" in failures({"exhausted": 0})
+    assert "No request was rejected" in failures({"exhausted": 0})
 
 
 def test_all_facts_are_there(make_outcome: Callable[..., Outcome]) -> None:
@@ -73,8 +73,8 @@ def test_what_is_not_there_is_not_shown(make_outcome: Callable[..., Outcome]) ->
     )
     assert command("") is None
     assert tail(()) is None
-    assert "a calm run" in lists(bare)
-    assert "Could not" not in lists(bare)
-    assert "they always agreed" in tiles(bare)
-    assert "not known" in origin(bare)
+    assert "No faults were injected" in lists(bare)
+    assert "Not supported" not in lists(bare)
+    assert "the daemons always agreed" in tiles(bare)
+    assert "unknown" in origin(bare)
     assert "last 2 events" in str(tail(("a", "b")))

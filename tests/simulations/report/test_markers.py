@@ -49,7 +49,7 @@ def test_the_table_says_what_it_leaves_out() -> None:
     shown = table(marks)
     assert shown is not None
     assert shown.count("<tr>") == LISTED_MAX + 1
-    assert "6 later ones are left out" in shown
+    assert "Later events omitted: 6" in shown
     assert "n7 and 12 more" in shown
     assert shown.index("many") < shown.index("1.00 s")
     assert table([]) is None

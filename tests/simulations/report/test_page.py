@@ -223,13 +223,13 @@ def test_many_runs_make_a_page_of_bounded_size(make_outcome: Callable[..., Outco
     assert text.count('class="run"') == page.RUNS_SHOWN_MAX
     assert "Held twice, in the last run." in text
     assert f'id="r{2000}"' in text
-    assert "1,601 of 2,001 runs are in the table only" in text
+    assert "1,601 of 2,001 runs appear only in the table" in text
 
 
 def test_a_run_without_a_chart_is_reported(make_outcome: Callable[..., Outcome]) -> None:
     """For a run without a chart, the report states that there is nothing to draw."""
     text = Reader(render([replace(make_outcome(), chart=None)])).text
-    assert "Nothing was recorded to draw" in text
+    assert "No data was recorded for charts" in text
     assert "all invariants held" in text
 
 

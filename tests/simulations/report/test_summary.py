@@ -28,7 +28,7 @@ def test_rare_states_are_summed_over_all(make_outcome: Callable[..., Outcome]) -
     shown = draw_summary([one, two], ["r0", "r1"])
     assert "7 in 2 runs" in shown
     assert "1 in 1 run<" in shown
-    assert "2 of 3 came about" in shown
+    assert "2 of 3 were reached" in shown
     assert shown.count(">never<") == 1
 
 

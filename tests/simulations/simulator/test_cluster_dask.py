@@ -159,7 +159,7 @@ def test_other_sources_are_refused(tmp_path: Path, sources: Path, doubles: Modul
         address = scheduler(start, tmp_path, sources, DOUBLES)
         workers(start, address, 1, tmp_path, DOUBLES)
 
-        with pytest.raises(ClusterError, match=rf"has sources \w+ .*; here are {identity()}"):
+        with pytest.raises(ClusterError, match=rf"has sources \w+ .*, but this machine has {identity()}"):
             next(run_on(address, plans(1), doubles.hold))
 
 
@@ -172,7 +172,7 @@ def test_missing_sources_are_refused(tmp_path: Path, sources: Path, doubles: Mod
         address = scheduler(start, tmp_path, sources, DOUBLES)
         workers(start, address, 1, tmp_path)
 
-        with pytest.raises(ClusterError, match="cannot be imported at the Dask cluster's tcp://"):
+        with pytest.raises(ClusterError, match="cannot be imported on the Dask cluster's tcp://"):
             next(run_on(address, plans(1), doubles.hold))
 
 
@@ -209,7 +209,7 @@ def test_losing_all_workers_is_no_hang(
 @pytest.mark.parametrize("address", ["tcp://127.0.0.1:1", "nonsense://x", "tcp://127.0.0.1:port"])
 def test_no_scheduler_is_one_sentence(address: str, doubles: ModuleType) -> None:
     """An unreachable or invalid scheduler address gives a one-sentence error that names the address."""
-    with pytest.raises(ClusterError, match=f"no Dask scheduler answers at {address}"):
+    with pytest.raises(ClusterError, match=f"no Dask scheduler responds at {address}"):
         next(run_on(address, plans(1), doubles.hold))
 
 

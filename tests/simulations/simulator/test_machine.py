@@ -531,7 +531,7 @@ def test_a_timer_that_is_due_for_ever_is_a_bug(lab: Lab) -> None:
     toy.wake_at = -math.inf
     toy.on_wake = lambda _now: toy.at(-math.inf)
 
-    with pytest.raises(NodeError, match="me wants to be woken for ever"):
+    with pytest.raises(NodeError, match="me is stuck in a loop of wake-ups"):
         lab.ask(1)
 
 

@@ -325,7 +325,7 @@ def test_an_endpoint_has_one_process() -> None:
     net = Net()
     net.attach("a")
 
-    with pytest.raises(AssertionError, match="a:6783 is taken"):
+    with pytest.raises(AssertionError, match="a:6783 is already in use"):
         net.attach("a")
 
     net.ports["a"].abort()

@@ -49,7 +49,7 @@ def test_trouble_of_one_run_is_its_own(doubles: ModuleType) -> None:
     texts = {seed: outcome.violations[0].text for seed, outcome in outcomes.items() if not outcome.held}
     assert "raised KeyError: 'something that is not there'" in texts[2]
     assert "killed with signal 9" in texts[3]
-    assert "ended with status 7" in texts[4]
+    assert "exited with status 7" in texts[4]
     assert "python -m simulations run --seed 3" == outcomes[3].replay
 
 

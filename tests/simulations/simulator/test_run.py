@@ -152,11 +152,11 @@ def test_a_bug_of_a_node_is_a_violation(stage_of: StageOf) -> None:
 
     def fail() -> None:
         stage.run(2.0)
-        raise NodeError("n1 wants to be woken for ever")
+        raise NodeError("n1 is stuck in a loop of wake-ups")
 
     guarded(stage, fail)
 
-    assert stage.checkers.violations == [Violation("node", 2.0, "n1 wants to be woken for ever")]
+    assert stage.checkers.violations == [Violation("node", 2.0, "n1 is stuck in a loop of wake-ups")]
 
 
 def test_a_bug_of_the_simulator_is_not(stage_of: StageOf) -> None:

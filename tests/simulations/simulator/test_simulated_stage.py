@@ -274,7 +274,7 @@ def test_who_never_agrees_is_found(stage: SimulatedStage) -> None:
 
     (found,) = stage.checkers.violations
     assert found.checker == "convergence"
-    assert "n3 runs, and does not serve" in found.text
+    assert "n3 is running but not serving" in found.text
 
 
 @pytest.mark.slow

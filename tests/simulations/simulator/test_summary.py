@@ -33,7 +33,7 @@ def test_one_has_the_main_numbers(held: Outcome) -> None:
     text = " ".join(" ".join(lines).split())
     numbers = [
         "allocations 10, 2 refused (exhausted 2)",
-        "gossip 1.23 kB/s by each node",
+        "gossip 1.23 kB/s per node",
         "convergence p50 0.1 s, p99 0.2 s, max 0.3 s",
         "ring 12 runs at most, 9 at the end",
         "drawn corrupt strong; crash strong",

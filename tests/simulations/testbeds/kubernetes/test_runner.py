@@ -81,7 +81,7 @@ def test_a_small_run_holds() -> None:
 def test_the_programs_of_kubernetes_are_enough(tmp_path: Path) -> None:
     """With only the Kubernetes binaries, nodes run the host's containerd: 1.6 on Debian 12, 1.7 on 13."""
     if shutil.which("containerd") is None:
-        pytest.skip("programs are missing: apt-get install containerd")
+        pytest.skip("binaries are missing: apt-get install containerd")
     for name in KUBERNETES_PROGRAMS:
         (tmp_path / name).symlink_to(program(name))
     own = subprocess.run(["containerd", "--version"], check=True, capture_output=True, text=True).stdout

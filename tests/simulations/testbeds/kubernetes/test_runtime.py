@@ -35,5 +35,5 @@ def test_without_a_mirror_nothing_is_installed(tmp_path: Path) -> None:
     )
 
     assert 1 == done.returncode
-    assert "nodes use this machine's containerd: apt knows no mirror of Debian" in done.stderr
+    assert "nodes use this machine's containerd: apt has no Debian mirror" in done.stderr
     assert [] == list(tmp_path.iterdir())

@@ -201,7 +201,7 @@ class AddressManager:
         return [*steps, *self._allocation_manager.save_marks()]
 
     def _has_other_blocks(self) -> bool:
-        """Returns whether requests are waiting, and this node has gained or lost a `per_node` block."""
+        """Returns whether requests are waiting, and the state of this node's blocks has changed."""
         return bool(self.waiting) and self._claims.state != self._known_blocks
 
     def _apply_changes(self, changes: Changes, ended: frozenset[SpaceQuery], now: float) -> list[Step]:
@@ -316,6 +316,7 @@ class AddressManager:
         if trusted is None:
             return [Report.warning("bad-statement", ring=str(ownership.ring))]
         change = self.local.merge(ownership.ring, trusted)
+        # Members know a statement by this daemon that its disk lacks, so the disk was rolled back.
         unknown = lost_statement(self.local.me, change)
         if unknown is not None:
             text = range_in_words(ownership.ring.family, Range(unknown.start, unknown.stop))
@@ -456,6 +457,7 @@ class AddressManager:
 
     @property
     def _is_busy(self) -> bool:
+        """Whether this daemon is leaving, or clients or searches may need its free addresses soon."""
         queries = chain((client.query for client in self.waiting), self._searches.running)
         return self.leaver.leaving or not all(map(self._awaits_absent_member, queries))
 

@@ -65,6 +65,7 @@ class Comparison:
         steps = drop_outdated(self._local, outdated, self._now)
         durable = [(record, record.kept) for record in records or () if record.kept is not None]
         name = self._local.me.name
+        # Handle this node's own records first, and older allocations before newer ones.
         for record, kept in sorted(durable, key=lambda pair: (pair[0].origin != name, pair[1].since)):
             if is_durable_record(kept):
                 steps += self._compare(record, kept)
@@ -82,6 +83,7 @@ class Comparison:
         allocations, me = self._local.allocations, self._local.me
         mark = allocations.marks.of(allocation)
         assert mark is not None, "only a mark makes an allocation doubted"
+        # Whether the lack of a record would prove that the allocation was released.
         is_covered = is_known and self._would_have_record(mark)
         if record is not None and is_same(allocation, record.kept):
             allocations.marks.set(
@@ -122,6 +124,7 @@ class Comparison:
         if not kept.name:
             kept = kept._replace(key=self._key_for(kept, record.origin, is_earlier=is_earlier))
         older, others = conflicting_allocations(local, kept, local.foreign.includes)
+        # The record loses against a local allocation. Delete it only if a newer durable one has replaced it.
         if others:
             has_newer = any(
                 is_durable_record(allocation) and local.foreign.includes(allocation) for allocation in others

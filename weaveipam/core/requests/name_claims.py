@@ -66,7 +66,8 @@ STANDBY_PATIENCE = 4
 """
 How long a record is retransmitted to an unresponsive standby, in multiples of `donor_timeout_s`.
 
-Clients wait for the standby for only one such timeout.
+A standby stores the records of a cluster's only elector; see `replication`. Clients wait for the standby for
+only one such timeout.
 """
 PAUSE_MAX = 16
 """The longest pause between retransmissions while no client waits, in multiples of `repeat_s`."""
@@ -89,6 +90,7 @@ class _InFlight:
     has_room: bool = False
     """Whether at least one member that replied is within the cluster's limit on names."""
     sent_at: float = math.inf
+    """When the entry was first sent, or `math.inf` if it has not been sent yet."""
     is_concluded: bool = False
     """Whether the result has been acted on. The entry may still be retransmitted to the remaining members."""
 
@@ -321,6 +323,7 @@ class NameClaims:
                 self._begin(action, record)
 
     def _store_all(self) -> None:
+        """Queues all of this daemon's records to be sent again."""
         self._stored.clear()
         self._local.allocations.mark_names()
         self._local.allocations.mark_durable()
@@ -435,6 +438,7 @@ class NameClaims:
                 self.replication.note_skipped(silent)
 
     def _receivers(self, entry: NameEntry) -> frozenset[Peer]:
+        """Returns the members to which an entry must be sent."""
         if entry.action is NameAction.END:
             return self.replication.all_holders
         return self.replication.holders if _is_replica(entry) else self._state.electors
@@ -578,6 +582,7 @@ class NameClaims:
                 self._drop_entry(place)
             return []
         record, (stored, _) = name_record(self._local, place), self._stored.get(place, (None, 0))
+        # The most recent record that was sent for this name.
         latest = stored if in_flight is None else in_flight.entry.record
         if is_used and record.kept is None and action is not NameAction.END and latest and latest.kept:
             return []  # a cluster-wide key that is about to become durable
@@ -586,6 +591,7 @@ class NameClaims:
             self._begin(NameAction.STORE, record)
         if is_used or (place in self._wanted and place not in self._ending):
             return []
+        # The name is unused and no client waits for it, so end its record and raise its token.
         self._stored.pop(place, None)
         self._begin(NameAction.END, replace(record, kept=self._local.lost_names.unreported(place)))
         return self._local.restate(*place, now)
@@ -622,6 +628,8 @@ class NameClaims:
             if _is_replica(in_flight.entry) and not in_flight.is_concluded:
                 self.replication.note_sent(in_flight.entry.record.place, now)
         self._send_at = math.inf
+        # Back off only while no client waits. Otherwise restart the timer, without delaying a scheduled
+        # retransmission.
         if repeats and not self._wanted:
             self._repeat.again(now)
         else:
@@ -648,6 +656,7 @@ class NameClaims:
         return writes if reply is None else [*writes, *self._count_reply(elector, reply, now)]
 
     def _is_used(self, place: Place) -> bool:
+        """Returns whether the address of a place is allocated on this daemon."""
         return self._local.allocations.at(place[0], place[1].start) is not None
 
     def _holder(self, place: Place) -> Peer | None:

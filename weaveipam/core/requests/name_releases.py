@@ -27,6 +27,8 @@ PATIENCE = 8
 
 
 class _Delayed(NamedTuple):
+    """The response to a release, which is waiting for the electors."""
+
     name: str
     place: Place
     response: Step

@@ -67,6 +67,7 @@ class NamelessRecords:
         return local.restate(*place, now)
 
     def _store(self, place: Place) -> None:
+        """Sends the record for a place, or queues the place if this daemon has reached `names_max`."""
         if place not in self._sent and len(self._sent) >= self._local.settings.names_max:
             self._beyond_limit[place] = None
             self._replication.is_limited = True

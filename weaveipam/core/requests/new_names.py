@@ -82,6 +82,8 @@ class NewNames:
         taken, steps = self._supply.take_all(allowed, waiting, now)
         if taken is None:
             return steps
+        # If the name is new here, the first address taken is its name address, which an allocation lists
+        # last.
         new = iter(self._supply.assigned(taken))
         name_assignment = next(new) if kept is None else kept.addresses[-1]
         allocation = allocation_for(

@@ -237,6 +237,7 @@ def _addresses_outside(pools: Iterable[Pool], want: Want) -> tuple[Range, ...]:
 
 
 def _pools_with_labels(network: str, text: str, pools: Pools, *, for_pod: bool) -> tuple[str, ...] | Refusal:
+    """Returns the pools whose labels match the selector `text`, or a `Refusal` if there are none."""
     try:
         selector = _parse_cached(text)
     except ValueError as error:

@@ -59,6 +59,7 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
     allowed = _allowed_kinds(want.kind, block=block, exact=exact is not None)
     if not (block or want.kind or want.pools or want.selector or exact is not None):
         allowed = tuple(kind for kind in allowed if kind != PrefixKind.LOOPBACK)
+    # A specific address can come only from the innermost pool that contains it.
     if exact is not None and not block:
         found = pools.range_at(RingId(network, exact[0]), exact[1].start)
         if found is not None and found[0] in names:
@@ -79,6 +80,7 @@ def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tup
 
 
 def _is_block(want: Want, names: Sequence[str], pools: Pools) -> bool:
+    """Returns whether a want is for more than one address. Without a family, IPv4 is preferred."""
     family = want.family or (
         Family.V4 if any(pools.has_family(name, Family.V4) for name in names) else Family.V6
     )
@@ -101,6 +103,7 @@ def _exact_address(want: Want) -> tuple[Family, Range] | None:
 
 
 def _allowed_kinds(kind: str, *, block: bool, exact: bool) -> tuple[str, ...]:
+    """Returns the kinds of pools that may serve a want of this kind, best first."""
     if not kind:
         return ANY_BLOCK if block else ANY_ADDRESS
     if block:

@@ -1,13 +1,15 @@
 """
 Fetches the records of this daemon's earlier identities, before it trusts its disk for durable keys.
 
+A *record* is the electors' replica of a durable allocation. It is filed under one address, its *place*.
+
 A disk that was replaced or restored lacks some allocations, and contains others that have been released
 since. So does the disk of a daemon that was removed. Requests for durable keys therefore wait until a quorum
 of the electors has replied. Ordinary pods do not wait.
 
-The fetch has two phases. The first finds the addresses under which this node's records are filed, regardless
-of who owns those addresses now. The second reads the newest record or tombstone under each of them.
-`comparison` then applies the result to the disk.
+The fetch has two phases. The first finds the places of this node's records, regardless of who owns those
+addresses now. The second reads the newest record or tombstone at each of them. `comparison` then applies the
+result to the disk, and also explains *doubted* allocations.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ class Releases:
         return [*steps, *self._release(request_id, released, now, Ending.RELEASED, name)]
 
     def _is_moving(self, name: Place) -> bool:
-        """Returns whether a name is in transit to or from this daemon, so that neither can release it."""
+        """Returns whether a name is in transit to or from this daemon, and so cannot be released."""
         local = self._local
         is_awaited = local.rings.owns(*name) and not local.has_received(*name)
         return is_awaited or any(

@@ -105,6 +105,7 @@ class Repeats:
             return self._replies.refuse(
                 waiting, Refusal(Reason.IN_USE, shared_allocations.why_elsewhere(existing, users))
             )
+        # The client lets an idle name swap addresses that no longer match for new ones.
         if (
             existing.waits
             and request.exchange
@@ -116,6 +117,7 @@ class Repeats:
             addresses = format_allocation(existing)
             detail = f"key {existing.key} already has {addresses}. Release it first, or use another key."
             return self._replies.refuse(waiting, Refusal(Reason.CONFLICT, detail))
+        # The allocation is shared between containers, or is the key's own, or else is kept for an idle name.
         if existing.shared:
             allocation, persist = existing, None
         elif existing.key == key:

@@ -106,6 +106,8 @@ class Replication:
         is_pair = me in self._electors and len(self._electors) <= PAIR
         partner = min(peer for peer in stored_by if peer != me) if is_pair else None
         old = marks.of(allocation)
+        # Keep an existing mark, unless it proves nothing, names another partner, or predates a removal with
+        # `--survivors`.
         if not (old and old.number and old.partner == partner and number - old.number < SURVIVORS_SKIP):
             marks.set(allocation, ReplicaMark(me.incarnation, number, partner))
 
@@ -120,6 +122,7 @@ class Replication:
         )
 
     def _durable_allocation(self, record: NameRecord) -> Allocation | None:
+        """Returns the local durable allocation that a record describes, or None if it has changed since."""
         allocation = self._local.allocations.at(record.ring, record.address.start)
         is_current = (
             allocation is not None and is_durable_record(allocation) and replica_of(allocation) == record.kept

@@ -353,12 +353,12 @@ class _Choice:
         return frozenset(plain) if len(plain) < len(slices) else frozenset()
 
     def _is_preferred(self, name: str) -> bool:
-        """Returns the fallback slices: all specified pools but the first, or else the non-preferred ones."""
+        """Returns whether a pool is preferred: it has selectors, or is derived and the want has ranges."""
         pool = self.pools[name]
         return has_selectors(pool) or (self.want.ranged and pool.is_derived)
 
     def _has_any(self, pool_slice: PoolSlice, within: Sequence[Range]) -> bool:
-        """Returns whether a pool is meant for this request: it has selectors or derives from its range."""
+        """Returns whether a pool slice exists, and has addresses in `within` unless that is empty."""
         space = self.pools.spaces.get(pool_slice)
         return space is not None and (not within or any(map(space.assignable_within, within)))
 

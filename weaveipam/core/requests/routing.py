@@ -64,6 +64,7 @@ class Routing:
         fresh = self._view(query, local, borrowed, state) if known else unknown
         if view is None and len(self._cache) >= CACHED_MAX:
             self._cache.clear()
+        # If the response is unchanged, keep returning the same object.
         view = view if view == fresh else fresh
         self._cache[query] = basis, view
         return view

@@ -28,7 +28,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
 class Shortage:
-    """The component that queues requests during `Searches`, and rejects them if no member has an address."""
+    """The component that queues requests during a search, and rejects them if no member has an address."""
 
     def __init__(
         self,

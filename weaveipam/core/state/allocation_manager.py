@@ -4,6 +4,9 @@ Allocates this daemon's own addresses to keys, and releases them.
 Allocation has two steps. `take` removes addresses from the free space, and `add` records the allocation once
 all addresses of the request have been found. If only some are found, `put_back` returns them, so a request
 that partly fails allocates nothing.
+
+`sticky_names` explains idle names and name addresses, and `name_store` explains the records that the electors
+keep of names and durable allocations.
 """
 
 from __future__ import annotations
@@ -86,6 +89,7 @@ class AllocationManager:
         ]
         # If the network has no allocation, point at the last address, so that allocation wraps around to the
         # first.
+        # The maximum of `used` is the newest allocation, and its last field is the address.
         space.set_position(within, max(used)[2] if used else within[-1].stop - 1)
 
     def put_back(self, taken: Taken) -> None:
@@ -110,7 +114,11 @@ class AllocationManager:
     def move_to_key(
         self, old: Allocation, allocation: Allocation, boot: str = "", ending: Ending = Ending.RELEASED
     ) -> Persist:
-        """Moves all addresses of `old` to the key of `allocation`. Commit the write before responding."""
+        """
+        Replaces `old` with `allocation`, which has the same addresses under another key.
+
+        Commit the write before responding.
+        """
         allocations = self._local.allocations
         allocations.remove(old, ending)
         allocations.add(allocation, boot)
@@ -222,6 +230,8 @@ class AllocationManager:
                 released.append(allocation)
         ended: list[RecordKey] = []
         for allocation in released:
+            # If the allocation was replicated but is not owned here, an earlier identity may have created its
+            # record.
             if local.foreign.includes(allocation) and local.allocations.marks.is_confirmed(allocation):
                 steps += self._end_earlier_record(allocation)
             local.foreign.remove(allocation)
@@ -250,7 +260,7 @@ class AllocationManager:
 
     def save_marks(self) -> list[Persist]:
         """
-        Returns the write for the replica marks that have changed.
+        Returns the write for the changed marks that say which allocations are replicated.
 
         The write need not survive a power loss, because a lost mark only makes an old disk look newer.
         """

@@ -3,6 +3,14 @@ This daemon's allocations, indexed by key and by address.
 
 The table knows nothing about ownership or free addresses. `LocalState` keeps it consistent with the free
 space.
+
+An allocation can have a *name*, which is a sticky name or a cluster-wide key. Its `addresses` then end with a
+hidden *name address*, which `Allocation.given` omits. A sticky name is *idle* while its addresses are kept
+for it but no client uses them (`Allocation.waits`). See `sticky_names`.
+
+Names and durable allocations are replicated to the electors, which file each of them under one address, its
+*place* (`replicas.record_place`). The table queues the places that have changed, and `NameClaims` sends them
+to the electors.
 """
 
 from __future__ import annotations
@@ -52,17 +60,18 @@ class AllocationTable:
         The inverse of `containers`: maps a network and container key to the key of the shared allocation.
         """
         self.waiting: Counter[str] = Counter()
-        """The number of addresses per pool that no client uses, because they are idle names or gateways."""
+        """
+        The number of allocated addresses per pool that no client uses: those of idle names, and gateways.
+        """
         self.changed_names: dict[tuple[RingId, Range], None] = {}
-        """The name addresses whose allocation was added or removed. The consumer deletes the entries."""
+        """The queue of name addresses whose allocation was added or removed. `NameClaims` drains it."""
         self.changed_durable: dict[tuple[RingId, Range], None] = {}
-        """
-        The `record_place` of each changed durable allocation without a name. Consumed like `changed_names`.
-        """
+        """The corresponding queue for the places of durable allocations without a name."""
         self.marks = ReplicaMarks()
+        """Which durable allocations are known to be replicated."""
         self.transitions: list[Transition] | None = None
         """
-        Changes for the allocation history, excluding idle names.
+        The allocations that have begun or ended, for the allocation history. Idle names are omitted.
 
         Nothing is recorded until the consumer sets this to a list. The consumer also deletes the entries.
         """
@@ -122,14 +131,19 @@ class AllocationTable:
         }
 
     def taken_in(self, ring: RingId, addresses: Range) -> list[Range]:
-        """Returns the allocated addresses within a range, merged as in `taken`. Costs as much as `within`."""
+        """Returns the allocated addresses within a range, merged as in `taken`, at the cost of `within`."""
         by_start, starts = self._by_start.get(ring, {}), self._starts(ring)
         inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
         if not inside and not self._block_starts.get(ring):
             return []
+        # First treat every allocation as a single address. A stretch of consecutive addresses begins where
+        # the previous address is not allocated, ends where the next one is not, and is cut off at the range's
+        # bounds.
         firsts = [start for start in inside if start - 1 not in by_start or start == addresses.start]
         stops = [start + 1 for start in inside if start + 1 not in by_start or start + 1 == addresses.stop]
         found, blocks = [*map(Range, firsts, stops)], self._block_starts.get(ring, [])
+        # Then add the blocks at their full size, including the last one that starts before the range, because
+        # it may reach into the range.
         nearby_blocks = blocks[
             max(0, bisect_left(blocks, addresses.start) - 1) : bisect_left(blocks, addresses.stop)
         ]
@@ -137,6 +151,7 @@ class AllocationTable:
         return [*meeting(union((*found, *block_ranges)), addresses)] if block_ranges else found
 
     def _starts(self, ring: RingId) -> list[int]:
+        """Returns the sorted first addresses of all allocated ranges in a ring."""
         if ring not in self._sorted:
             self._sorted[ring] = sorted(self._by_start.get(ring, ()))
         return self._sorted[ring]
@@ -147,6 +162,7 @@ class AllocationTable:
         single = by_start.get(address)
         if single is not None:
             return single
+        # Otherwise only the nearest block that starts before the address can contain it.
         starts = self._block_starts.get(ring, [])
         index = bisect_right(starts, address) - 1
         if index < 0:
@@ -169,6 +185,7 @@ class AllocationTable:
         by_start = self._by_start.get(ring, {})
         starts = self._starts(ring)
         others = starts[bisect_right(starts, addresses.start) : bisect_left(starts, addresses.stop)]
+        # Deduplicate by key, because an allocation can have several addresses in the range.
         found = {by_start[start].key: by_start[start] for start in others}
         return [*found.values()] if first is None else [*({first.key: first} | found).values()]
 
@@ -179,13 +196,18 @@ class AllocationTable:
         Each allocation is looked up just before it is yielded, so the table may change during the iteration.
         """
         by_start = self._by_start.get(ring, {})
+        # Skip the scan if the range lies outside the address family, as name addresses do in IPv4.
         if addresses.start < ring.family.size:
             for start in list(by_start):
                 if start in addresses and (allocation := by_start.get(start)) is not None:
                     yield allocation
 
     def held_within(self, ring: RingId, addresses: Range) -> list[Loan]:
-        """Returns the allocated parts of a range with their keys, regardless of who owns the addresses."""
+        """
+        Returns the allocated parts of a range, each with its key, regardless of who owns them.
+
+        `Loan` merely serves as the container here. The addresses need not be lent.
+        """
         return [
             Loan(ring, overlap, allocation.key)
             for allocation in self.within(ring, addresses)
@@ -197,7 +219,7 @@ class AllocationTable:
         """
         Yields the allocated ranges that overlap `spans`, with their keys.
 
-        `away` adds allocations that have left the table, but are still in transit to another daemon.
+        `away` adds allocations that have left the table, but whose transfer is not acknowledged yet.
         """
         for span in spans:
             for addresses in span.ranges:
@@ -223,21 +245,25 @@ class AllocationTable:
         return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared]
 
     def mark_names(self) -> None:
-        """Adds every name to `changed_names`. Takes O(n) time."""
+        """Queues all names for replication, in `changed_names`. Takes O(n) time."""
         allocations = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
         self.changed_names.update(
             (allocation.name_place, None) for allocation in allocations if allocation.name
         )
 
     def mark_durable(self) -> None:
-        """Adds every durable allocation without a name to `changed_durable`. Takes O(n) time."""
+        """
+        Queues the durable allocations without a name for replication. Takes O(n) time.
+
+        Gateways and the node's own addresses are skipped, because they are never replicated.
+        """
         for by_key in self._by_key.values():
             for allocation in by_key.values():
                 if allocation.durable and not allocation.name:
                     self._mark_if_replicated(allocation)
 
     def mark_changed(self, place: tuple[RingId, Range]) -> None:
-        """Adds a `record_place` to `changed_names` or `changed_durable`, so that its record gets updated."""
+        """Queues a place, so that the electors' record for it is updated or deleted."""
         (self.changed_names if is_name_place(place) else self.changed_durable)[place] = None
 
     def _mark_if_replicated(self, allocation: Allocation) -> None:
@@ -310,6 +336,7 @@ class AllocationTable:
         transitions = self.transitions
         if transitions is None or allocation.waits:
             return
+        # An allocation that is updated is removed and added again, and those two entries cancel out.
         last = transitions[-1].allocation if transitions and ending is None else None
         if (
             last is not None
@@ -322,10 +349,12 @@ class AllocationTable:
 
 
 def _history_identity(allocation: Allocation) -> object:
+    """Returns the fields that must be equal for the history to treat two allocations as one."""
     return allocation.network, allocation.key, allocation.given, allocation.since
 
 
 def _is_idle(allocation: Allocation) -> bool:
+    """Returns whether no client uses an allocation, because it is an idle name or a gateway."""
     return allocation.waits or allocation.key.startswith(GATEWAY)
 
 

@@ -106,7 +106,7 @@ def _hold_problems(pool: Pool) -> list[Problem]:
 
 
 def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
-    """Checks the counters of a pool slice against the ring and the allocations."""
+    """Checks the owned, free and used counters of a pool slice against the ring and the allocations."""
     pool_space, ring = local.pools.spaces[pool_slice], local.rings[pool_slice.ring]
     runs = [
         run for addresses in pool_space.assignable for run in ring.within(addresses) if run.owner == local.me

@@ -2,7 +2,7 @@
 Persists the addresses that are in cooldown, so that a restart does not free them early.
 
 Each record on disk corresponds to exactly one cooling range in memory, even after ranges were split. Each
-`Space` reports which of its cooling ranges have changed.
+`Space` (the free and cooling addresses of one pool slice) reports which of its cooling ranges have changed.
 
 This module also tracks *withheld* addresses, which must not be allocated because a pending decision may
 remove them from their pool. A cooling range that is withheld is *set aside*: it leaves its `Space`, but keeps

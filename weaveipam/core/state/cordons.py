@@ -35,6 +35,7 @@ class Cordons:
         while self._until and self._until[oldest := next(iter(self._until))] <= now:
             del self._until[oldest]
         if cordoned:
+            # This outlasts two intervals, so that a single lost notice does not end the cordon.
             self._until[peer] = now + 2.5 * self.repeat_s
 
     def has(self, peer: Peer, now: float) -> bool:

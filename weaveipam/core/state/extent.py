@@ -1,8 +1,8 @@
 """
 Computes which addresses a pool change adds, removes or otherwise affects.
 
-The public functions return addresses as *spans*: a tuple with one `RingRanges` for each ring that has any,
-sorted by ring. The ranges within a span are sorted and disjoint.
+A *span* (`RingRanges`) is a set of sorted, disjoint ranges in one ring. The public functions return addresses
+as a tuple of spans, sorted by ring, and omit the rings that have none.
 """
 
 from __future__ import annotations
@@ -58,6 +58,7 @@ def changed_ranges(changes: Iterable[PoolDifference]) -> tuple[RingRanges, ...]:
     """Returns the addresses whose pool, pool range or allocation rules are affected by the changes."""
     found: dict[RingId, list[Range]] = {}
     for _, before, after in changes:
+        # The family and first address of each range that the change leaves exactly as it is.
         kept: Collection[tuple[int, int]] = ()
         if before is not None and after is not None and allocates_alike(before, after):
             if before.ranges is after.ranges:
@@ -82,6 +83,7 @@ def allocates_alike(pool: Pool, other: Pool) -> bool:
 
 
 def _is_same(part: PoolRange | None, other: PoolRange) -> bool:
+    """Returns whether two pool ranges are equal, including the notation in which they were written."""
     return part is other or (part is not None and part == other and part.written == other.written)
 
 

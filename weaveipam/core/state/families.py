@@ -17,7 +17,11 @@ from weaveipam.core.protocol.values import Pool, is_default
 
 
 def marked(pool: Pool, current: Pool | None) -> Pool:
-    """Returns `pool` with `keeps_families` set. `current` is the stored pool that it replaces, if any."""
+    """
+    Returns `pool` with `keeps_families` set if it is an IPv6-only pool that 0.1.0 cannot have created.
+
+    `current` is the stored pool that it replaces, if any.
+    """
     is_old = current is not None and _is_only_ipv6(current) and _may_be_old(current)
     return replace(pool, keeps_families=_is_only_ipv6(pool) and not is_old)
 
@@ -33,6 +37,7 @@ def serving_all(pools: Collection[Pool], initial: Collection[Pool]) -> frozenset
         initial: The pools that the cluster was formed with.
     """
     old = [pool for pool in pools if _may_be_old(pool)]
+    # Without initial pools, assume that 0.1.0 formed the cluster if it may have created a pool with IPv4.
     is_old_cluster = all(map(_may_be_old, initial)) if initial else not all(map(_is_only_ipv6, old))
     return frozenset(pool.name for pool in (*initial, *(old if is_old_cluster else ())))
 

@@ -1,9 +1,9 @@
 """
 Tracks addresses that one daemon owns while they are in use on another daemon.
 
-Such an address is *foreign* to the daemon that uses it, and *lent* from the point of view of its owner. This
-happens if a daemon was removed while it was unreachable, or if its disk was rolled back.
-`transfer/reclaim.py` resolves the situation.
+Such an address is *foreign* to the daemon that uses it. From the point of view of its owner it is *lent*, and
+the daemon that uses it is the *holder* of the *loan*. This happens if a daemon was removed while it was
+unreachable, or if its disk was rolled back. `transfer/reclaim.py` resolves the situation.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class ForeignAllocations:
             self.changed = True
 
     def drop_owned(self, owns: OwnsRange, ring: RingId, gained: Sequence[Range]) -> None:
-        """Stops tracking the allocations that this daemon fully owns again now that it has `gained`."""
+        """Stops tracking the allocations that this daemon owns completely, now that it has gained ranges."""
         for allocation in self._candidates(ring, gained):
             if is_owned_here(allocation, owns):
                 self._entries.pop((allocation.network, allocation.key), None)

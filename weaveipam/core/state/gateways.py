@@ -89,7 +89,7 @@ class GatewayReservations:
 
     def reserve_first(self, request: Allocate, given: Iterable[Assigned]) -> list[Persist]:
         """
-        Reserves the first address of each link in `given`, if the client's network uses it as the gateway.
+        Reserves the first address of each subnet in `given`, if the client uses it as the gateway.
 
         Commit the writes before responding.
         """
@@ -135,6 +135,7 @@ class GatewayReservations:
         return None
 
     def _allocate(self, network: str, ring: RingId, gateway: Assigned) -> Persist:
+        """Allocates a gateway to its internal key, and drops the claim for it."""
         self.claims.pop((ring, gateway.range.start), None)
         key = gateway_key(network, gateway.family, gateway.range.start)
         return self._allocation_manager.add(Allocation(key, ring.network, (gateway,), durable=True))

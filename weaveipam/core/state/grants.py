@@ -74,6 +74,7 @@ class Grants:
                 self._repeat(record, UNSOLICITED).soon(now)
 
     def _repeat(self, record: PendingGrant, request: int) -> Retry:
+        """Registers a grant as unacknowledged, and returns its timer for the caller to start."""
         retry = Retry(self._settings.repeat_s, PAUSE_MAX * self._settings.repeat_s)
         self._unacknowledged[record.grant] = _Unacknowledged(record, request, retry)
         return retry
@@ -104,7 +105,7 @@ class Grants:
             del self._granted_requests[next(iter(self._granted_requests))]
 
     def answered(self, requester: Peer, request: int) -> bool:
-        """Returns whether a request was already granted. If so, retransmission delivers the grant."""
+        """Returns whether a request was recently granted. If so, retransmission delivers the grant."""
         return (requester, request) in self._granted_requests
 
     def acknowledged(self, grant: int, receiver: Peer) -> list[Persist]:
@@ -113,7 +114,7 @@ class Grants:
         if pending is None or pending.record.receiver != receiver:
             return []
         del self._unacknowledged[grant]
-        # Clients do not request idle names by key, so there is no need to remember where those went.
+        # Clients do not request idle sticky names by key, so there is no need to remember where those went.
         if all(allocation.waits for allocation in pending.record.allocations):
             return [Persist((), (pending.record.record_key,), Durability.PROCESS)]
         self._delivered.append(replace(pending.record, acknowledged=True))
@@ -121,9 +122,10 @@ class Grants:
 
     def acknowledge_restated(self, rings: Rings) -> list[Persist]:
         """
-        Treats a grant as acknowledged if the ring has a later statement, which proves that the grant arrived.
+        Treats grants as acknowledged if the ring has a newer token for their addresses.
 
-        Call it before a decision changes the owners of the same addresses.
+        Such a token proves that the grant has arrived. Call this before a decision changes the owners of the
+        same addresses.
         """
         found = [record for record in self.records() if _has_arrived(record, rings)]
         return [persist for record in found for persist in self.acknowledged(record.grant, record.receiver)]
@@ -149,6 +151,7 @@ class Grants:
         )
 
     def _note_allocations(self, record: PendingGrant) -> None:
+        """Remembers the receiver of each allocation in a grant, except for idle sticky names."""
         keys = (
             (allocation.network, allocation.key) for allocation in record.allocations if not allocation.waits
         )

@@ -115,6 +115,7 @@ class HomeRanges:
         return host is not None and host != self._local.node_labels.get(HOST_LABEL)
 
     def _find(self, pool_slice: PoolSlice) -> tuple[Range, ...]:
+        """Computes the home ranges of a pool slice, without the cache."""
         pools = self._local.pools
         pool_space = pools.spaces.get(pool_slice)
         if pool_space is None or pool_slice.reserved or pools[pool_slice.pool].per_node:
@@ -129,6 +130,7 @@ class HomeRanges:
                 for addresses in union(within)
                 for overlap in meeting(pool_space.assignable, addresses)
             ]
+            # Neither a single address nor the whole slice counts as a home range.
             if 1 < sum(addresses.size for addresses in requested) < pool_space.size:
                 found += requested
         return union(found)

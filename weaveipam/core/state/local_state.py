@@ -9,6 +9,9 @@ addresses that this daemon owns. The exceptions are:
 - *lent* addresses, which are owned here but allocated on another daemon;
 - *awaited* addresses, which the ring assigns to this daemon although their grant has not arrived yet;
 - *withheld* addresses, which are not free because a pending decision may remove them from their pool.
+
+`rings` explains runs, statements and tokens, `pools` explains slices, and `sticky_names` explains idle names
+and name addresses. The *genesis* is the configuration with which the cluster was formed.
 """
 
 from __future__ import annotations
@@ -427,6 +430,7 @@ class LocalState:
         change = self.merge(decided.ring, Ring.of(runs))
         mine = (run.range for run in change.won if run.owner == run.author == self.me)
         was_awaiting = change.won and any(map(self._is_awaited, before.owned_by(self.me)))
+        # These are the runs that this daemon's new runs have replaced. Some of them may have been awaited.
         earlier = (run for addresses in mine for run in before.within(addresses)) if was_awaiting else ()
         for awaited in self.awaited(earlier):
             self.receive_awaited(decided.ring, awaited, now)  # the decision has superseded the grant
@@ -503,11 +507,13 @@ class LocalState:
     def has_received(self, ring: RingId, addresses: Range) -> bool:
         """Returns whether this daemon owns a whole range, and no part of it is still awaited."""
         run = self.rings[ring].at(addresses.start)
+        # A fast path: a run that this daemon has authored is never awaited.
         if run is not None and addresses.stop <= run.stop and run.author == self.me:
             return run.owner == self.me
         return sum(owned.size for owned in self._received(ring, addresses)) == addresses.size
 
     def _received(self, ring: RingId, addresses: Range) -> Iterator[Range]:
+        """Yields the parts of a range that this daemon owns and does not await."""
         for run in self.rings[ring].within(addresses):
             if run.owner == self.me and not self._is_awaited(run):
                 yield run.range
@@ -538,6 +544,7 @@ class LocalState:
         """Returns whether this daemon must wait for the grant of a run before using it; see `awaited`."""
         if run.author == self.me or run.owner != self.me:
             return False
+        # A donor marks the token of a grant that carries a sticky name.
         return run.author in self.departing or run.start in NAMES or is_marked(run)
 
     def receive_awaited(self, ring: RingId, addresses: Range, now: float) -> None:

@@ -3,6 +3,8 @@ Remembers the sticky names and durable allocations that could not keep their add
 
 A loss is reported by `weaveipam check`, and to the next client that requests the name. If that client asks
 another daemon, the electors pass the loss on to that daemon.
+
+A loss is identified by its `Place`, the address under which the electors file the allocation.
 """
 
 from __future__ import annotations
@@ -81,4 +83,5 @@ class LostNames:
 
 
 def _format_addresses(had: Allocation) -> str:
+    """Formats the addresses of an allocation, without the hidden name address."""
     return ranges_in_words(had.ranges[: len(had.given)])

@@ -30,7 +30,7 @@ from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.rings import combine
 
 Place: TypeAlias = tuple[RingId, Range]
-"""The ring and address under which a record is filed."""
+"""The ring and single address under which a record is filed. For a name, that is its name address."""
 
 ENDS_MAX = 256
 """
@@ -98,6 +98,7 @@ class NameStore:
         for known in lists:
             is_latest = known.listed == latest
             for page in in_pages(known.names, size):
+                # A member that has missed the latest list may have records that this list has superseded.
                 valid = (
                     record for record in page if is_latest or not self._rules.is_outdated(record, latest)
                 )
@@ -249,6 +250,7 @@ class NameStore:
         lookups = (entry for entry in entries if entry.action is NameAction.LOOK)
         in_use = tuple(entry.request for entry in lookups if entry.record.place in self._records)
         stores = [entry.record for entry in entries if entry.action is NameAction.STORE]
+        # If the previous use of a name has lost its addresses, its end lists them for the next client.
         ends = (self._ended.get(record.place) for record in stores if record.place not in self._records)
         lost = tuple(end.kept for end in ends if end is not None and end.kept is not None)
         writes = self.end(entry.record for entry in entries if entry.action is NameAction.END)
@@ -315,6 +317,7 @@ class NameStore:
         return [*self.sweep(), Persist(tuple(put), keys, Durability.HOST)] if put or keys else []
 
     def _add_to_index(self, places: Iterable[Place]) -> None:
+        """Adds places to the index, or discards the index if most of its places have been deleted."""
         if self._index is None or len(self._index) > 2 * self.size:
             self._index = None
             return
@@ -373,6 +376,7 @@ def _nameless_places(records: Iterable[Record]) -> Iterator[Place]:
 
 
 def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord]) -> None:
+    """Adds records to `newest`, and keeps the newer one where two have the same place."""
     for record in records:
         known = newest.setdefault(record.place, record)
         if known is not record and (_version(record), record.number) >= (_version(known), known.number):
@@ -380,6 +384,7 @@ def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord])
 
 
 def _pop(records: dict[Place, NameRecord], count: int | None) -> list[NameRecord]:
+    """Removes and returns up to `count` records, or all if it is None."""
     return [records.popitem()[1] for _ in islice(range(len(records)), count)]
 
 

@@ -43,9 +43,12 @@ def nest(pools: Iterable[Pool]) -> Nest:
         if pool.kind
         for addresses in pool.ranges
     ]
+    # Sort by network, family and first address, with larger ranges first, so that a parent precedes its
+    # children.
     nested.sort(key=lambda entry: (entry[0], entry[1], entry[2].start, -entry[2].size, entry[3]))
     parents: dict[str, str] = {}
     children: dict[str, list[Range]] = {}
+    # A stack of the pools that contain the current one, innermost last, as (network, family, range, name).
     ancestors: list[tuple[str, Family, Range, str]] = []
     for network, family, addresses, name in nested:
         while ancestors and not (

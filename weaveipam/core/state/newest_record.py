@@ -2,8 +2,8 @@
 Resolves disagreements between the local disk and the electors about a durable allocation.
 
 The two can disagree after a daemon has taken a new identity, because its disk may be older than the records
-that its earlier identities sent to the electors. The newer statement wins, and a release counts as a
-statement too. `docs/design/safety.md` explains why this is safe.
+that its earlier identities sent to the electors. The more recent event wins, whether it is an allocation or a
+release. `docs/design/safety.md` explains why this is safe.
 """
 
 from __future__ import annotations
@@ -69,7 +69,8 @@ def drop_outdated(
     """
     Releases and reports allocations that had already ended before this disk came back into use.
 
-    `newer` is the place of a newer record, which the release must not end.
+    `newer` is the address under which the electors have a newer record. The release must not delete that
+    record.
     """
     for allocation in allocations:
         if record_place(allocation) == newer:

@@ -1,10 +1,10 @@
 """
 Derives from the ring which node has which block of a `per_node` pool, and which blocks are spare.
 
-There is no separate record of the blocks. A daemon *claims* a block by restating its ownership with a higher
-epoch than all its other statements in the pool. So a daemon's block is the one with the highest epoch among
-those that it owns completely and whose statement it authored. If several qualify, the lowest block counts.
-All other blocks are spare.
+There is no separate record of the blocks. A daemon *claims* a block by rewriting its entry in the ring with a
+higher epoch (version number) than all its other entries in the pool. So a daemon's block is the one with the
+highest epoch among those that it owns completely and whose entry it wrote itself. If several qualify, the
+lowest block counts. All other blocks are spare.
 """
 
 from __future__ import annotations
@@ -67,6 +67,7 @@ def usable_blocks(addresses: Iterable[Range], node_block: NodeBlock) -> tuple[Ra
     size = 1 << (node_block.family.bits - node_block.prefix_length)
     found: list[Range] = []
     for part in addresses:
+        # Round outwards to block boundaries.
         start, stop = part.start // size * size, -(-part.stop // size) * size
         # At either end, the part may contain only a network, gateway or broadcast address.
         first, last = Range(start, start + size), Range(stop - size, stop)
@@ -93,6 +94,7 @@ def blocks_of(ring: Ring, areas: Sequence[Range], size: int) -> dict[Peer, Range
     best: dict[Peer, tuple[int, Range]] = {}
     for area in areas:
         for owner, epoch, addresses in _claimed(ring, area):
+            # Round up to the next block boundary.
             start = -(-addresses.start // size) * size
             known = best.get(owner)
             if start + size <= addresses.stop and (known is None or epoch > known[0]):
@@ -110,12 +112,13 @@ def block_of(peer: Peer, ring: Ring, areas: Sequence[Range], size: int) -> Range
 
 
 def _claimed(ring: Ring, area: Range) -> Iterator[tuple[Peer, int, Range]]:
-    """Yields the owner, epoch and range of each stretch that its owner has restated with one epoch."""
+    """Yields the owner, epoch and range of each stretch of runs that its owner has written with one epoch."""
     last: tuple[Peer, int, Range] | None = None
     for run in ring.within(area):
         owner, epoch = run.owner, run.token.epoch
         claimed = epoch > 0 and run.author == owner
         start = run.start
+        # Extend the previous stretch if this run adjoins it, and has the same owner and epoch.
         if last is not None and claimed and (owner, epoch, start) == (last[0], last[1], last[2].stop):
             start = last[2].start
         elif last is not None:
@@ -154,6 +157,7 @@ def spare_blocks(
     starts = {addresses.start for addresses in taken}
     examined = 0
     for area in areas:
+        # Round up to the next block boundary.
         position = -(-area.start // size) * size
         while position + size <= area.stop and examined < BLOCKS_EXAMINED_MAX:
             examined += 1
@@ -164,6 +168,7 @@ def spare_blocks(
             runs = list(ring.within(block))
             unreachable = [run for run in runs if run.owner not in reachable]
             if unreachable:
+                # Skip ahead to the block in which the unreachable owner's run ends.
                 last = ring.at(unreachable[-1].start)
                 position = max(position, (last.stop if last else 0) // size * size)
             elif sum(run.size for run in runs) == size:

@@ -67,7 +67,9 @@ class PoolSpace:
         """The number of assignable addresses in the whole cluster."""
         self.block = block
         """
-        The number of addresses in the pool's `block_size`, in which members transfer them, or 0 if unset.
+        The number of addresses in a block of the pool's `block_size`, or 0 if unset.
+
+        Members prefer to transfer whole blocks.
         """
         self.space = Space(cooldown_s, on_cooling, on_free, lowest_first=sequential, packed=block > 0)
         self.sequential = sequential
@@ -98,7 +100,7 @@ class PoolSpace:
         return sum(piece.size for piece in self.assignable_within(addresses)) == addresses.size
 
     def replace(self, region: Sequence[Range], assignable: Sequence[Range]) -> None:
-        """Replaces the assignable addresses in a region, where nothing may count as free, owned or used."""
+        """Replaces the assignable addresses in a region, which must not count as free, owned or used."""
         self.assignable, removed = spliced(self.assignable, region, assignable)
         self.size += sum(addresses.size for addresses in assignable) - removed
         self.in_surplus, self.collecting = False, None
@@ -140,10 +142,12 @@ class Pools:
         self._names: dict[str, list[str]] = {}
         """The sorted names of each network's pools, excluding pools of name addresses."""
         self._parents: dict[str, str] = {}
+        """Maps the name of each nested pool to that of its parent."""
         self._kinds: Counter[str] = Counter()
         """The number of pools with a `kind` in each network."""
         self._layouts: dict[RingId, _Layout] = {}
         self._name_space: dict[RingId, RingRanges] = {}
+        """The name addresses of each ring that has any; see `sticky_names`."""
         self._preallocated: dict[tuple[RingId, int], str] = {}
         """Maps the ring and address of each pre-allocation to its name."""
         self.spaces: dict[PoolSlice, PoolSpace] = {}
@@ -172,6 +176,7 @@ class Pools:
         self.cache: dict[Hashable, Any] = {}
         """Results that depend only on the pools, cleared by each `change`; see `requests/query_cache.py`."""
         self._derived: dict[Hashable, Any] = {}
+        """The results of `_derive`."""
         listed = tuple(pools)
         changes = differences((), listed)
         self.change(listed, changes, changed_ranges(changes))
@@ -395,9 +400,10 @@ class Pools:
 
     def hints(self) -> tuple[FreeHint, ...]:
         """
-        Returns roughly how many free addresses this daemon has in each pool, omitting pools with none.
+        Returns roughly how many free addresses this daemon has in each pool, for gossip to other members.
 
-        If the hints need more than `HINTS_BYTES`, successive calls rotate through them.
+        Pools with none are omitted. If the hints need more than `HINTS_BYTES`, successive calls rotate
+        through them.
         """
         bytes_left = HINTS_BYTES
         chosen: list[FreeHint] = []
@@ -500,6 +506,7 @@ class Pools:
         del self._pools[pool.name]
 
     def _count(self, pool: Pool, sign: int) -> None:
+        """Adds a pool to the counters if `sign` is 1, or subtracts it if `sign` is -1."""
         if not is_automatic(pool):
             self.counts = self.counts[0] + sign, self.counts[1] + sign * len(pool.ranges)
         if pool.kind:

@@ -44,6 +44,8 @@ class RangeMap(Generic[_T]):
     def put(self, addresses: Range, value: _T) -> None:
         """Assigns a value to a range. None of its addresses may have a value yet."""
         ranges, values = self.ranges, self._values
+        # The new range replaces `ranges[low:high]`, which grows to include adjacent ranges with the same
+        # value.
         low = high = bisect_left(self._starts, addresses.start)
         if low and ranges[low - 1].stop == addresses.start and values[low - 1] == value:
             low -= 1
@@ -63,6 +65,7 @@ class RangeMap(Generic[_T]):
         if low == high:
             return 0
         first, last = self.ranges[low], self.ranges[high - 1]
+        # The first and the last range keep the parts that extend beyond the cleared range.
         kept: list[Range] = []
         values: list[_T] = []
         if first.start < addresses.start:

@@ -10,9 +10,7 @@ class Readiness:
     """The readiness flags of a daemon. All of its components share one instance."""
 
     serving: bool = False
-    """
-    Whether the daemon serves allocation requests and makes ownership statements. Until then, clients wait.
-    """
+    """Whether the daemon serves allocation requests and may change the ring. Until then, clients wait."""
     admitted: bool = False
     """
     Whether the daemon may request and own addresses. Until then, requests that need more addresses wait.

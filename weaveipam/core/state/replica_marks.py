@@ -22,9 +22,11 @@ class ReplicaMarks:
         self._marks: dict[tuple[str, str], ReplicaMark] = {}
         self._doubted: dict[tuple[str, str], Allocation] = {}
         self._unsaved: dict[tuple[str, str], Allocation] = {}
+        """The allocations whose marks have changed, but have not been written yet."""
 
     def restore(self, records: Iterable[Leased], me: Peer) -> None:
         """Loads the marks from stored records."""
+        # Equal marks share one object, which saves memory.
         shared: dict[ReplicaMark, ReplicaMark] = {}
         for record in records:
             if (mark := record.replicated) is not None:

@@ -27,7 +27,11 @@ def is_durable_record(allocation: Allocation) -> bool:
 
 
 def record_place(allocation: Allocation) -> Place:
-    """Returns where the electors file an allocation: under its name address, or else one of its own."""
+    """
+    Returns the address under which the electors file an allocation.
+
+    That is its name address, or else the first address of its last range.
+    """
     last = allocation.addresses[-1]
     first = last.range if last.range.size == 1 else Range(last.range.start, last.range.start + 1)
     return RingId(allocation.network, last.family), first

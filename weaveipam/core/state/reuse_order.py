@@ -26,6 +26,7 @@ class ReuseOrder:
         self._unwritten: dict[RecordKey, Cooled | None] = {}
         """Changes for the next write: a record to store, or None to delete the record with that key."""
         self._number = 0
+        """The sequence number of the latest record."""
 
     def restore(self, pools: Pools, records: Iterable[Cooled]) -> None:
         """Restores the reuse order from records. Call it after the pools' free space has been filled."""
@@ -55,6 +56,7 @@ class ReuseOrder:
         return Persist(tuple(filter(None, changes.values())), deleted, Durability.PROCESS)
 
     def _put_last(self, pools: Pools, pool_slice: PoolSlice, record: Cooled) -> bool:
+        """Moves an address to the back of the reuse order. Returns False if it is reserved or not free."""
         address = record.range.start
         if pool_slice.reserved or not pools.spaces[pool_slice].space.put_last(address):
             return False

@@ -1,9 +1,9 @@
 """
 This daemon's replicas of the ownership rings, one for each network and address family.
 
-A ring maps addresses to their owners, and consists of *runs*: ranges with one owner, author and token. All
-changes go through `Rings`, so that the rings in memory, their records on disk, and their fingerprint stay
-consistent.
+A ring holds a *statement* for each address: its owner, the author of the statement, and a version called a
+*token*. A *run* is a range of addresses with the same statement. All changes go through `Rings`, so that the
+rings in memory, their records on disk, and their fingerprint stay consistent.
 """
 
 from __future__ import annotations
@@ -153,6 +153,8 @@ class Rings:
             known = mine.at(run.start)
             if known is None or known.stop < run.stop:
                 return False
+            # `[2:]` is the statement: token, owner and author. A different one may be new, unless its token
+            # is older.
             if known[2:] != run[2:] and known.token <= run.token:
                 return False
         return True

@@ -1,9 +1,12 @@
 """
 Filters the ownership statements of other daemons before they are merged into the rings.
 
-A statement is dropped if its author is being removed, or if it depends on a decision that this daemon has not
-learned yet. The same state determines which members may receive addresses. `docs/design/safety.md` explains
-the rules, and what it means for a member to be fenced, closed or marked as absent.
+A *statement* is an entry in the ring that assigns addresses to an owner. It is dropped if its author is being
+removed, or if it depends on a decision that this daemon has not learned yet.
+
+The same state determines which members may receive addresses. A member is *fenced* while a ballot about its
+removal is open, *closed* between the two steps of its removal, and *marked as absent* once a decision has
+noted that it is unreachable. `docs/design/safety.md` explains the rules.
 """
 
 from __future__ import annotations

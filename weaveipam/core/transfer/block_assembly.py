@@ -31,14 +31,18 @@ from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, Pee
 from weaveipam.core.transfer.space_query import Search
 
 WAVE_PIECES = 128
-"""How many pieces one wave of surveys covers. The pieces of a candidate are never split across waves."""
+"""
+The number of pieces that are surveyed at a time, as one *wave*. A candidate is never split across waves.
+"""
 
 
 class AssemblyOutcome(Enum):
     """How an assembly ended."""
 
     FOUND = auto()
+    """This daemon owns a whole block."""
     NOTHING = auto()
+    """No candidate is completely free."""
     MOVED = auto()
     """The ring has changed, or an owner did not grant its piece. Another attempt may succeed."""
 

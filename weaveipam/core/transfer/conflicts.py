@@ -80,7 +80,7 @@ def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refu
     """
     Responds to a request to choose the owner of a range.
 
-    Nothing changes, because every address already has exactly one owner.
+    This only reports the current owner, because every address already has exactly one.
     """
     ring = RingId(request.network, request.family)
     text = format_range(ring.family, request.range)

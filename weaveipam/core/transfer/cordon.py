@@ -63,7 +63,9 @@ class Cordon:
         self._notified: set[Peer] = set()
         """The members that have been notified of the cordon."""
         self._notices = Retry(local.settings.donor_timeout_s, PAUSE_MAX * local.settings.donor_timeout_s)
+        """The timer for the next notices. Its pause doubles while no member accepts."""
         self._postponed = 0
+        """How many times in a row waiting clients have postponed the handover."""
         self._starts = -1
         """The value of `DefragmentTimer.starts` when this daemon last found nothing to hand over."""
 
@@ -117,6 +119,7 @@ class Cordon:
         return [*self._hand_over(accepting, now), *self._notify_if_due(now)]
 
     def _hand_over(self, accepting: list[Peer], now: float) -> list[Step]:
+        """Grants idle names and spare ranges to the accepting members that have no grant outstanding."""
         donor = self._donor
         receivers = [
             peer for peer in accepting if donor.can_receive(peer) and not donor.grants.has_grant_to(peer)
@@ -139,6 +142,7 @@ class Cordon:
         """Sends notices if there is anything to hand over, or else periodically reminds adjacent owners."""
         starts = self._donor.defragment_timer.starts
         is_due = now >= self._notices.at
+        # Send notices early only if addresses may have become free, and the timer is not backing off.
         if not is_due and (self._notices.doublings or starts == self._starts):
             return []
         if idle_names(self._local) or spare_ranges(self._local):

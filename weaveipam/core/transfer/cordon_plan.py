@@ -64,6 +64,7 @@ def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[RangeBundle]:
     for ring, ranges in spare_ranges(local).items():
         owners = local.rings[ring]
         others = (run for run in owners if run.owner != local.me)
+        # Hide the ranges that this daemon keeps, because `new_owners` would reassign them too.
         view = Ring.of((*others, *(run for addresses in ranges for run in owners.within(addresses))))
         parts: dict[Peer, list[tuple[RingId, Range]]] = {}
         for addresses, receiver in new_owners(view, [local.me], receivers):
@@ -97,6 +98,7 @@ def _reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) -> list[R
         if pool_slice.ring != ring or pool_slice.reserved or local.pools[pool_slice.pool].per_node:
             continue
         wanted = min(SHARE_MIN, pool_space.size // (2 * len(local.rings.owners)))
+        # Round up to whole blocks.
         wanted += -wanted % (pool_space.block or 1)
         remaining = [
             overlap
@@ -119,6 +121,8 @@ def _limit_fragmentation(ring: Ring, me: Peer, unused: Sequence[Range]) -> list[
         adjacent = (ring.at(addresses.start - 1), ring.at(addresses.stop))
         return all(run is not None and run.owner == me for run in adjacent)
 
+    # Transferring a gap between two of this daemon's ranges splits a range. Allow that for the largest gaps
+    # until there are `FRAGMENTS_MAX` ranges, and beyond that only for large gaps.
     fragments = len(ring.ranges_of(me))
     gaps = sorted(filter(divides, unused), key=lambda addresses: -addresses.size)
     kept = {gap for gap in gaps[max(0, FRAGMENTS_MAX - fragments) :] if gap.size < LARGE}

@@ -37,9 +37,13 @@ ISLANDS_KEPT = 2
 GRANTS_MAX = 16
 """The most islands to grant at a time, which limits the damage if a receiver turns out to be unreachable."""
 FOUND_MAX = 256
-"""The number of spare islands in one pool at which a ring's scan stops. A decision can leave one per name."""
+"""
+The number of spare islands in one pool at which the scan of a ring stops.
+
+A decision can leave one island for each sticky name, so there may be very many.
+"""
 PATIENCE = 10
-"""How many pauses allocations can postpone a scan for, before it runs anyway."""
+"""The longest time for which allocations can postpone a scan, as a multiple of the usual pause."""
 SLICES_PER_PAUSE = 500
 """The number of pool slices above which the pause grows proportionally, because a scan visits every slice."""
 
@@ -57,6 +61,7 @@ class DefragmentTimer:
         When the scan is due, in seconds on the monotonic clock, or `math.inf` if there is nothing to grant.
         """
         self._since = -math.inf
+        """When the scheduled scan was first scheduled, before any postponement."""
         self.starts = 0
         """How often `start` has been called. It changes whenever there may be new free addresses."""
 
@@ -133,6 +138,7 @@ def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRang
 
 
 def _reachable_first(mine: Sequence[Range], ring: Ring, reachable: Container[Peer]) -> tuple[Range, ...]:
+    """Sorts the ranges that border on a reachable member's run to the front."""
     edges = {edge for run in ring if run.owner in reachable for edge in (run.start, run.stop)}
     return tuple(sorted(mine, key=lambda part: part.start not in edges and part.stop not in edges))
 
@@ -204,6 +210,6 @@ def _adjacent_runs(island: Range, ring: Ring) -> list[Run]:
 
 
 def _receiver_of(island: Range, ring: Ring, reachable: Container[Peer]) -> Peer | None:
-    """Returns the reachable owner of the larger adjacent run, who can merge both ranges, or None."""
+    """Returns the reachable owner of the larger adjacent run, which can merge both ranges, or None."""
     runs = [(run.size, run.owner) for run in _adjacent_runs(island, ring) if run.owner in reachable]
     return max(runs)[1] if runs else None

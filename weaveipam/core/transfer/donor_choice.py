@@ -87,6 +87,7 @@ class DonorChoice:
         """Estimates a member's free addresses in the query's pool from the member's latest hints."""
         pool_slice = query.pool_slice
         return sum(
+            # A bucket n stands for at least 2^(n-1) addresses, and bucket 0 for none.
             (1 << hint.bucket) >> 1
             for hint in self._membership.hints_of(peer)
             if (hint.pool, hint.family) == (pool_slice.pool, pool_slice.ring.family)

@@ -6,11 +6,12 @@ allocation is never separated from its address.
 
 The receiver may learn of its new range through gossip before the grant arrives. If the range comes from a
 leaving member, or belongs to a sticky name, it is therefore *awaited*: the receiver does not use it until it
-has the grant. The receiver recognizes the range of a name by its marked epoch (`ring.changes.is_marked`).
+has the grant. The donor *marks* the token of a name's range, so that the receiver recognizes it
+(`ring.changes.is_marked`).
 
-When the grant arrives, the receiver *restates* the range, which makes it the author of the statement. That
-records, even across a crash, that it has accepted the grant. So a retransmitted grant cannot restore
-allocations that have been released in the meantime.
+When the grant arrives, the receiver *restates* the range: it writes a new entry in the ring, with itself as
+the author. That records, even across a crash, that it has accepted the grant. So a retransmitted grant cannot
+restore allocations that have been released in the meantime.
 """
 
 from __future__ import annotations
@@ -44,7 +45,9 @@ class TransferredContents:
     persist: Persist
     """The write that must be in the same commit as the grant's record."""
     loans: tuple[Lent, ...] = ()
-    """The loans to other members than the receiver. A user that is down cannot renew its loan there."""
+    """
+    The loans to members other than the receiver, because a holder that is down cannot renew its loan there.
+    """
 
 
 def take_contents(
@@ -225,6 +228,7 @@ def _restate(
 
 def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
     """Returns the awaited ranges of a grant, piece by piece, because the ring may have merged its runs."""
+    # `[2:]` compares the token, owner and author, so it skips pieces that have been restated since.
     pieces = [piece for run in runs for piece in local.rings[ring].within(run.range) if piece[2:] == run[2:]]
     return local.awaited(pieces)
 
@@ -234,6 +238,7 @@ def _receive_allocation(
 ) -> tuple[Allocation | None, list[Report]]:
     """Accepts a transferred allocation if its addresses are in `fresh`, the newly usable ranges."""
     ranges = allocation.ranges
+    # For an idle sticky name only the name address, which comes last, must be new.
     awaited = ranges[-1:] if allocation.waits else ranges
     if any(subtract([addresses], union(fresh.get(ring, ()))) for ring, addresses in awaited):
         return None, []  # a retransmitted grant: the allocation may have been released since

@@ -1,8 +1,9 @@
 """
 Selects the free addresses that a donor grants in response to a request.
 
-A donor prefers to keep the free addresses in its home ranges (`state/home_ranges.py`). It grants them only if
-a client is waiting, or if the requester has the same home range and owns much less of it.
+A donor prefers to keep the free addresses in its *home ranges*, which only its own node is likely to use
+(`state/home_ranges.py`). It grants them only if a client is waiting, or if the requester has the same home
+range and owns much less of it.
 
 An ordinary grant is limited to a small share of the pool, because all of its addresses become unreachable if
 the receiver fails.
@@ -39,9 +40,10 @@ def take_donation(
         watermark: The number of free addresses below which this daemon itself requests a refill.
     """
     space = pool_space.space
-    # Rounded up, so that a few excluded addresses do not halve the share.
+    # Rounded up to a power of two, so that a few excluded addresses do not halve the share.
     share = max(SHARE_MIN, 1 << (pool_space.size // SHARES - 1).bit_length())
     donate = partial(space.donate, most=share)
+    # A refill is granted only if this daemon has this many free addresses, well above its own watermark.
     plenty = watermark + max(watermark, request.size)
     if home and not request.within and not pool_space.sequential:
         others = subtract(pool_space.assignable, home)
@@ -54,6 +56,7 @@ def take_donation(
             return granted
     if request.need is Need.REFILL and space.free_count < plenty:
         return None
+    # With `block_size`, prefer a whole block to the smaller amount that was requested.
     if pool_space.block > request.size and not request.within:
         whole = donate(pool_space.block)
         if whole is not None:

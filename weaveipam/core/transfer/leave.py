@@ -99,6 +99,7 @@ class Leaver:
         self._done_since = math.inf
         """The time since which nothing has been left to do. The leave finishes `leave_pause_s` later."""
         self._stop_at = math.inf
+        """When to exit after the leave has finished."""
 
     @property
     def is_back(self) -> bool:
@@ -321,12 +322,14 @@ class Leaver:
         return [*steps, *self._finish(now)]
 
     def _finish(self, now: float) -> list[Step]:
+        """Records that the leave is complete, and schedules the exit."""
         self.left = True
         self._wake_at, self._stop_at = now, now + self._local.settings.leave_pause_s
         detail = "other members have all ranges of this daemon. It ends now"
         return [FinishLeave(), Report.info("left", detail=detail)]
 
     def _members(self) -> list[Peer]:
+        """Returns the reachable members that are not being removed."""
         return [
             member.peer
             for member in self._membership.alive()
@@ -334,6 +337,7 @@ class Leaver:
         ]
 
     def _receivers(self) -> list[Peer]:
+        """Returns the members that have accepted ranges, and that may still receive them."""
         staying = (member for member in self._members() if member not in self._local.departing)
         return [
             member

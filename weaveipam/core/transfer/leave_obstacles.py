@@ -23,9 +23,11 @@ def owned(local: LocalState) -> list[tuple[RingId, Range]]:
 
 def obstacles(local: LocalState) -> list[Allocation]:
     """
-    Returns the allocations that cannot be transferred: those of pods, and those with foreign addresses.
+    Returns the allocations that cannot be transferred to another daemon.
 
-    The node's own allocations are not obstacles, because they are released when the leave starts.
+    These are the allocations that are not durable, such as those of pods, and those with an address that
+    another daemon owns. The node's own allocations are not obstacles, because they are released when the
+    leave starts.
     """
     owns = local.rings.owns
     return [

@@ -102,6 +102,7 @@ def _contain_whole_allocations(local: LocalState, bundles: Sequence[RangeBundle]
 
 def _is_accounted_for(local: LocalState, ring: RingId, addresses: Range, allocated: Sequence[Range]) -> bool:
     """Returns whether every assignable address of a range is free, cooling, lent, or allocated here."""
+    # `allocated` is sorted, so `allocated[first:last]` are the ranges that overlap `addresses`.
     first = bisect_right(allocated, addresses.start, key=lambda addresses: addresses.stop)
     last = bisect_left(allocated, addresses.stop, key=lambda addresses: addresses.start)
     used = sum(addresses.size for addresses in allocated[first:last])

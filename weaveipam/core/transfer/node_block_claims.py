@@ -45,7 +45,11 @@ RETRY_S = 5.0
 REFUSED_S = 10.0
 """Seconds for which a block is skipped after an owner has refused its piece."""
 RETURN_S = 3.0
-"""Seconds for which a rejoined node waits for its former block, while the heir returns the keys in it."""
+"""
+Seconds for which a rejoined node waits for its former block.
+
+Meanwhile the member that inherited the block returns the durable keys in it.
+"""
 
 
 class NodeBlockClaims:
@@ -65,6 +69,7 @@ class NodeBlockClaims:
         self._leaver = leaver
         self._requests = requests
         self._revision: object = None
+        """The pool revision from which, with `_pod_cidrs` and `_labels`, `_block_sizes` was computed."""
         self._pod_cidrs: Mapping[Family, Range] = {}
         self._labels: Mapping[str, str] = {}
         self._block_sizes: dict[PoolSlice, int] = {}
@@ -172,6 +177,7 @@ class NodeBlockClaims:
         return is_durable_record(allocation) and not self._is_kept_for_other(allocation)
 
     def _is_kept_for_other(self, allocation: Allocation) -> bool:
+        """Returns whether an allocation was inherited from another node, which may return for it."""
         return inherited_from(allocation) not in {"", self._local.me.name}
 
     def _may_acquire(self) -> bool:
@@ -230,6 +236,7 @@ class NodeBlockClaims:
         return None if pool_space is None else pool_space.collecting
 
     def _areas(self, pool_slice: PoolSlice) -> list[Range]:
+        """Returns the ranges of a slice's pool in the slice's family."""
         return ranges_of(self._local.pools[pool_slice.pool], pool_slice.ring.family)
 
     def _restore(self, pool_slice: PoolSlice, now: float) -> list[Step]:
@@ -320,6 +327,7 @@ class NodeBlockClaims:
             for peer in reachable_peers.difference(claimed, self._local.departing)
             if peer.name not in held
         ]
+        # With a node selector, it is unknown which of the other members need a block.
         ahead = 0 if pool.node_selector else sum(peer < me for peer in lacking)
         # Blocks that are held for other nodes, or are entirely reserved, are the last resort. A reserved
         # block can serve only requests for a static IP.
@@ -348,6 +356,7 @@ class NodeBlockClaims:
             pool_space.collecting = None
 
     def _claim(self, pool_slice: PoolSlice, block: Range, now: float) -> list[Step]:
+        """Claims a block that this daemon owns in the ring, and gossips the claim."""
         delta = claim(self._local.rings[pool_slice.ring], self._areas(pool_slice), block, self._local.me)
         change = self._local.merge(pool_slice.ring, delta)
         return [*change.writes, *self._local.announce(change, now)]

@@ -26,6 +26,7 @@ class PausedRefills:
         self._heap: list[tuple[float, int, Search]] = []
         """The searches by `resume_at`. A removed search stays in the heap until it reaches the top."""
         self._numbers = count()
+        """Tie-breakers for heap entries with equal times, because searches cannot be compared."""
 
     @property
     def wake_at(self) -> float:

@@ -224,6 +224,7 @@ class Reclaimer:
             and request.need is not Need.LOOK
             and self._donor.can_receive(header.sender)
         )
+        # The sender is the daemon from which this one has inherited the allocation, so it gets it back.
         if allocation is not None and _is_inherited(allocation, loan, header.sender):
             if ready and all(self._can_transfer(ring, part) for ring, part in allocation.ranges):
                 return self._hand_back(allocation, header.sender, request.request, now)
@@ -242,6 +243,7 @@ class Reclaimer:
             return self._donor.grant(request.ring, addresses, header.sender, request.request, now, cooling)
         if ready and allocation is not None and self._can_move_name(allocation, loan):
             return self._donor.move_name(allocation, header.sender, now, request.request)
+        # The addresses cannot be transferred now, so protect them with a loan.
         steps = self._reserve(
             Lent(loan, header.sender, request.request), allocation, now + self._local.settings.loan_s
         )
@@ -270,6 +272,7 @@ class Reclaimer:
         return is_sticky and self._local.readiness.serving and self._local.has_received(loan.ring, loan.range)
 
     def _local_allocation(self, loan: Loan) -> Allocation | None:
+        """Returns a local allocation that overlaps the addresses of a loan, or None."""
         return next(iter(self._local.allocations.within(loan.ring, loan.range)), None)
 
     def _can_grant(self, loan: Loan) -> bool:

@@ -149,6 +149,7 @@ class Searches:
         return self._refill(needed, now)
 
     def _refill(self, queries: Iterable[SpaceQuery], now: float) -> list[Step]:
+        """Starts or resumes the refills for the queries, except where a client is already waiting."""
         steps: list[Step] = []
         for query in queries:
             search = self.get(query)
@@ -170,6 +171,7 @@ class Searches:
         self._local.pools.to_review[query.pool_slice] = None
 
     def _add(self, query: SpaceQuery, need: Need) -> Search:
+        """Creates a search that replaces any other search for the query."""
         self._requests.cancel(self, query)  # a refill may have a request open for the same query
         self._sequential.end(query)  # the pool may have been sequential a moment ago
         self._paused.remove(query)
@@ -226,6 +228,7 @@ class Searches:
         while search.queue:
             if requests := self._ask(search, search.queue.pop(0), now):
                 return requests
+        # No owner had a whole block of the pool's `block_size`, so ask again for just what is needed.
         if search.need is not Need.REFILL and self._donors.size(search) > query.size:
             search.accepts_partial, search.moves = True, -1
             return self._continue(search, now)

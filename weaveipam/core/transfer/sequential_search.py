@@ -100,7 +100,8 @@ class SequentialSearches:
                 requests = [self._ask(query, owner, lowest, Need.LOOK, now) for owner in owners]
                 return [step for request in requests for step in request] or None
         free_from = self._free_from[query]
-        # The sort is stable, so owners that tie stay ordered by their lowest address.
+        # The sort is stable, so owners that tie stay ordered by their lowest address. An owner that has not
+        # been asked yet counts as -1, and comes first.
         for owner in sorted(owners, key=lambda owner: free_from.get(owner, -1.0)):
             if free_from.get(owner, -1.0) < bound:
                 free_from[owner] = bound

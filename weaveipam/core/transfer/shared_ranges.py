@@ -46,6 +46,7 @@ class SharedRanges:
                     yield ring, surplus
 
     def _find_surplus(self, pool_slice: PoolSlice, parts: list[Range]) -> Range | None:
+        """Returns free addresses in `parts` beyond half of their total size, as one range, or None."""
         pool, pool_space = self._local.pools[pool_slice.pool], self._local.pools.spaces[pool_slice]
         if pool_slice.reserved or pool.per_node or only_host(pool.node_selector):
             return None

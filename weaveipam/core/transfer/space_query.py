@@ -77,6 +77,7 @@ class Search:
     was_granted: bool = False
     """Whether an owner has granted addresses. Waiting clients are retried before the search continues."""
     failed: bool = False
+    """Whether the last round has ended the search without a result."""
     found_none: bool = False
     """For a refill, whether a client's search for the same query has failed since the last attempt."""
     near: tuple[Range, int] | None = None

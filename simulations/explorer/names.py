@@ -41,7 +41,7 @@ def receive(member: Member, sender: Peer, content: NameRequest | NameReply, rule
     if content.number != member.acceptor.config.number or not member.acceptor.stores_names():
         return member, ()
     store = _store(member, rules)
-    _, reply = store.answer(content.entries, content.number + 1)
+    _, reply = store.handle(content.entries, content.number + 1)
     return replace(member, names=store.as_list()), (SentMessage(member.me, sender, reply),)
 
 

@@ -27,11 +27,11 @@ async def inspected(api: Path) -> NodeNetwork:
     async def ask(request: Request) -> Response:
         assert isinstance(request, ReportNetwork)
         if inspection in request.done:
-            inspections.take(request)
+            inspections.store_report(request)
             done.set()
         return Check(())
 
-    assert Notify(InspectionWanted(inspection)) in inspections.want(inspection)
+    assert Notify(InspectionWanted(inspection)) in inspections.request(inspection)
     inspector.want(inspection)
     async with asyncio.TaskGroup() as tasks:
         running = tasks.create_task(inspector.run(ask))

@@ -204,12 +204,12 @@ def test_a_node_that_runs_low_asks_for_a_refill(world: World) -> None:
 def test_a_donor_asks_for_no_refill_at_once() -> None:
     """A donor asks for a refill only after it has used some of its other addresses, or if it has none."""
     world = World(replace(SETTINGS, watermark_min=2))
-    world.local.give_away(V4, Range(0, 1), YOU)
+    world.local.transfer_ownership(V4, Range(0, 1), YOU)
     assert world.searches.refill_all(0.0) == []
-    assert needs(world.searches.allocated(BLUE, 0.0)) == [Need.REFILL]
+    assert needs(world.searches.note_allocation(BLUE, 0.0)) == [Need.REFILL]
 
     world = World()
-    world.local.give_away(V4, Range(0, 2), YOU)
+    world.local.transfer_ownership(V4, Range(0, 2), YOU)
     assert needs(world.searches.refill_all(0.0)) == [Need.REFILL]
 
 

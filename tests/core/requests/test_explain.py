@@ -112,7 +112,7 @@ def test_a_refused_block_names_the_best_candidate() -> None:
     line = AddressQuery(V4, (BLUE,), (), 64)
     one = waiting()
     goal = SpaceQuery(BLUE, (), 64)
-    one.failed[goal] = Search(goal, Need.COOLING, near=(Range(0, 64), 40))
+    one.failed[goal] = Search(goal, Need.COOLING, best_candidate=(Range(0, 64), 40))
     detail = why_none(local(), line, one, {ME, OTHER}).detail
 
     assert "this node's largest has 32" in detail

@@ -8,7 +8,7 @@ from ring.address import Family, Range, parse_address, parse_cidr
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Want
 from weaveipam.core.protocol.values import Pool, PoolRange
-from weaveipam.core.requests.prefix_kinds import fitting
+from weaveipam.core.requests.prefix_kinds import filter_by_kind
 from weaveipam.core.state.pools import Pools
 
 
@@ -34,14 +34,14 @@ ALL = POOLS.names("default")
 
 def chosen(want: Want, names: tuple[str, ...] = ALL) -> tuple[str, ...]:
     """The pools that match. The test fails on a refusal."""
-    found = fitting(want, "default", names, POOLS)
+    found = filter_by_kind(want, "default", names, POOLS)
     assert not isinstance(found, Refusal), found
     return found
 
 
 def refused(want: Want, names: tuple[str, ...] = ALL) -> str:
     """Returns why no pool matches. The test fails if one does."""
-    found = fitting(want, "default", names, POOLS)
+    found = filter_by_kind(want, "default", names, POOLS)
     assert isinstance(found, Refusal), found
     assert Reason.INVALID is found.reason
     return found.detail
@@ -114,5 +114,5 @@ def test_a_refusal_has_the_rule(want: Want, names: tuple[str, ...], said: str) -
 
 def test_without_kinds_all_pools_match() -> None:
     """If no pool has a kind, all pools match a request that specifies no kind."""
-    assert ("far",) == fitting(Want(prefix_length=28), "red", ("far",), POOLS)
-    assert isinstance(fitting(Want(Family.V4, kind="pool"), "red", ("far",), POOLS), Refusal)
+    assert ("far",) == filter_by_kind(Want(prefix_length=28), "red", ("far",), POOLS)
+    assert isinstance(filter_by_kind(Want(Family.V4, kind="pool"), "red", ("far",), POOLS), Refusal)

@@ -63,7 +63,7 @@ def test_after_a_restart_only_what_has_neighbours_is_due(coalescing: Coalescer) 
 
 def test_all_that_touches_becomes_one_run(coalescing: Coalescer) -> None:
     """Adjacent runs are joined into one, if this daemon may restate them."""
-    merged = merge(RING, coalescing.joined(V4, RING, Range(8, 12), 0)).ring
+    merged = merge(RING, coalescing.build_change(V4, RING, Range(8, 12), 0)).ring
 
     assert [(part.start, part.stop) for part in merged] == [(0, 4), (4, 16), (16, 20), (20, 24)]
 
@@ -72,5 +72,5 @@ def test_an_old_token_is_renewed_unless_the_run_cannot_be_restated(coalescing: C
     """An old token is renewed even if its run has no neighbour, unless the run cannot be restated."""
     alone = Ring.of([run(4, 8), run(16, 20, ME, LEAVER)])
 
-    assert [Token(7, 2)] == [part.token for part in coalescing.joined(V4, alone, Range(4, 8), 7)]
-    assert not coalescing.joined(V4, alone, Range(16, 20), 7)
+    assert [Token(7, 2)] == [part.token for part in coalescing.build_change(V4, alone, Range(4, 8), 7)]
+    assert not coalescing.build_change(V4, alone, Range(16, 20), 7)

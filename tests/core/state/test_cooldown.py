@@ -37,7 +37,7 @@ def released(held: Pools, pool_slice: PoolSlice, addresses: Range, now: float = 
 
 def written(records: CooldownRecords, held: Pools) -> tuple[set[Range], set[int]]:
     """The ranges that are written to disk, and the first addresses of those that are deleted."""
-    noted = records.note(held)
+    noted = records.take_write(held)
     assert noted is not None
     starts = {Cooling(V4, Range(at, at + 1)).record_key: at for at in range(64)}
     put = {record.range for record in noted.put if isinstance(record, Cooling)}
@@ -60,7 +60,7 @@ def test_nothing_is_written_twice(both: tuple[Pools, CooldownRecords]) -> None:
     released(held, RED, Range(30, 31))
     held.spaces[RED].space.remove(Range(30, 31))
 
-    assert records.note(held) is None
+    assert records.take_write(held) is None
 
 
 def test_allocating_a_part_leaves_a_record_of_what_still_cools(both: tuple[Pools, CooldownRecords]) -> None:
@@ -113,5 +113,5 @@ def test_a_range_that_goes_on_cooling_in_another_slice_stays_on_disk(
     held.spaces[RED].space.remove(Range(20, 24))
     held.spaces[BLUE].space.release(Range(20, 24), 1.0)
 
-    assert records.note(held) is None
+    assert records.take_write(held) is None
     assert Cooling(V4, Range(20, 24)).record_key in records.keys()  # noqa: SIM118 - no dictionary

@@ -6,7 +6,7 @@ import pytest
 
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import Pool
-from weaveipam.core.state.families import marked, serving_all
+from weaveipam.core.state.families import serving_all, with_keeps_families
 
 FOUR = parse_pool({"name": "four", "ranges": "10.0.0.0/24"})
 SIX = parse_pool({"name": "six", "ranges": "fd00::/64"})
@@ -20,11 +20,16 @@ OLD_SIX = parse_pool({"name": "six", "ranges": "fd00::/64", "gateway": "none"})
     ("four", "six", "serves"),
     [
         pytest.param(OLD_FOUR, OLD_SIX, True, id="of 0.1.0"),
-        pytest.param(OLD_FOUR, marked(OLD_SIX, OLD_SIX), True, id="of 0.1.0, changed"),
-        pytest.param(OLD_FOUR, marked(OLD_SIX, None), False, id="new"),
-        pytest.param(OLD_FOUR, marked(OLD_SIX, marked(OLD_SIX, None)), False, id="new, changed"),
+        pytest.param(OLD_FOUR, with_keeps_families(OLD_SIX, OLD_SIX), True, id="of 0.1.0, changed"),
+        pytest.param(OLD_FOUR, with_keeps_families(OLD_SIX, None), False, id="new"),
+        pytest.param(
+            OLD_FOUR,
+            with_keeps_families(OLD_SIX, with_keeps_families(OLD_SIX, None)),
+            False,
+            id="new, changed",
+        ),
         pytest.param(OLD_FOUR, SIX, False, id="with a default gateway"),
-        pytest.param(OLD_FOUR, marked(OLD_SIX, SIX), False, id="had a default gateway"),
+        pytest.param(OLD_FOUR, with_keeps_families(OLD_SIX, SIX), False, id="had a default gateway"),
         pytest.param(FOUR, OLD_SIX, False, id="in a later cluster"),
     ],
 )

@@ -90,8 +90,8 @@ def test_a_doubled_request_is_recognised() -> None:
     """A duplicate request is recognized by its number and its sender."""
     sender = world()
 
-    assert sender.grants.answered(RECEIVER, 9)
-    assert not sender.grants.answered(ME, 9)
+    assert sender.grants.was_granted(RECEIVER, 9)
+    assert not sender.grants.was_granted(ME, 9)
 
 
 def test_the_grant_of_a_name_has_arrived_with_the_name() -> None:

@@ -11,7 +11,7 @@ from ring.ring import Peer
 from weaveipam.config.config import HOST_LABEL as CONFIGURED_LABEL
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
-from weaveipam.core.state.home_ranges import HOST_LABEL, NAMED_MAX, HomeRanges, only_host
+from weaveipam.core.state.home_ranges import HOST_LABEL, REQUESTED_MAX, HomeRanges, only_host
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -67,7 +67,7 @@ def test_pools_of_hosts() -> None:
     )
     home_ranges = home_ranges_of(BLUE, mine, theirs)
 
-    assert {PoolSlice("mine", V4): (Range(2048, 2304),)} == home_ranges.own()
+    assert {PoolSlice("mine", V4): (Range(2048, 2304),)} == home_ranges.by_slice()
     assert ["theirs"] == [name for name in ("blue", "mine", "theirs") if home_ranges.is_for_other_node(name)]
     assert [Range(2048, 2304)] == home_ranges.inside(V4)
 
@@ -76,12 +76,12 @@ def test_ranges_that_requests_name() -> None:
     """A named part of a pool is a home range. A whole pool or a single address is not."""
     home_ranges = home_ranges_of(BLUE)
     for request in (Allocate("k"), naming(Range(5, 6)), naming(Range(0, 1024)), naming(Range(4096, 4100))):
-        home_ranges.name(request)
-    assert {} == home_ranges.own()
+        home_ranges.note_request(request)
+    assert {} == home_ranges.by_slice()
 
-    assert home_ranges.name(naming(Range(0, 64)))
-    assert not home_ranges.name(naming(Range(0, 64)))
-    assert home_ranges.name(naming(Range(64, 128), family=None))
+    assert home_ranges.note_request(naming(Range(0, 64)))
+    assert not home_ranges.note_request(naming(Range(0, 64)))
+    assert home_ranges.note_request(naming(Range(64, 128), family=None))
     assert (Range(1, 128),) == home_ranges.of(PoolSlice("blue", V4))
 
 
@@ -90,16 +90,16 @@ def test_named_ranges_survive_a_change_of_pools() -> None:
     local = LocalState(ME, SETTINGS)
     local.join_cluster(ClusterGenesis(bytes(16), (ME,), (BLUE,)))
     home_ranges = HomeRanges(local)
-    home_ranges.name(naming(Range(0, 64)))
+    home_ranges.note_request(naming(Range(0, 64)))
     local.set_pools((replace(BLUE, name="green"),), (), 0.0)
 
-    assert {PoolSlice("green", V4): (Range(1, 64),)} == home_ranges.own()
+    assert {PoolSlice("green", V4): (Range(1, 64),)} == home_ranges.by_slice()
 
 
 def test_named_ranges_are_bounded() -> None:
     """The number of named ranges is limited, and the oldest are dropped first."""
     home_ranges = home_ranges_of(BLUE)
-    for index in range(NAMED_MAX + 1):
-        home_ranges.name(naming(Range(2 * index, 2 * index + 2)))
+    for index in range(REQUESTED_MAX + 1):
+        home_ranges.note_request(naming(Range(2 * index, 2 * index + 2)))
 
-    assert (Range(2, 2 * NAMED_MAX + 2),) == home_ranges.of(PoolSlice("blue", V4))
+    assert (Range(2, 2 * REQUESTED_MAX + 2),) == home_ranges.of(PoolSlice("blue", V4))

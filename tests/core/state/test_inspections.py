@@ -13,14 +13,14 @@ def test_an_inspection_is_wanted_once_and_is_open_until_its_own_report() -> None
     """An inspection is requested once, and the report of an earlier inspection does not end it."""
     inspections, first, second = Inspections(), Inspection(Depth.HOST, 1), Inspection(Depth.HOST, 2)
 
-    steps = [step for asked in (first, first, second) for step in inspections.want(asked)]
+    steps = [step for asked in (first, first, second) for step in inspections.request(asked)]
     assert [step for step in steps if isinstance(step, Notify)] == [
         Notify(InspectionWanted(first)),
         Notify(InspectionWanted(second)),
     ]
-    inspections.take(ReportNetwork(NodeNetwork(), (first,)))
+    inspections.store_report(ReportNetwork(NodeNetwork(), (first,)))
     assert [False, True] == [inspections.is_open(asked) for asked in (first, second)]
-    assert [] == inspections.want(first)
+    assert [] == inspections.request(first)
 
 
 def test_the_last_findings_cost_nothing() -> None:
@@ -30,17 +30,17 @@ def test_the_last_findings_cost_nothing() -> None:
     The web UI and the metrics read them constantly.
     """
     inspections = Inspections()
-    inspections.take(ReportNetwork(NodeNetwork(routes=True, probes=(Probe("b", Family.V4),))))
+    inspections.store_report(ReportNetwork(NodeNetwork(routes=True, probes=(Probe("b", Family.V4),))))
 
-    assert ([], False) == (inspections.want(Inspection()), inspections.is_open(Inspection()))
-    assert NodeNetwork(routes=True) == inspections.shown(Inspection())
-    assert inspections.network == inspections.shown(Inspection(Depth.PACKETS, 1))
+    assert ([], False) == (inspections.request(Inspection()), inspections.is_open(Inspection()))
+    assert NodeNetwork(routes=True) == inspections.network_for(Inspection())
+    assert inspections.network == inspections.network_for(Inspection(Depth.PACKETS, 1))
 
 
 def test_the_earliest_inspections_are_dropped() -> None:
     """The earliest inspections are dropped, so that memory does not grow with the number of checks."""
     inspections = Inspections()
     for number in range(INSPECTIONS_MAX + 1):
-        inspections.want(Inspection(Depth.HOST, number))
+        inspections.request(Inspection(Depth.HOST, number))
 
     assert [False, True] == [inspections.is_open(Inspection(Depth.HOST, number)) for number in (0, 1)]

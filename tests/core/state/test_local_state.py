@@ -87,7 +87,7 @@ class World:
                 within = [Range(at, min(at + size, SIZE))]
                 given = local.pools.spaces[BLUE].space.donate(1, within, cooling=kind == 7)
                 if given is not None:
-                    self.persist([local.give_away(V4, given, OTHER).persist])
+                    self.persist([local.transfer_ownership(V4, given, OTHER).persist])
             case _:
                 run = local.rings[V4].at(at)
                 if run is not None and run.owner == OTHER:
@@ -154,7 +154,7 @@ def test_the_rest_of_a_cooling_block_cools_after_a_restart() -> None:
     world.persist([AllocationManager(world.local).add(part)])
     given = world.local.pools.spaces[BLUE].space.donate(2, [Range(10, 12)], cooling=True)
     assert given is not None
-    world.persist([world.local.give_away(V4, given, OTHER).persist])
+    world.persist([world.local.transfer_ownership(V4, given, OTHER).persist])
     world.persist([world.local.merge(V4, Ring.of([Run(13, 15, Token(1, 0), OTHER, OTHER)])).persist])
     left = {Range(6, 8), Range(8, 10), Range(12, 13), Range(15, 16)}
 

@@ -24,10 +24,10 @@ def test_a_record_is_on_stable_storage_before_the_reply() -> None:
     """A record is on stable storage before the reply, and a repeated request needs no write."""
     store = NameStore()
     entries = [NameEntry(7, NameAction.STORE, record(1))]
-    (write,), reply = store.answer(entries)
+    (write,), reply = store.handle(entries)
 
     assert (write.put, write.durability) == ((StoredName(record(1)),), Durability.HOST)
-    assert store.answer(entries) == ([], reply)
+    assert store.handle(entries) == ([], reply)
     assert reply == NameReply((7,))
 
 
@@ -43,8 +43,8 @@ def test_a_late_end_leaves_a_later_use_alone() -> None:
     """A late end of an earlier use leaves a name's record alone, and the end of the later use deletes it."""
     store = NameStore([record(2)])
 
-    assert store.answer([NameEntry(1, NameAction.END, record(1))])[0] == []
-    (write,), _ = store.answer([NameEntry(2, NameAction.END, record(2))])
+    assert store.handle([NameEntry(1, NameAction.END, record(1))])[0] == []
+    (write,), _ = store.handle([NameEntry(2, NameAction.END, record(2))])
     assert write.delete == (StoredName(record(2)).record_key,)
     assert store.all() == ()
 
@@ -54,4 +54,4 @@ def test_a_look_stores_nothing() -> None:
     store = NameStore([record(2)])
     looks = [NameEntry(1, NameAction.LOOK, record(0)), NameEntry(2, NameAction.LOOK, record(0, name="new"))]
 
-    assert store.answer(looks) == ([], NameReply((1, 2), in_use=(1,)))
+    assert store.handle(looks) == ([], NameReply((1, 2), in_use=(1,)))

@@ -59,9 +59,9 @@ class World:
         self.sent: list[SendMessage] = []
         self.hear(self.assembly.advance(0.0))
 
-    def answered(self, request: PeerRequest, answer: PeerResponse | None, now: float) -> list[Step]:
-        """Implements `Requester.answered`."""
-        return self.assembly.answered(request, answer, now)
+    def handle_response(self, request: PeerRequest, answer: PeerResponse | None, now: float) -> list[Step]:
+        """Implements `Requester.handle_response`."""
+        return self.assembly.handle_response(request, answer, now)
 
     @property
     def collecting(self) -> Range | None:
@@ -126,7 +126,7 @@ def test_a_refused_piece_allows_another_attempt() -> None:
     world.refuse()
 
     assert world.assembly.outcome is AssemblyOutcome.MOVED
-    assert world.search.near == (Range(0, 32), 32)
+    assert world.search.best_candidate == (Range(0, 32), 32)
 
 
 def test_fails_if_no_candidate_is_free() -> None:
@@ -135,7 +135,7 @@ def test_fails_if_no_candidate_is_free() -> None:
     world.refuse()
 
     assert world.assembly.outcome is AssemblyOutcome.NOTHING
-    assert world.search.near == (Range(0, 32), 16)
+    assert world.search.best_candidate == (Range(0, 32), 16)
 
 
 def test_a_silent_owner_is_asked_again_and_reported() -> None:

@@ -20,9 +20,9 @@ from weaveipam.core.state.home_ranges import HomeRanges
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.defragment import (
-    FOUND_MAX,
+    ISLANDS_FOUND_MAX,
     ISLANDS_KEPT,
-    PATIENCE,
+    POSTPONED_PAUSES_MAX,
     SLICES_PER_PAUSE,
     DefragmentTimer,
     islands,
@@ -81,11 +81,11 @@ def test_the_search_of_a_fragmented_ring_stops_early() -> None:
 
     That island comes last in the ring.
     """
-    ring = ring_of(*[(ME, 2), (SHE, 1)] * (3 * FOUND_MAX), (ME, 1), (YOU, 1))
+    ring = ring_of(*[(ME, 2), (SHE, 1)] * (3 * ISLANDS_FOUND_MAX), (ME, 1), (YOU, 1))
 
     found = given_away(daemon(ring), YOU)
 
-    assert len(found) == FOUND_MAX + 1
+    assert len(found) == ISLANDS_FOUND_MAX + 1
     assert [part.size for part, receiver in found if receiver == YOU] == [1]
 
 
@@ -179,7 +179,7 @@ def test_the_timer_waits_for_quiet_but_not_for_ever() -> None:
     timer.start(110.0)
     assert timer.wake_at == before
     timer.postpone(195.0)
-    assert timer.wake_at == 100.0 + PATIENCE * SETTINGS.defragment_pause_s
+    assert timer.wake_at == 100.0 + POSTPONED_PAUSES_MAX * SETTINGS.defragment_pause_s
     timer.restart(200.0)
     timer.stop()
     assert timer.wake_at == math.inf

@@ -74,11 +74,11 @@ def messages(steps: list[Step]) -> list[object]:
 
 def test_a_piece_is_granted_as_a_whole(donor: Donor, local: LocalState) -> None:
     """The owner grants exactly the requested range, and only once."""
-    (grant,) = messages(donor.give_piece(HEADER, REQUEST, 1.0))
+    (grant,) = messages(donor.handle_piece_request(HEADER, REQUEST, 1.0))
 
     assert isinstance(grant, Grant)
     assert [(run.start, run.stop, run.owner) for run in grant.runs] == [(8, 16, YOU)]
-    assert donor.give_piece(HEADER, REQUEST, 1.0) == []
+    assert donor.handle_piece_request(HEADER, REQUEST, 1.0) == []
     assert sum(pool_space.owned for pool_space in local.pools.spaces.values()) == 24
 
 
@@ -94,7 +94,7 @@ def test_unreachable_or_removed_peers_get_nothing(
     elif why == "new identity":
         members.present["you"] = Member(Peer("you", 2))
     local.readiness.serving = why != "not serving"
-    steps = donor.give_piece(HEADER, REQUEST, 1.0)
+    steps = donor.handle_piece_request(HEADER, REQUEST, 1.0)
 
     assert messages(steps) == [SpaceRefusal(7, RefusalReason.NOT_READY)]
     assert sum(pool_space.owned for pool_space in local.pools.spaces.values()) == 32
@@ -106,7 +106,9 @@ def test_withheld_addresses_are_not_granted(donor: Donor, local: LocalState) -> 
     survey = PieceSurvey(6, "blue", V4, (Range(0, 8), Range(8, 16)))
 
     assert messages(donor.survey(HEADER, survey)) == [PieceFindings(6, (Range(0, 8),))]
-    assert messages(donor.give_piece(HEADER, REQUEST, 1.0)) == [SpaceRefusal(7, RefusalReason.NONE_FREE)]
+    assert messages(donor.handle_piece_request(HEADER, REQUEST, 1.0)) == [
+        SpaceRefusal(7, RefusalReason.NONE_FREE)
+    ]
 
 
 def test_a_block_in_which_a_reserved_address_is_in_use_is_not_given(members: Members) -> None:
@@ -119,7 +121,7 @@ def test_a_block_in_which_a_reserved_address_is_in_use_is_not_given(members: Mem
     made.lend([Lent(Loan(V4, Range(9, 10), "k"), Peer("other", 1))], 100.0)
     mine = Donor(members, Random(1), made)
     asked = [replace(REQUEST, request=at, piece=Range(at, at + 8)) for at in (8, 16)]
-    answers = [messages(mine.give_piece(HEADER, request, 1.0)) for request in asked]
+    answers = [messages(mine.handle_piece_request(HEADER, request, 1.0)) for request in asked]
 
     assert [SpaceRefusal(8, RefusalReason.NONE_FREE)] == answers[0]
     assert isinstance(answers[1][0], Grant)
@@ -129,14 +131,14 @@ def test_sequential_pools_give_the_lowest_address(donor: Donor, local: LocalStat
     """A sequential pool's owner grants its lowest address, no more than requested, and nothing for `LOOK`."""
     local.set_pools((replace(POOLS[0], order=Order.SEQUENTIAL),), (), 1.0)
     asked = SpaceRequest(5, "blue", V4, (Range(3, 60),), 2, Need.LOOK)
-    assert messages(donor.give(HEADER, asked, 1.0)) == [PieceFindings(5, (Range(4, 6),))]
+    assert messages(donor.handle_request(HEADER, asked, 1.0)) == [PieceFindings(5, (Range(4, 6),))]
     assert sum(pool_space.owned for pool_space in local.pools.spaces.values()) == 32
 
-    (grant,) = messages(donor.give(HEADER, replace(asked, need=Need.FREE), 1.0))
+    (grant,) = messages(donor.handle_request(HEADER, replace(asked, need=Need.FREE), 1.0))
     assert isinstance(grant, Grant)
     assert [(run.start, run.stop, run.owner) for run in grant.runs] == [(4, 6, YOU)]
     beyond = replace(asked, request=6, within=(Range(40, 60),))
-    assert messages(donor.give(HEADER, beyond, 1.0)) == [SpaceRefusal(6, RefusalReason.NONE_FREE)]
+    assert messages(donor.handle_request(HEADER, beyond, 1.0)) == [SpaceRefusal(6, RefusalReason.NONE_FREE)]
 
 
 def test_a_deleted_pool_has_no_pieces(donor: Donor, local: LocalState) -> None:
@@ -145,7 +147,9 @@ def test_a_deleted_pool_has_no_pieces(donor: Donor, local: LocalState) -> None:
     survey = PieceSurvey(6, "blue", V4, (Range(0, 8),))
 
     assert messages(donor.survey(HEADER, survey)) == [PieceFindings(6, ())]
-    assert messages(donor.give_piece(HEADER, REQUEST, 1.0)) == [SpaceRefusal(7, RefusalReason.NONE_FREE)]
+    assert messages(donor.handle_piece_request(HEADER, REQUEST, 1.0)) == [
+        SpaceRefusal(7, RefusalReason.NONE_FREE)
+    ]
 
 
 def test_a_returned_key_is_renamed_if_it_is_in_use(donor: Donor, local: LocalState) -> None:
@@ -181,7 +185,7 @@ def test_an_address_that_was_transferred_is_not_reported_as_in_use(donor: Donor,
     """
     request = SpaceRequest(5, "blue", V4, (Range(3, 4),), 1, Need.FREE)
     local.lend([Lent(Loan(V4, Range(3, 4), "k"), YOU)], 100.0)
-    assert messages(donor.give(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.TAKEN)]
+    assert messages(donor.handle_request(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.TAKEN)]
     donor.transfer(RangeBundle(YOU, ((V4, Range(3, 4)),)), 1.0)
 
-    assert messages(donor.give(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.NONE_FREE)]
+    assert messages(donor.handle_request(HEADER, request, 1.0)) == [SpaceRefusal(5, RefusalReason.NONE_FREE)]

@@ -23,7 +23,12 @@ from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, Ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.peer_requests import REFILL_PATIENCE, PeerRequest, PeerRequests, PeerResponse
+from weaveipam.core.transfer.peer_requests import (
+    REFILL_TIMEOUT_FACTOR,
+    PeerRequest,
+    PeerRequests,
+    PeerResponse,
+)
 from weaveipam.core.transfer.space_query import SpaceQuery
 
 ME, YOU, THEY = Peer("me", 1), Peer("you", 1), Peer("they", 1)
@@ -43,8 +48,8 @@ class Feature:
 
     told: list[tuple[SpaceQuery, PeerResponse | None]] = field(default_factory=list)
 
-    def answered(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:
-        """Implements `Requester.answered`."""
+    def handle_response(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:
+        """Implements `Requester.handle_response`."""
         self.told.append((request.query, answer))
         return []
 
@@ -147,7 +152,7 @@ def test_a_block_is_collected_piece_by_piece(requests: PeerRequests) -> None:
     assert requests.collect(Feature(), QUERY, Range(0, 32), 1.0) is None
 
 
-@pytest.mark.parametrize(("need", "times"), [(Need.FREE, 1), (Need.REFILL, REFILL_PATIENCE)])
+@pytest.mark.parametrize(("need", "times"), [(Need.FREE, 1), (Need.REFILL, REFILL_TIMEOUT_FACTOR)])
 def test_refills_and_late_daemons_wait_longer(requests: PeerRequests, need: Need, times: int) -> None:
     """Refills and late daemons wait longer before they ask the next donor, as a late donor still grants."""
     requests.round_trip_s = 2.0

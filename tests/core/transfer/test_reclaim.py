@@ -107,7 +107,7 @@ def test_the_owner_grants_addresses_in_use() -> None:
     assert asked == SpaceRequest(
         getattr(asked, "request", 0), "blue", V4, (Range(3, 4),), 1, Need.COOLING, "web"
     )
-    (grant, *_) = messages(owner.reclaimer.answer(user.header, asked, 0.0))
+    (grant, *_) = messages(owner.reclaimer.handle_request(user.header, asked, 0.0))
     assert isinstance(grant, Grant)
     assert [(run.start, run.stop, run.owner) for run in grant.runs] == [(3, 4, A)]
     assert [cooling.range for cooling in grant.cooling] == [Range(3, 4)]
@@ -127,13 +127,13 @@ def test_addresses_are_reserved_for_a_daemon_that_is_not_admitted() -> None:
     user.readiness.admitted = False
     (asked,) = messages(user.reclaimer.wake(0.0))
     assert isinstance(asked, SpaceRequest)
-    persist, answer = owner.reclaimer.answer(user.header, asked, 0.0)
+    persist, answer = owner.reclaimer.handle_request(user.header, asked, 0.0)
     assert isinstance(persist, Persist)
     assert messages([answer]) == [SpaceRefusal(asked.request, RefusalReason.NOT_READY)]
     assert owner.free() == 15
     assert AllocationManager(owner.local).take(BLUE, 1, [Range(3, 4)], cooling=True) is None
     later = SETTINGS.loan_s - 0.1
-    assert messages(owner.reclaimer.answer(user.header, asked, later)) == messages([answer]), (
+    assert messages(owner.reclaimer.handle_request(user.header, asked, later)) == messages([answer]), (
         "a repeat writes nothing"
     )
     assert owner.reclaimer.wake(later + 0.1) == []
@@ -163,7 +163,7 @@ def test_an_address_with_two_users_is_reported_at_both() -> None:
     other = owner.use("db", 3)
     (asked,) = messages(user.reclaimer.wake(0.0))
     assert isinstance(asked, SpaceRequest)
-    steps = owner.reclaimer.answer(user.header, asked, 0.0)
+    steps = owner.reclaimer.handle_request(user.header, asked, 0.0)
     (refusal,) = messages(steps)
     assert refusal == SpaceRefusal(asked.request, RefusalReason.TAKEN, other)
     here = user.reclaimer.refused(owner.header, refusal, 0.0)
@@ -174,7 +174,7 @@ def test_an_address_with_two_users_is_reported_at_both() -> None:
     (again,) = messages(user.reclaimer.wake(user.reclaimer.wake_at))
     assert isinstance(again, SpaceRequest)
 
-    assert isinstance(messages(owner.reclaimer.answer(user.header, again, 1.0))[0], Grant)
+    assert isinstance(messages(owner.reclaimer.handle_request(user.header, again, 1.0))[0], Grant)
 
 
 def test_a_key_transferred_before_a_disk_restore_is_released_here() -> None:
@@ -183,7 +183,7 @@ def test_a_key_transferred_before_a_disk_restore_is_released_here() -> None:
     owner.use("web", 3)
     (asked,) = messages(user.reclaimer.wake(0.0))
     assert isinstance(asked, SpaceRequest)
-    (refusal,) = messages(owner.reclaimer.answer(user.header, asked, 0.0))
+    (refusal,) = messages(owner.reclaimer.handle_request(user.header, asked, 0.0))
     assert isinstance(refusal, SpaceRefusal)
     user.reclaimer.refused(owner.header, refusal, 0.0)
 
@@ -201,7 +201,7 @@ def test_a_reservation_outlasts_the_daemon_of_its_user(state: MemberState) -> No
     user.readiness.admitted = False
     (asked,) = messages(user.reclaimer.wake(0.0))
     assert isinstance(asked, SpaceRequest)
-    owner.reclaimer.answer(user.header, asked, 0.0)
+    owner.reclaimer.handle_request(user.header, asked, 0.0)
     owner.members.hear(Rumour(A, Endpoint("a", 1), state, 0), 1.0)
     for now in range(20, 200, 20):
         owner.reclaimer.wake(float(now))
@@ -220,14 +220,14 @@ def test_a_release_ends_the_reservation() -> None:
     (asked,) = messages(user.reclaimer.wake(0.0))
     assert messages(user.reclaimer.wake(user.reclaimer.wake_at)) == [asked]
     assert isinstance(asked, SpaceRequest)
-    owner.reclaimer.answer(user.header, asked, 1.0)
+    owner.reclaimer.handle_request(user.header, asked, 1.0)
     assert user.reclaimer.foreign_in_use() == (Loan(V4, Range(3, 4), "web"),)
     AllocationManager(user.local).release([held], 1.0)
     (released,) = messages(user.reclaimer.wake(1.0))
     assert released == replace(asked, within=())
     assert user.reclaimer.foreign_in_use() == ()
 
-    assert owner.reclaimer.answer(user.header, replace(released, request=1), 1.0) == []
+    assert owner.reclaimer.handle_request(user.header, replace(released, request=1), 1.0) == []
     assert owner.free() == 15
-    assert isinstance(owner.reclaimer.answer(user.header, released, 1.0)[0], Persist)
+    assert isinstance(owner.reclaimer.handle_request(user.header, released, 1.0)[0], Persist)
     assert owner.free() == 16

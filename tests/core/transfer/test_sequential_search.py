@@ -49,9 +49,9 @@ class World:
             self, self.requests, DonorChoice(self.members, Random(1), self.local), self.local
         )
 
-    def answered(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:
-        """Implements `Requester.answered`."""
-        self.searches.answered(request, answer)
+    def handle_response(self, request: PeerRequest, answer: PeerResponse | None, _now: float) -> list[Step]:
+        """Implements `Requester.handle_response`."""
+        self.searches.handle_response(request, answer)
         return []
 
     def step(self, query: SpaceQuery = ANY, now: float = 0.0) -> dict[str, SpaceRequest] | None:

@@ -233,7 +233,7 @@ DEFECTS = (
     defect(
         "key-not-confirmed",
         "A daemon answers for a cluster-wide key with an address that it has lost.",
-        Mutation(ClusterKeys.answer, "self._confirmation.of(...)", "OwnerResponse.CONFIRMED"),
+        Mutation(ClusterKeys.handle_request, "self._confirmation.of(...)", "OwnerResponse.CONFIRMED"),
         caught_by="keys",
         seed=1,
         nodes=3,
@@ -427,8 +427,8 @@ DEFECTS = (
         "A key that has an address, and asks again with the same words, gets a second one.",
         Mutation(
             Allocator._attempt,
-            "return self._repeats.answer(..., ..., ...)",
-            "if not request.wants: return self._repeats.answer(..., ..., ...)",
+            "return self._repeats.respond(..., ..., ...)",
+            "if not request.wants: return self._repeats.respond(..., ..., ...)",
         ),
         caught_by="idempotence",
         seed=1,
@@ -565,7 +565,7 @@ DEFECTS = (
     defect(
         "repeat-unanswered",
         "A repeated request gets no answer. Pauses of daemons must not hide that.",
-        Mutation(Allocator._attempt, "self._repeats.answer(waiting, existing, now)", "[]"),
+        Mutation(Allocator._attempt, "self._repeats.respond(waiting, existing, now)", "[]"),
         caught_by="liveness",
         seed=1,
         minutes=0.6,

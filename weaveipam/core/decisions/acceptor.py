@@ -591,7 +591,7 @@ class Acceptor:
         persist = Persist(tuple(put), tuple(delete), Durability.HOST)
         self._set_state(state)
         # A state with different pools has no vote, so any vote refers to the current pools.
-        was_withheld, self._withheld = self._withheld, state.withheld_among(self._local.pools.concerned)
+        was_withheld, self._withheld = self._withheld, state.withheld_among(self._local.pools.relevant_to)
         if state.pools is before.pools and self._withheld == was_withheld:
             return persist
         return combine(persist, self._local.set_pools(state.pools, self._withheld, now))

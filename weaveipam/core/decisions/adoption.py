@@ -115,7 +115,7 @@ class Adoption:
             yield [*inherit(local, batch, self._now), Persist((rest,), (), Durability.HOST)]
         for ring, whole in closed.items():
             unused = subtract(
-                whole, [part for each in whole for part in local.allocations.taken_in(ring, each)]
+                whole, [part for each in whole for part in local.allocations.allocated_ranges_in(ring, each)]
             )
             for first in range(0, len(unused), self._slice_size):
                 self._reopen(ring, unused[first : first + self._slice_size])

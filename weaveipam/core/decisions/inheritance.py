@@ -129,7 +129,7 @@ def keep_newest(
             if any(is_comparable(allocation) and is_durable_record(allocation) for allocation in others):
                 # The record is stale: its allocation was released, but the electors missed the release.
                 # Schedule an update of the electors instead of adopting the record.
-                local.allocations.mark_changed(record_place(record))
+                local.allocations.queue_for_replication(record_place(record))
                 continue
             # A container whose allocation is on the disk may still be running. Its allocation therefore
             # yields to a durable record, such as a machine's, but not to an idle sticky name.
@@ -172,7 +172,7 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
         elif allocation.waits:
             # A sticky name without a container counts as idle from now on, because its pod may have been
             # running until the removal.
-            idle = local.dated(allocation, now)
+            idle = local.with_timestamp(allocation, now)
             local.receive_allocation(idle)
             stored.append(Leased(idle))
         else:

@@ -22,7 +22,7 @@ from weaveipam.core.protocol.requests.pools import Change, ChangeNetwork, Change
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, NAMES, Pool, RingId, is_identical
 from weaveipam.core.protocol.wording import did_you_mean, listed
 from weaveipam.core.state.extent import added_ranges, removed_ranges
-from weaveipam.core.state.families import marked
+from weaveipam.core.state.families import with_keeps_families
 from weaveipam.core.state.nesting import prefix_of, prefixes
 from weaveipam.core.state.pools import Pools
 
@@ -158,14 +158,14 @@ def request_for(
         return None
     if current != change.base:
         return Refusal(Reason.CONFLICT, _conflict_message(change, current))
-    put = tuple(marked(pool, None) for pool in beside)
+    put = tuple(with_keeps_families(pool, None) for pool in beside)
     if change.wanted is not None:
-        put = (marked(change.wanted, current), *put)
+        put = (with_keeps_families(change.wanted, current), *put)
     missing = sorted(pool.network for pool in put if not config.has_network(pool.network))
     if missing:
         return Refusal(Reason.NOT_FOUND, _no_network_message(missing[0], config))
     drop = (change.name,) if change.wanted is None else ()
-    pools = config.pools if index is None else index.concerned(put, drop)
+    pools = config.pools if index is None else index.relevant_to(put, drop)
     replaced = _replaced_automatic_pools(pools, put)
     others = [pool for pool in pools if pool.name != change.name and pool.name not in replaced]
     after = [*others, *put]

@@ -293,7 +293,7 @@ class Node:
                 self._local.vanished = request
                 steps = [Reply(request_id, Check(tuple(pod_problems(self._local))))]
             case ReportNetwork():
-                self._local.inspections.take(request)
+                self._local.inspections.store_report(request)
                 steps = [Reply(request_id, Check(request.network.findings))]
             case GetReport():
                 steps = self._serve_member(request_id, request, now)
@@ -426,7 +426,7 @@ class Node:
         """Serves another member's request as if a local client had sent it, with an immediate `Reply`."""
         if isinstance(request, Release):
             return [*self._catch_up.release(request), *self._manager.release_here(request_id, request, now)]
-        steps = self._local.inspections.want(request.inspection) if isinstance(request, GetReport) else []
+        steps = self._local.inspections.request(request.inspection) if isinstance(request, GetReport) else []
         response = self._queries.answer(request, now)
         if isinstance(response, MemberReport):
             response = replace(response, options=self._common_options)

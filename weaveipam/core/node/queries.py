@@ -120,7 +120,7 @@ class Queries:
             case GetMembers():
                 return self._members(now)
             case GetAllocations():
-                return self._lister.answer(query, now)
+                return self._lister.respond(query, now)
             case GetLeaveProgress():
                 return self._leave_progress(now)
             case GetPools():
@@ -192,7 +192,7 @@ class Queries:
         return RemovalAdvisor(frozenset(silent), state, members, self._on_kubernetes)
 
     def _leave_progress(self, now: float) -> LeaveProgress:
-        departure = self._manager.leaver.departure()
+        departure = self._manager.leaver.progress()
         if departure.state != "leaving" or not self._decisions.must_stay:
             return departure
         return replace(departure, why=with_advice(departure.why, self._decisions.why_stalled(now)))
@@ -366,7 +366,7 @@ class Queries:
             counts=views.pool_counts(self._local, pools, all_pools=query.all_pools),
             keys=tuple(key.id for key in keys),
             problems=tuple(problems),
-            network=self._local.inspections.shown(query.inspection),
+            network=self._local.inspections.network_for(query.inspection),
             inspecting=self._local.inspections.is_open(query.inspection),
             last_pool=pools[-1] if page and pools and len(pools) == page.limit else "",
         )
@@ -407,7 +407,7 @@ class Queries:
         known = self._manager.serving and not self._startup.newcomer
         state, moves = self._state(now)[0], self._gossip.members.moves
         borrowed = self._manager.reclaimer.foreign_in_use()
-        return self._routing.answer(query, self._local, borrowed, state, moves, known=known)
+        return self._routing.respond(query, self._local, borrowed, state, moves, known=known)
 
     def _host_of(self, name: str) -> str | None:
         member = self._gossip.members.get(name)

@@ -264,7 +264,7 @@ class RemoteRequests:
         send = SendMessage(header.endpoint, response)
         if message.release is None or response.released is None:
             return [send]
-        return self._releases.answer(message.release, response.released, send, refuse, now)
+        return self._releases.respond(message.release, response.released, send, refuse, now)
 
     # Helpers
 
@@ -389,7 +389,7 @@ class RemoteRequests:
         reply = Reply(inquiry.request_id, MemberResponses(responses, silent))
         here = next((response.response for response in responses if response.peer == self._local.me), None)
         if isinstance(inquiry.request, Release) and isinstance(here, Released):
-            return self._releases.answer(inquiry.request, here, reply, partial(Reply, reply.request_id), now)
+            return self._releases.respond(inquiry.request, here, reply, partial(Reply, reply.request_id), now)
         return [reply]
 
     def _describe_silent(self, peers: Collection[Peer], now: float) -> tuple[SilentMember, ...]:

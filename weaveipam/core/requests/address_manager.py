@@ -192,15 +192,13 @@ class AddressManager:
         """Retries requests, starts refills and sets timers for all recorded changes, until none is left."""
         steps = self.name_releases.take_stored()
         while (
-            (ended := self._searches.take_queries_to_retry())
-            or self.local.changes
-            or self._has_other_blocks()
+            (ended := self._searches.take_queries_to_retry()) or self.local.changes or self._blocks_changed()
         ):
             changes, self.local.changes = self.local.changes, Changes()
             steps += self._apply_changes(changes, frozenset(ended), now)
         return [*steps, *self._allocation_manager.save_marks()]
 
-    def _has_other_blocks(self) -> bool:
+    def _blocks_changed(self) -> bool:
         """Returns whether requests are waiting, and the state of this node's blocks has changed."""
         return bool(self.waiting) and self._claims.state != self._known_blocks
 
@@ -221,7 +219,7 @@ class AddressManager:
             return []
         steps = self._claims.follow(now) if affects_all or changes.gained else []
         for pool_slice in changes.allocated:
-            steps += self._searches.allocated(pool_slice, now)
+            steps += self._searches.note_allocation(pool_slice, now)
         if self.waiting:
             steps += self.allocator.retry(self._clients_to_retry(changes, ended), now)
         if ended:  # after the retries, because a search continues only for clients that still wait
@@ -255,12 +253,12 @@ class AddressManager:
         """Responds to an allocation request immediately, or queues it until addresses are available."""
         if request.at:
             self.local.clock_offset_s = request.at - now
-        steps = self.leaver.client_asked()
+        steps = self.leaver.note_client_request()
         refusal = self.leaver.refuses(request)
         if refusal is not None:
             return [*steps, Reply(request_id, refusal)]
         steps += self.allocator.allocate(request_id, request, now)
-        self.local.changes.conditions |= self.donor.home_ranges.name(request)
+        self.local.changes.conditions |= self.donor.home_ranges.note_request(request)
         if self.donor.shared_ranges.note(request):
             self.donor.defragment_timer.start(now)
         return steps
@@ -274,7 +272,7 @@ class AddressManager:
         steps: list[Step] = []
         for step in self.release_here(request_id, request, now):
             if isinstance(step, Reply) and isinstance(step.response, Released):
-                steps += self.name_releases.answer(
+                steps += self.name_releases.respond(
                     request, step.response, step, partial(Reply, request_id), now
                 )
             else:
@@ -346,7 +344,7 @@ class AddressManager:
             case PieceSurvey():
                 return self.donor.survey(header, message)
             case PieceRequest():
-                return self.donor.give_piece(header, message, now)
+                return self.donor.handle_piece_request(header, message, now)
             case PieceFindings():
                 return self._peer_requests.receive(header.sender, message, now)
             case LeaveNotice() | LeaveNoticeAck() | LeaveCancelled():
@@ -357,11 +355,11 @@ class AddressManager:
     def _receive_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """Grants addresses to the member that requests them, or rejects its request."""
         if request.key:
-            steps = self.reclaimer.answer(header, request, now)
+            steps = self.reclaimer.handle_request(header, request, now)
         elif is_name_address(request.within):
-            steps = self._cluster_keys.answer(header, request, now)
+            steps = self._cluster_keys.handle_request(header, request, now)
         else:
-            steps = self.donor.give(header, request, now)
+            steps = self.donor.handle_request(header, request, now)
         if header.sender in self.local.departing:
             steps += self.leaver.confirm_leaving(header.sender, header.endpoint)
         return steps

@@ -38,7 +38,7 @@ class AllocationLister:
         allocations that were made after the first page.
         """
 
-    def answer(self, query: GetAllocations, now: float) -> Allocations | Refusal:
+    def respond(self, query: GetAllocations, now: float) -> Allocations | Refusal:
         """Returns one page of matching allocations, or all of them if the query has no limit."""
         if query.pool is not None and query.pool not in self._local.pools:
             suggestion = did_you_mean(

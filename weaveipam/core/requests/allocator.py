@@ -71,7 +71,7 @@ class Allocator:
         if self._recall.holds_back(request, existing):
             return self.replies.wait_for_electors(waiting)
         if existing is not None:
-            return self._repeats.answer(waiting, existing, now)
+            return self._repeats.respond(waiting, existing, now)
         waiting.unconfirmed = False
         queries = resolve(request, self._local.pools, self._local.node_labels)
         if isinstance(queries, Refusal):
@@ -93,7 +93,7 @@ class Allocator:
         else:
             steps.append(self._allocation_manager.add(allocation, request.boot))
             steps += self.supply.use(taken, request, allocation, now)
-        return [*steps, *self.replies.answer(waiting, allocation, now)]
+        return [*steps, *self.replies.respond(waiting, allocation, now)]
 
     # Waiting requests
 

@@ -47,7 +47,7 @@ class ClusterKeys:
         self._confirmation = confirmation
         self._allocation_manager = AllocationManager(local)
 
-    def answer(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
+    def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """
         Replies to a member that requests a name address.
 
@@ -60,7 +60,7 @@ class ClusterKeys:
         if (allocation is None or is_reserved(allocation)) and self._is_allocating(request):
             return not_ready
         if allocation is None or not allocation.cluster_wide:
-            return self._donor.give(header, request, now)
+            return self._donor.handle_request(header, request, now)
         if not self._local.readiness.serving:
             return not_ready
         match self._confirmation.of(allocation):

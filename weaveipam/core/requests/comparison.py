@@ -93,7 +93,7 @@ class Comparison:
             return False
         else:
             allocations.marks.set(allocation, None)
-        allocations.mark_changed(record_place(allocation))
+        allocations.queue_for_replication(record_place(allocation))
         return True
 
     def _would_have_record(self, mark: ReplicaMark) -> bool:
@@ -155,5 +155,5 @@ class Comparison:
 
     def _end_record(self, record: NameRecord) -> list[Step]:
         """Stores and queues the tombstone that an earlier identity failed to send for a record."""
-        self._local.allocations.mark_changed(record.place)
+        self._local.allocations.queue_for_replication(record.place)
         return [*self._local.names.end([NameRecord(record.ring, record.address, record.token)])]

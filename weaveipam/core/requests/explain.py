@@ -49,24 +49,26 @@ def _why_not_exact(
 
     Returns None if it is not known to be in use and has no unreachable owner, so it may simply not be free.
     """
-    addresses, shown = query.within[0], _describe_target(query, waiting)
+    addresses, target = query.within[0], _describe_target(query, waiting)
     lent = next(iter(local.loans.meeting(query.ring, addresses)), None)
     if lent is not None:
-        return _in_use(shown, f"by key {lent.loan.key} at {lent.holder.name}")
+        return _in_use(target, f"by key {lent.loan.key} at {lent.holder.name}")
     here = local.allocations.at(query.ring, addresses.start)
     if here is not None:
-        return _in_use(shown, f"by key {here.key} at this node")
+        return _in_use(target, f"by key {here.key} at this node")
     run = local.rings[query.ring].at(addresses.start)
     if any(search.taken for search in waiting.failed.values()):
-        return _in_use(shown, "here" if run is None else f"at {run.owner.name}")
+        return _in_use(target, "here" if run is None else f"at {run.owner.name}")
     if run is None or run.owner in reachable:
         return None
-    detail = f"{shown} is owned by {_describe_unreachable(run.owner, reachable)}"
+    detail = f"{target} is owned by {_describe_unreachable(run.owner, reachable)}"
     return Refusal(Reason.NOT_OWNER, with_advice(detail, local.advise((run.owner,))))
 
 
-def _in_use(shown: str, where: str) -> Refusal:
-    return Refusal(Reason.IN_USE, f"{shown} is in use {where}. Release it there, or request another address.")
+def _in_use(target: str, where: str) -> Refusal:
+    return Refusal(
+        Reason.IN_USE, f"{target} is in use {where}. Release it there, or request another address."
+    )
 
 
 def _describe_unreachable(owner: Peer, reachable: Collection[Peer]) -> str:
@@ -228,19 +230,19 @@ def why_unstored(waiting: WaitingClient, electors: str) -> str:
 
 
 def why_name_unreachable(
-    local: LocalState, waiting: WaitingClient, keeper: Peer, reachable: Iterable[Peer], *, is_certain: bool
+    local: LocalState, waiting: WaitingClient, holder: Peer, reachable: Iterable[Peer], *, is_certain: bool
 ) -> str:
     """
-    Explains that a name is at the member `keeper`, which did not respond in time.
+    Explains that a name is at the member `holder`, which did not respond in time.
 
     `is_certain` is true if the electors have confirmed that the name is in use.
     """
     has = "has its addresses" if is_certain else "may be in use"
-    where = f"{keeper.name}, which did not respond within {waiting.request.wait_s:g} s"
-    if any(peer.name == keeper.name and peer > keeper for peer in reachable):
-        where = f"{keeper}, an earlier identity of {keeper.name}"
+    where = f"{holder.name}, which did not respond within {waiting.request.wait_s:g} s"
+    if any(peer.name == holder.name and peer > holder for peer in reachable):
+        where = f"{holder}, an earlier identity of {holder.name}"
     why = f"{_describe_name(waiting.request)} {has} at {where}"
-    return with_advice(why, local.advise((keeper,)))
+    return with_advice(why, local.advise((holder,)))
 
 
 def why_no_name_pool(request: Allocate) -> str:
@@ -281,7 +283,9 @@ def _largest_block(ranges: Iterable[Range]) -> int:
 
 def _why_not_assembled(query: AddressQuery, waiting: WaitingClient) -> str:
     """Explains why no block could be assembled from several owners, and mentions the best candidate."""
-    candidates = [search.near for search in waiting.failed.values() if search.near is not None]
+    candidates = [
+        search.best_candidate for search in waiting.failed.values() if search.best_candidate is not None
+    ]
     if not candidates:
         return "others have none either. Release addresses, or request a smaller block."
     block, free = max(candidates, key=lambda found: found[1])

@@ -62,7 +62,7 @@ The most records in flight at a time, unless clients are waiting for them.
 The limit matters because a daemon resends all its records after it starts. It applies separately to names and
 to allocations without a name, so that a large import does not delay any name.
 """
-STANDBY_PATIENCE = 4
+STANDBY_TIMEOUT_FACTOR = 4
 """
 How long a record is retransmitted to an unresponsive standby, in multiples of `donor_timeout_s`.
 
@@ -209,7 +209,7 @@ class NameClaims:
         self._in_use.discard(place)
         self._beyond_limit.discard(place)
         # The name's record may have been stored although the name never got addresses.
-        self._local.allocations.mark_changed(place)
+        self._local.allocations.queue_for_replication(place)
 
     def may_respond(self, place: Place, now: float) -> bool:
         """Returns whether a client may be told the addresses of a local name. If not, starts storing them."""
@@ -309,10 +309,10 @@ class NameClaims:
         elif has_skipped or (is_small and before.electors != state.electors):
             self._store_all()  # the replica marks are outdated
         elif before.electors != state.electors:
-            self._local.allocations.mark_durable()  # no promise lists them
+            self._local.allocations.queue_nameless_durable()  # no promise lists them
             for place in self.replication.pending:
                 self._stored.pop(place, None)
-                self._local.allocations.mark_changed(place)
+                self._local.allocations.queue_for_replication(place)
         records = [(sent.entry.action, sent.entry.record) for sent in self._in_flight.values()]
         self._in_flight, self._places = {}, {}  # replies from different sets of electors must not be combined
         self._nameless.clear()
@@ -325,15 +325,15 @@ class NameClaims:
     def _store_all(self) -> None:
         """Queues all of this daemon's records to be sent again."""
         self._stored.clear()
-        self._local.allocations.mark_names()
-        self._local.allocations.mark_durable()
+        self._local.allocations.queue_all_names()
+        self._local.allocations.queue_nameless_durable()
 
     def follow_gains(self, gained: Collection[Place]) -> None:
         """Queues the records of local allocations that were waiting for the newly gained addresses."""
         are_places = all(addresses.size == 1 for _, addresses in gained)
         for place in gained if are_places else self._not_owned:
             if place in self._not_owned and self._local.has_received(*place):
-                self._local.allocations.mark_changed(place)
+                self._local.allocations.queue_for_replication(place)
 
     @property
     def wanted(self) -> tuple[Place, ...]:
@@ -372,13 +372,13 @@ class NameClaims:
         """Queues an elector's records for reconciliation, which ends those that are no longer in use."""
         for record in records:
             if not self._nameless_records.is_sent(record.place) and self._local.rings.owns(*record.place):
-                self._local.allocations.mark_changed(record.place)
+                self._local.allocations.queue_for_replication(record.place)
 
     def _apply_request(self, request: NameRequest) -> tuple[list[Step], NameReply | None]:
         """Applies a request as an elector or standby. The reply is None if it may not store records now."""
         if not self._local.readiness.voting or not self._state.stores_names():
             return [], None
-        writes, reply = self._local.names.answer(request.entries, request.number + 1)
+        writes, reply = self._local.names.handle(request.entries, request.number + 1)
         is_full = self._local.names.name_count > self._local.settings.names_max
         size = self._local.settings.names_per_page
         page = None if request.query is None else self._local.names.page(request.query, size)
@@ -424,7 +424,7 @@ class NameClaims:
             # This daemon is a quorum on its own, as the only elector or the first of two. Wait briefly for
             # the copy on a second disk.
             return
-        if self.replication.standby in silent and waited >= STANDBY_PATIENCE:
+        if self.replication.standby in silent and waited >= STANDBY_TIMEOUT_FACTOR:
             is_awaited = False  # a 0.3.0 daemon never responds as a standby
         if not in_flight.is_concluded:
             in_flight.is_concluded = True

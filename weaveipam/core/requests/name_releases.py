@@ -22,7 +22,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.sticky_names import name_address
 
-PATIENCE = 8
+TIMEOUT_FACTOR = 8
 """How long a response waits for the electors, in multiples of `donor_timeout_s`."""
 
 
@@ -44,7 +44,7 @@ class NameReleases:
         self._claims = claims
         self._delayed: list[_Delayed] = []
 
-    def answer(
+    def respond(
         self,
         request: Release,
         released: Released,
@@ -66,7 +66,7 @@ class NameReleases:
         if place is None or not self._claims.is_ending(place):
             return [response]
         name = _released_name(request, released.allocations)
-        deadline = now + PATIENCE * self._local.settings.donor_timeout_s
+        deadline = now + TIMEOUT_FACTOR * self._local.settings.donor_timeout_s
         self._delayed.append(_Delayed(name, place, response, refuse, deadline))
         return []
 

@@ -93,6 +93,6 @@ class NamelessRecords:
         if self._beyond_limit and len(self._sent) < self._local.settings.names_max:
             next_place = next(iter(self._beyond_limit))
             del self._beyond_limit[next_place]
-            self._local.allocations.mark_changed(next_place)
+            self._local.allocations.queue_for_replication(next_place)
         self._replication.is_limited = bool(self._beyond_limit)
         return sent

@@ -131,4 +131,4 @@ class NewNames:
         steps += self._supply.use(taken, waiting.request, allocation, now)
         if must_replicate:
             return [*steps, *self._attempt(waiting, now)]
-        return [*steps, *self._replies.answer(waiting, allocation, now)]
+        return [*steps, *self._replies.respond(waiting, allocation, now)]

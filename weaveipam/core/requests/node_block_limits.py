@@ -92,7 +92,7 @@ class NodeBlockLimits:
         restricted = query.of(lambda pool_slice: pool_slice in subnets or pool_slice in others)
         if within and restricted.slices:
             return replace(restricted, within=within)
-        if any(self._claims.is_taking(_unreserved_slice(pool_slice)) for pool_slice in divided):
+        if any(self._claims.is_acquiring(_unreserved_slice(pool_slice)) for pool_slice in divided):
             return None
         return self._why_unusable(query, divided[0])
 

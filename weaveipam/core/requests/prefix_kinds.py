@@ -41,7 +41,7 @@ Network and loopback pools provide only single addresses.
 """
 
 
-def fitting(want: Want, network: str, names: Sequence[str], pools: Pools) -> tuple[str, ...] | Refusal:
+def filter_by_kind(want: Want, network: str, names: Sequence[str], pools: Pools) -> tuple[str, ...] | Refusal:
     """
     Returns the pools whose kind allows them to serve a want, best kinds first, or a `Refusal`.
 

@@ -192,7 +192,7 @@ class Recall:
         if self._is_done and any(map(local.is_earlier, local.rings.owners)):
             for end in local.names.snapshot().ended:
                 if local.is_earlier(local.holder_at(end.ring, end.address.start)):
-                    local.allocations.mark_changed(end.place)
+                    local.allocations.queue_for_replication(end.place)
 
     def _ask_for_page(self, elector: Peer, now: float) -> list[Step]:
         if self._fetch is None or elector not in self._fetch.awaited:

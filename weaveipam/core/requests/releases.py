@@ -98,7 +98,7 @@ class Releases:
                 request.network, request.prefix, request.boot
             )
         else:
-            unused, steps = shared_allocations.collected(self._local.allocations, request)
+            unused, steps = shared_allocations.collect(self._local.allocations, request)
         ending = Ending.REBOOTED if request.boot else Ending.COLLECTED
         return [*steps, *self._release(request_id, unused, now, ending)]
 
@@ -124,7 +124,7 @@ class Releases:
     def wake(self, now: float) -> list[Step]:
         """Releases expired allocations, and idle sticky names whose addresses another node now owns."""
         expired = self._allocation_manager.take_expired(now)
-        lost = self._local.foreign.waiting()
+        lost = self._local.foreign.idle_names()
         if not expired and not lost:
             return []
         steps = self._allocation_manager.release((*expired, *lost), now, Ending.EXPIRED)

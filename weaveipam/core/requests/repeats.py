@@ -45,7 +45,7 @@ class Repeats:
         self._attempt = attempt
         self._allocation_manager = AllocationManager(local)
 
-    def answer(self, waiting: WaitingClient, existing: Allocation, now: float) -> list[Step]:
+    def respond(self, waiting: WaitingClient, existing: Allocation, now: float) -> list[Step]:
         """Responds to a request with its existing allocation, rejects it, or leaves it waiting."""
         request, pools = waiting.request, self._local.pools
         if (response := self._confirmation.of(existing)) is not OwnerResponse.CONFIRMED:
@@ -140,7 +140,7 @@ class Repeats:
             persist = self._allocation_manager.move_to_key(existing, allocation, request.boot)
             self._local.allocations.expirations.begin(now)
         attached = shared_allocations.attach(self._local.allocations, allocation, request)
-        return [*filter(None, (persist, attached)), *self._replies.answer(waiting, allocation, now)]
+        return [*filter(None, (persist, attached)), *self._replies.respond(waiting, allocation, now)]
 
 
 def _has_families(kept: Allocation, queries: tuple[AddressQuery, ...]) -> bool:

@@ -23,11 +23,11 @@ class Replies:
         self._local = local
         self._waiting = waiting
 
-    def answer(self, waiting: WaitingClient, allocation: Allocation, now: float) -> list[Step]:
+    def respond(self, waiting: WaitingClient, allocation: Allocation, now: float) -> list[Step]:
         """Responds to a request with its allocation."""
         self._waiting.drop(waiting.request_id)
         left_s = self._local.allocations.expirations.left_s(allocation, now)
-        lost = self._local.lost_names.tell(allocation)
+        lost = self._local.lost_names.take_lost_addresses(allocation)
         return [Reply(waiting.request_id, Allocated(allocation, left_s, lost=lost))]
 
     def refuse(self, waiting: WaitingClient, refusal: Refusal) -> list[Step]:

@@ -40,7 +40,7 @@ from weaveipam.core.requests.pool_choice import (
     why_uncovered,
     why_unserved,
 )
-from weaveipam.core.requests.prefix_kinds import fitting
+from weaveipam.core.requests.prefix_kinds import filter_by_kind
 from weaveipam.core.requests.query_cache import cache_key, cached
 from weaveipam.core.state.node_blocks import ranges_of
 from weaveipam.core.state.pools import Pools, PoolSlice
@@ -57,7 +57,7 @@ class AddressQuery:
     size: int
     ranged: bool = False
     """Whether `within` is a range to choose from, even if it contains a single address. See `Want`."""
-    later: frozenset[PoolSlice] = frozenset()
+    fallback_slices: frozenset[PoolSlice] = frozenset()
     """The fallback slices, which are used only if no member has a free address in the slices before them."""
 
     def of(self, wanted: Callable[[PoolSlice], bool]) -> AddressQuery:
@@ -129,7 +129,7 @@ def _resolve_uncached(
     for want in request.wants or (Want(),):
         names = candidates(request, want, pools, node_labels)
         if not isinstance(names, Refusal):
-            names = fitting(want, request.network, names, pools)
+            names = filter_by_kind(want, request.network, names, pools)
         if isinstance(names, Refusal):
             return names
         choice = _Choice(request, want, names, pools, node_labels)
@@ -324,19 +324,19 @@ class _Choice:
             return within
         slices = [PoolSlice(name, ring) for name in self.names]
         if len(within) == 1 and within[0].size == size:
-            keeper = pools.preallocated_to(ring, within[0])
-            if keeper not in {None, self.request.name}:
+            preallocated_to = pools.preallocated_to(ring, within[0])
+            if preallocated_to not in {None, self.request.name}:
                 text = format_range(family, within[0])
-                detail = f"{text} is kept for {keeper}. Use that name, or request another address."
+                detail = f"{text} is kept for {preallocated_to}. Use that name, or request another address."
                 return Refusal(Reason.CONFLICT, detail)
             slices = [pools.slice_for(name, ring, within) for name in self.names]
         slices = [pool_slice for pool_slice in slices if self._has_any(pool_slice, within)]
         if not slices:
             return self._why_no_address(ring, within)
-        later = self._fallback_slices(slices)
+        fallback_slices = self._fallback_slices(slices)
         if want.ranged and not want.pools:  # the order of the ranges overrides the order of pool names
-            slices.sort(key=lambda pool_slice: (pool_slice in later, self._first_range(pool_slice)))
-        return AddressQuery(ring, tuple(slices), tuple(within), size, want.ranged, later)
+            slices.sort(key=lambda pool_slice: (pool_slice in fallback_slices, self._first_range(pool_slice)))
+        return AddressQuery(ring, tuple(slices), tuple(within), size, want.ranged, fallback_slices)
 
     def _first_range(self, pool_slice: PoolSlice) -> int:
         """Returns the index of the first requested range in which a pool slice has addresses."""

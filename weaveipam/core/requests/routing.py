@@ -33,13 +33,13 @@ class Routing:
         self._cache: dict[GetRouting, tuple[object, RoutingView]] = {}
         """The last response to each query, together with the state from which it was computed."""
 
-    def answer(
+    def respond(
         self,
         query: GetRouting,
         local: LocalState,
         borrowed: Sequence[Loan],
         state: str,
-        moves: int,
+        host_changes: int,
         *,
         known: bool,
     ) -> RoutingView:
@@ -51,12 +51,12 @@ class Routing:
             local: The state of this node.
             borrowed: The addresses that are in use on this node, but owned by other members.
             state: The state of this daemon, as in `Status`.
-            moves: A counter that changes whenever a member's host may have changed.
+            host_changes: A counter that changes whenever a member's host may have changed.
             known: Whether this node knows the owners yet.
         """
         rings, loans = map(local.rings.__getitem__, _RINGS), map(local.loans.of, _RINGS)
         # Comparing this tuple is cheap, because unchanged parts are identical objects.
-        basis = (state, moves, known, local.pools.revision, *rings, *loans, borrowed)
+        basis = (state, host_changes, known, local.pools.revision, *rings, *loans, borrowed)
         before, view = self._cache.get(query, (None, None))
         if view is not None and basis == before:
             return view

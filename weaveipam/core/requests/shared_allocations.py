@@ -81,7 +81,7 @@ def has_others(allocations: AllocationTable, allocation: Allocation, request: Al
     )
 
 
-def collected(allocations: AllocationTable, request: Collect) -> tuple[tuple[Allocation, ...], list[Persist]]:
+def collect(allocations: AllocationTable, request: Collect) -> tuple[tuple[Allocation, ...], list[Persist]]:
     """
     Returns the allocations that a `Collect` releases, and detaches its containers from shared ones.
 

@@ -61,7 +61,7 @@ class Supply:
                 return closed
         if request.restoring:
             return self._block_limits.limit(queries, sticky=sticky, restoring=True)
-        if self._local.pools.bounded:  # a fast path, because there may be thousands of pools
+        if self._local.pools.disabled_or_limited:  # a fast path, because there may be thousands of pools
             queries = [query.of(partial(self._local.can_allocate, query.size)) for query in queries]
         return self._block_limits.limit(queries, sticky=sticky)
 
@@ -111,10 +111,10 @@ class Supply:
         """Takes addresses from the first slice that has any, or returns None if a search is needed."""
         is_free_elsewhere = False  # whether another member may have free addresses in an earlier slice
         for pool_slice in query.slices:
-            if is_free_elsewhere and pool_slice in query.later:
+            if is_free_elsewhere and pool_slice in query.fallback_slices:
                 return None  # a fallback pool is used only when the preferred ones are full everywhere
             pool_space, wanted = self._local.pools.spaces[pool_slice], None
-            if query.later and not is_free_elsewhere:
+            if query.fallback_slices and not is_free_elsewhere:
                 wanted = SpaceQuery(pool_slice, query.within, query.size)
                 is_free_elsewhere = self._may_be_free_elsewhere(wanted, waiting)
             if not (pool_space.sequential or pool_space.space.free_count or pool_space.space.cooling_count):
@@ -126,12 +126,16 @@ class Supply:
             if query.ranged and len(query.within) > 1:
                 self._allocation_manager.restore_position(pool_slice, query.within, waiting.request.key)
             taken = self._allocation_manager.take(
-                pool_slice, query.size, query.within, cooling=cooling and not query.later
+                pool_slice, query.size, query.within, cooling=cooling and not query.fallback_slices
             )
             if taken is not None:
                 return taken
         # Retry with addresses in cooldown only now, because a free address in any slice is preferable.
-        return self._take(replace(query, later=frozenset()), waiting) if query.later else None
+        return (
+            self._take(replace(query, fallback_slices=frozenset()), waiting)
+            if query.fallback_slices
+            else None
+        )
 
     def _may_be_free_elsewhere(self, wanted: SpaceQuery, waiting: WaitingClient) -> bool:
         """Returns whether a search on behalf of a client may still find addresses at another member."""

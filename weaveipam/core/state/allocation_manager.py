@@ -224,7 +224,7 @@ class AllocationManager:
             local.changes.freed = True
             is_sticky = allocation.name and not (allocation.waits or allocation.cluster_wide)
             if is_sticky and not local.foreign.includes(allocation):
-                kept = local.dated(allocation.as_kept(), now)
+                kept = local.with_timestamp(allocation.as_kept(), now)
                 steps.append(self.move_to_key(allocation, kept, ending=ending))
             else:
                 released.append(allocation)

@@ -59,7 +59,7 @@ class AllocationTable:
         """
         The inverse of `containers`: maps a network and container key to the key of the shared allocation.
         """
-        self.waiting: Counter[str] = Counter()
+        self.without_client: Counter[str] = Counter()
         """
         The number of allocated addresses per pool that no client uses: those of idle names, and gateways.
         """
@@ -118,7 +118,7 @@ class AllocationTable:
             found = [allocation for allocation in found if label in allocation.labels]
         return found
 
-    def taken(self) -> dict[RingId, tuple[Range, ...]]:
+    def allocated_ranges(self) -> dict[RingId, tuple[Range, ...]]:
         """Returns all allocated addresses by ring, as sorted, disjoint ranges with adjacent ones merged."""
         return {
             ring: union(
@@ -130,8 +130,8 @@ class AllocationTable:
             for ring, by_start in self._by_start.items()
         }
 
-    def taken_in(self, ring: RingId, addresses: Range) -> list[Range]:
-        """Returns the allocated addresses within a range, merged as in `taken`, at the cost of `within`."""
+    def allocated_ranges_in(self, ring: RingId, addresses: Range) -> list[Range]:
+        """Returns the allocated addresses within a range, with adjacent ones merged. Cost: see `within`."""
         by_start, starts = self._by_start.get(ring, {}), self._starts(ring)
         inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
         if not inside and not self._block_starts.get(ring):
@@ -147,7 +147,7 @@ class AllocationTable:
         nearby_blocks = blocks[
             max(0, bisect_left(blocks, addresses.start) - 1) : bisect_left(blocks, addresses.stop)
         ]
-        block_ranges = ranges_held(ring, (by_start[start] for start in nearby_blocks))
+        block_ranges = ranges_in_ring(ring, (by_start[start] for start in nearby_blocks))
         return [*meeting(union((*found, *block_ranges)), addresses)] if block_ranges else found
 
     def _starts(self, ring: RingId) -> list[int]:
@@ -202,7 +202,7 @@ class AllocationTable:
                 if start in addresses and (allocation := by_start.get(start)) is not None:
                     yield allocation
 
-    def held_within(self, ring: RingId, addresses: Range) -> list[Loan]:
+    def allocated_parts(self, ring: RingId, addresses: Range) -> list[Loan]:
         """
         Returns the allocated parts of a range, each with its key, regardless of who owns them.
 
@@ -215,15 +215,17 @@ class AllocationTable:
             if assigned.family is ring.family and (overlap := assigned.range.meet(addresses))
         ]
 
-    def uses(self, spans: Iterable[RingRanges], away: Sequence[Allocation] = ()) -> Iterator[AddressUse]:
+    def uses(
+        self, spans: Iterable[RingRanges], in_transit: Sequence[Allocation] = ()
+    ) -> Iterator[AddressUse]:
         """
         Yields the allocated ranges that overlap `spans`, with their keys.
 
-        `away` adds allocations that have left the table, but whose transfer is not acknowledged yet.
+        `in_transit` adds allocations that have left the table, but whose transfer is not acknowledged yet.
         """
         for span in spans:
             for addresses in span.ranges:
-                for allocation in (*self.within(span.ring, addresses), *away):
+                for allocation in (*self.within(span.ring, addresses), *in_transit):
                     for ring, allocated in allocation.ranges:
                         if ring == span.ring and allocated.meet(addresses):
                             yield AddressUse(allocation.key, ring, allocated)
@@ -244,14 +246,14 @@ class AllocationTable:
         }
         return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared]
 
-    def mark_names(self) -> None:
+    def queue_all_names(self) -> None:
         """Queues all names for replication, in `changed_names`. Takes O(n) time."""
         allocations = (allocation for by_key in self._by_key.values() for allocation in by_key.values())
         self.changed_names.update(
             (allocation.name_place, None) for allocation in allocations if allocation.name
         )
 
-    def mark_durable(self) -> None:
+    def queue_nameless_durable(self) -> None:
         """
         Queues the durable allocations without a name for replication. Takes O(n) time.
 
@@ -260,15 +262,15 @@ class AllocationTable:
         for by_key in self._by_key.values():
             for allocation in by_key.values():
                 if allocation.durable and not allocation.name:
-                    self._mark_if_replicated(allocation)
+                    self._queue_if_replicated(allocation)
 
-    def mark_changed(self, place: tuple[RingId, Range]) -> None:
+    def queue_for_replication(self, place: tuple[RingId, Range]) -> None:
         """Queues a place, so that the electors' record for it is updated or deleted."""
         (self.changed_names if is_name_place(place) else self.changed_durable)[place] = None
 
-    def _mark_if_replicated(self, allocation: Allocation) -> None:
+    def _queue_if_replicated(self, allocation: Allocation) -> None:
         if allocation.name or is_durable_record(allocation):
-            self.mark_changed(record_place(allocation))
+            self.queue_for_replication(record_place(allocation))
 
     def share(self, allocation: Allocation, containers: tuple[str, ...]) -> None:
         """Replaces the keys of the containers that share an allocation."""
@@ -295,10 +297,10 @@ class AllocationTable:
         self._by_key.setdefault(allocation.network, {})[allocation.key] = allocation
         self.expirations.add(allocation)
         self._record_transition(allocation, None)
-        self._mark_if_replicated(allocation)
-        if _is_idle(allocation):
+        self._queue_if_replicated(allocation)
+        if _has_no_client(allocation):
             for assigned in allocation.given:
-                self.waiting[assigned.pool] += assigned.range.size
+                self.without_client[assigned.pool] += assigned.range.size
         for address in allocation.addresses:
             ring = _ring(allocation.network, address.family)
             by_start = self._by_start.setdefault(ring, {})
@@ -321,10 +323,10 @@ class AllocationTable:
         self.marks.forget(allocation)
         self.share(allocation, ())
         self.expirations.remove(allocation)
-        self._mark_if_replicated(allocation)
-        if _is_idle(allocation):
+        self._queue_if_replicated(allocation)
+        if _has_no_client(allocation):
             for assigned in allocation.given:
-                self.waiting[assigned.pool] -= assigned.range.size
+                self.without_client[assigned.pool] -= assigned.range.size
         for ring, addresses in allocation.ranges:
             del self._by_start[ring][addresses.start]
             self._sorted.pop(ring, None)
@@ -353,7 +355,7 @@ def _history_identity(allocation: Allocation) -> object:
     return allocation.network, allocation.key, allocation.given, allocation.since
 
 
-def _is_idle(allocation: Allocation) -> bool:
+def _has_no_client(allocation: Allocation) -> bool:
     """Returns whether no client uses an allocation, because it is an idle name or a gateway."""
     return allocation.waits or allocation.key.startswith(GATEWAY)
 
@@ -367,7 +369,7 @@ def ranges_by_ring(allocations: Iterable[Allocation]) -> dict[RingId, list[Range
     )
 
 
-def ranges_held(ring: RingId, allocations: Iterable[Allocation]) -> list[Range]:
+def ranges_in_ring(ring: RingId, allocations: Iterable[Allocation]) -> list[Range]:
     """Returns the sorted address ranges that the allocations have in one ring."""
     ranges = (each for allocation in allocations for each in allocation.ranges)
     return sorted(addresses for ring_id, addresses in ranges if ring_id == ring)

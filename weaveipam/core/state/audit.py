@@ -37,10 +37,10 @@ def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
     for ring in rings:
         # Merge adjacent ranges, because they may belong to two pools and one run may span both.
         domain = union(local.pools.domain(ring))
-        wrong = violations(local.rings[ring], domain)
+        found = violations(local.rings[ring], domain)
         problems += [
             Problem("ring-unsound", f"ring {ring}: {violation}. This is a bug: {REPORT_BUG}")
-            for violation in wrong
+            for violation in found
         ]
     for pool_slice in chain(*map(local.pools.slices_of, pools)):
         problems += _check_counters(local, pool_slice)
@@ -113,7 +113,9 @@ def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
     ]
     mine = subtract((run.range for run in runs), local.awaited(runs))
     allocated = [
-        part for each in pool_space.assignable for part in local.allocations.taken_in(pool_slice.ring, each)
+        part
+        for each in pool_space.assignable
+        for part in local.allocations.allocated_ranges_in(pool_slice.ring, each)
     ]
     withheld = (local.loans.ranges, local.cooldowns.withheld)
     unavailable = (

@@ -64,7 +64,7 @@ class Coalescer:
             del self._due[key]
             yield key
 
-    def joined(self, ring: RingId, owners: Ring, addresses: Range, generation_min: int) -> Ring:
+    def build_change(self, ring: RingId, owners: Ring, addresses: Range, generation_min: int) -> Ring:
         """
         Returns the ring change that merges a range with up to `RUNS_MAX` runs on each side.
 

@@ -114,7 +114,7 @@ class CooldownRecords:
                 del pools.cooling[pool_slice]
         self._changed.update(changed)
 
-    def note(self, pools: Pools) -> Persist | None:
+    def take_write(self, pools: Pools) -> Persist | None:
         """Returns the write that brings the records on disk up to date, or None if they already are."""
         if pools.cooling:
             self._collect(pools)

@@ -96,16 +96,16 @@ class Expirations:
                 break
         return self._heap[0][0] if self._heap else math.inf
 
-    def take_expired(self, now: float, most: int) -> list[AllocationKey]:
+    def take_expired(self, now: float, limit: int) -> list[AllocationKey]:
         """
         Removes and returns the keys of expired allocations, the most overdue first.
 
         Args:
             now: Seconds on the monotonic clock.
-            most: The most heap entries to examine. If more are due, `wake_at` stays at or before `now`.
+            limit: The most heap entries to examine. If more are due, `wake_at` stays at or before `now`.
         """
         found: list[AllocationKey] = []
-        for _ in range(most):
+        for _ in range(limit):
             if not self._heap or self._heap[0][0] > now:
                 break
             if self._validate_top():

@@ -16,7 +16,7 @@ from ring.address import Family
 from weaveipam.core.protocol.values import Pool, is_default
 
 
-def marked(pool: Pool, current: Pool | None) -> Pool:
+def with_keeps_families(pool: Pool, current: Pool | None) -> Pool:
     """
     Returns `pool` with `keeps_families` set if it is an IPv6-only pool that 0.1.0 cannot have created.
 

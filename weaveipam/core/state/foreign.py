@@ -51,7 +51,7 @@ class ForeignAllocations:
         self._entries[allocation.network, allocation.key] = allocation
         self.changed = True
 
-    def waiting(self) -> tuple[Allocation, ...]:
+    def idle_names(self) -> tuple[Allocation, ...]:
         """Returns the foreign allocations of idle sticky names, which may have other addresses by now."""
         return tuple(allocation for allocation in self._entries.values() if allocation.waits)
 
@@ -193,7 +193,7 @@ def report_lost(ring: RingId, addresses: Range, rings: Rings, allocations: Alloc
     text = range_in_words(ring.family, addresses)
     run = rings[ring].at(addresses.start)
     owner = "nobody" if run is None else str(run.owner)
-    used = sum(loan.range.size for loan in allocations.held_within(ring, addresses))
+    used = sum(loan.range.size for loan in allocations.allocated_parts(ring, addresses))
     detail = f"{text} now belongs to {owner}; {used} of these addresses are in use on this node"
     level = Level.ERROR if used else Level.WARNING
     return Report(level, "ownership-lost", (("range", text), ("in_use", used), ("detail", detail)))

@@ -27,7 +27,7 @@ PAUSE_MAX = 32
 """The longest pause before a grant is retransmitted, as a multiple of `repeat_s`."""
 UNSOLICITED = 0
 """The request number of a grant that its receiver did not request."""
-ANSWERED_MAX = 1024
+GRANTED_REQUESTS_MAX = 1024
 """How many granted requests are remembered, so that a duplicated datagram does not cause a second grant."""
 
 
@@ -101,10 +101,10 @@ class Grants:
         self._repeat(record, request).start(now)
         if request != UNSOLICITED:
             self._granted_requests[record.receiver, request] = record.grant
-        while len(self._granted_requests) > ANSWERED_MAX:
+        while len(self._granted_requests) > GRANTED_REQUESTS_MAX:
             del self._granted_requests[next(iter(self._granted_requests))]
 
-    def answered(self, requester: Peer, request: int) -> bool:
+    def was_granted(self, requester: Peer, request: int) -> bool:
         """Returns whether a request was recently granted. If so, retransmission delivers the grant."""
         return (requester, request) in self._granted_requests
 

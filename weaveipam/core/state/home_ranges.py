@@ -22,7 +22,7 @@ from weaveipam.core.state.pools import PoolSlice
 
 HOST_LABEL = "kubernetes.io/hostname"
 """The label that identifies a single node."""
-NAMED_MAX = 256
+REQUESTED_MAX = 256
 """The most requested ranges to remember. The oldest entry is dropped first."""
 _EVERYTHING = Range(0, Family.V6.size)
 
@@ -69,7 +69,7 @@ class HomeRanges:
         self._cache: dict[PoolSlice, tuple[Range, ...]] = {}
         """The cached results of `of`."""
 
-    def name(self, request: Allocate) -> bool:
+    def note_request(self, request: Allocate) -> bool:
         """Remembers the ranges that a local request specifies. Returns whether any of them are new."""
         new = [
             (RingId(request.network, family), want.within)
@@ -80,14 +80,14 @@ class HomeRanges:
         ]
         for key in new:
             self._requested[key] = None
-            if len(self._requested) > NAMED_MAX:
+            if len(self._requested) > REQUESTED_MAX:
                 del self._requested[next(iter(self._requested))]
         if new:
             self._cache.clear()
             self._local.pools.review_all()
         return bool(new)
 
-    def own(self) -> dict[PoolSlice, tuple[Range, ...]]:
+    def by_slice(self) -> dict[PoolSlice, tuple[Range, ...]]:
         """Returns the home ranges of every pool slice that has any."""
         spaces = self._local.pools.spaces
         return {pool_slice: ranges for pool_slice in spaces if (ranges := self.of(pool_slice))}

@@ -26,7 +26,7 @@ class Inspections:
         self._done: dict[Inspection, bool] = {}
         """Whether each inspection has finished, in the order in which they were requested."""
 
-    def want(self, inspection: Inspection | None) -> list[Step]:
+    def request(self, inspection: Inspection | None) -> list[Step]:
         """Asks the daemon for an inspection, unless it was already requested or needs no new findings."""
         if inspection is None or inspection.depth is Depth.LAST or inspection in self._done:
             return []
@@ -36,7 +36,7 @@ class Inspections:
         report = Report.debug("inspection-wanted", depth=int(inspection.depth), number=inspection.number)
         return [report, Notify(InspectionWanted(inspection))]
 
-    def take(self, report: ReportNetwork) -> None:
+    def store_report(self, report: ReportNetwork) -> None:
         """Stores the reported network state, and marks the report's inspections as finished."""
         self.network = report.network
         self._done.update((inspection, True) for inspection in report.done if inspection in self._done)
@@ -45,7 +45,7 @@ class Inspections:
         """Returns whether an inspection was requested and has not finished yet."""
         return inspection is not None and not self._done.get(inspection, True)
 
-    def shown(self, inspection: Inspection | None) -> NodeNetwork | None:
+    def network_for(self, inspection: Inspection | None) -> NodeNetwork | None:
         """Returns the network state for a response. It includes probe results only if they were requested."""
         if inspection is None:
             return None

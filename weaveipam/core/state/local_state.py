@@ -41,7 +41,7 @@ from weaveipam.core.protocol.records import (
 from weaveipam.core.protocol.requests.conflicts import ReportVanished
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, ClusterGenesis, Pool, RingId, RingRuns
-from weaveipam.core.state.allocation_table import AllocationTable, ranges_held
+from weaveipam.core.state.allocation_table import AllocationTable, ranges_in_ring
 from weaveipam.core.state.changes import Changes
 from weaveipam.core.state.coalescer import RUNS_MAX, Coalescer
 from weaveipam.core.state.cooldown import CooldownRecords
@@ -195,7 +195,9 @@ class LocalState:
             if not self._is_awaited(run):
                 self.pools.gain(ring, run.range)
         taken = [
-            (ring, addresses) for ring, ranges in self.allocations.taken().items() for addresses in ranges
+            (ring, addresses)
+            for ring, ranges in self.allocations.allocated_ranges().items()
+            for addresses in ranges
         ]
         for ring, addresses in taken:  # merged ranges, because there may be a million allocations
             self.pools.mark_used(ring, addresses)
@@ -213,7 +215,7 @@ class LocalState:
     def can_allocate(self, size: int, pool_slice: PoolSlice) -> bool:
         """Returns whether a slice's pool is enabled, and has room for `size` more addresses on this node."""
         # A fast path: one request may check thousands of slices.
-        if pool_slice.pool not in self.pools.bounded:
+        if pool_slice.pool not in self.pools.disabled_or_limited:
             return True
         return self.pools.enabled(pool_slice) and self.has_room(size, pool_slice.pool)
 
@@ -225,7 +227,7 @@ class LocalState:
     def used_in(self, pool: str) -> int:
         """Returns how many addresses of a pool local clients use. Idle names and gateways do not count."""
         spaces = (self.pools.spaces[pool_slice] for pool_slice in self.pools.slices_of(pool))
-        return sum(pool_space.used for pool_space in spaces) - self.allocations.waiting[pool]
+        return sum(pool_space.used for pool_space in spaces) - self.allocations.without_client[pool]
 
     # Cooldowns
 
@@ -251,7 +253,7 @@ class LocalState:
 
     def record_cooldowns(self) -> Persist | None:
         """Returns the write that brings the stored cooldowns up to date, or None if they already are."""
-        return self.cooldowns.note(self.pools)
+        return self.cooldowns.take_write(self.pools)
 
     def start_cooldown(self, ring: RingId, addresses: Range, now: float, *, withheld: bool = False) -> None:
         """
@@ -266,7 +268,7 @@ class LocalState:
         """
         parts: Sequence[Range] = (addresses,)
         if withheld:
-            allocated = (loan.range for loan in self.allocations.held_within(ring, addresses))
+            allocated = (loan.range for loan in self.allocations.allocated_parts(ring, addresses))
             parts = subtract(self.exclusive(ring, addresses), allocated)
         for part in parts:
             for pool_space, piece in self.pools.spaces_in(ring, part):
@@ -364,7 +366,9 @@ class LocalState:
                 pool_space = self.pools.spaces[pool_slice]
                 pool_space.space.remove(piece)
                 pool_space.owned -= sum(owned.size for owned in self._received(ring, piece))
-                pool_space.used -= sum(loan.range.size for loan in self.allocations.held_within(ring, piece))
+                pool_space.used -= sum(
+                    loan.range.size for loan in self.allocations.allocated_parts(ring, piece)
+                )
 
     def _refill_spaces(self, span: RingRanges) -> None:
         """Rebuilds the free space and the counters of a span after `_empty_spaces`."""
@@ -374,7 +378,9 @@ class LocalState:
             for owned in self._received(ring, addresses):
                 self.pools.gain(ring, owned)
             taken = (
-                union(loan.range for loan in self.allocations.held_within(ring, addresses)) if in_use else ()
+                union(loan.range for loan in self.allocations.allocated_parts(ring, addresses))
+                if in_use
+                else ()
             )
             for piece in taken:
                 self.pools.mark_used(ring, piece)
@@ -413,7 +419,7 @@ class LocalState:
                 tuple(overlap for addresses in span.ranges for overlap in meeting(in_use, addresses)),
             )
             for span in spans
-            if (in_use := union(ranges_held(span.ring, allocations)))
+            if (in_use := union(ranges_in_ring(span.ring, allocations)))
         )
 
     def apply_decision(self, decided: RingRuns, now: float) -> RingChange:
@@ -452,14 +458,14 @@ class LocalState:
         """Returns the runs of a message that may be merged, as a ring, or None if the message is invalid."""
         return self.trust.trusted(ownership, self.rings, self.pools)
 
-    def merge(self, ring: RingId, theirs: Ring) -> RingChange:
+    def merge(self, ring: RingId, incoming: Ring) -> RingChange:
         """
         Merges ownership statements into a ring, and updates the free space.
 
         The caller must commit the result's `persist`, and then pass the result to `announce`.
         """
         before = self.rings[ring]
-        change = self.rings.merge(ring, theirs)
+        change = self.rings.merge(ring, incoming)
         self.changes.gained += ((ring, gained) for gained in change.gained)
         for lost in change.lost:
             self.changes.lost = True
@@ -486,7 +492,7 @@ class LocalState:
         ):
             self.pools.remove_free(ring, unavailable)
 
-    def give_away(self, ring: RingId, addresses: Range, receiver: Peer) -> RingChange:
+    def transfer_ownership(self, ring: RingId, addresses: Range, receiver: Peer) -> RingChange:
         """
         Makes another daemon the owner of addresses in the local ring. The caller sends the grant.
 
@@ -552,12 +558,12 @@ class LocalState:
         self._gain(ring, addresses)
         self.changes.gained.append((ring, addresses))
         # These may no longer be tracked as foreign.
-        for loan in self.allocations.held_within(ring, addresses):
+        for loan in self.allocations.allocated_parts(ring, addresses):
             self.pools.remove_free(ring, loan.range)
         self.foreign.drop_owned(self.has_received, ring, (addresses,))
         self._coalescer.expect(ring, addresses, now)
 
-    def dated(self, allocation: Allocation, now: float) -> Allocation:
+    def with_timestamp(self, allocation: Allocation, now: float) -> Allocation:
         """
         Returns the allocation with `since` set to the current time, for when no request supplies the time.
 
@@ -611,7 +617,7 @@ class LocalState:
         removed = 0
         for ring, addresses in self._coalescer.take_due(now):
             before = self.rings[ring]
-            change = self.merge(ring, self._coalescer.joined(ring, before, addresses, generation_min))
+            change = self.merge(ring, self._coalescer.build_change(ring, before, addresses, generation_min))
             assert not change.gained, "coalescing moves no address"
             steps += [*change.writes, *change.news]
             removed += len(before) - len(self.rings[ring])

@@ -25,8 +25,8 @@ LOSSES_MAX = 1024
 class _Loss(NamedTuple):
     """A lost allocation, and whether a client has been informed of the loss."""
 
-    had: Allocation
-    is_told: bool = False
+    previous: Allocation
+    is_reported: bool = False
 
 
 class LostNames:
@@ -36,23 +36,23 @@ class LostNames:
         self._losses: dict[Place, _Loss] = {}
         self._new: list[Loss] = []
 
-    def lose(self, had: Allocation) -> Report:
+    def lose(self, previous: Allocation) -> Report:
         """Records and reports that an allocation's addresses are now used by another key, or in no pool."""
-        self._add(_Loss(had))
-        addresses = _format_addresses(had)
-        if not had.waits:
-            self._new.append(Loss("allocation-lost", f"{had.key} (had {addresses})"))
-            return Report.warning("allocation-lost", key=had.key, range=addresses)
-        self._new.append(Loss("name-lost", f"{had.name} (had {addresses})"))
-        return Report.warning("name-lost", name=had.name, range=addresses)
+        self._add(_Loss(previous))
+        addresses = _format_addresses(previous)
+        if not previous.waits:
+            self._new.append(Loss("allocation-lost", f"{previous.key} (had {addresses})"))
+            return Report.warning("allocation-lost", key=previous.key, range=addresses)
+        self._new.append(Loss("name-lost", f"{previous.name} (had {addresses})"))
+        return Report.warning("name-lost", name=previous.name, range=addresses)
 
-    def exchange(self, had: Allocation) -> None:
+    def exchange(self, previous: Allocation) -> None:
         """Records that a client has requested different addresses for its name, which is not a problem."""
-        self._add(_Loss(had))
+        self._add(_Loss(previous))
 
     def _add(self, loss: _Loss) -> None:
-        self.forget(record_place(loss.had))
-        self._losses[record_place(loss.had)] = loss
+        self.forget(record_place(loss.previous))
+        self._losses[record_place(loss.previous)] = loss
         if len(self._losses) > LOSSES_MAX:
             del self._losses[next(iter(self._losses))]
 
@@ -63,15 +63,15 @@ class LostNames:
     def unreported(self, place: Place) -> Allocation | None:
         """Returns the allocation that a name has lost, or None if there is none or a client already knows."""
         loss = self._losses.get(place)
-        return None if loss is None or loss.is_told else loss.had
+        return None if loss is None or loss.is_reported else loss.previous
 
-    def tell(self, allocation: Allocation) -> tuple[Assigned, ...]:
+    def take_lost_addresses(self, allocation: Allocation) -> tuple[Assigned, ...]:
         """Returns the addresses that an allocation's name has lost, but only once, for its next client."""
         place = allocation.name_place if allocation.name and self._losses else None
-        if place is None or (had := self.unreported(place)) is None:
+        if place is None or (previous := self.unreported(place)) is None:
             return ()
-        lost = tuple(assigned for assigned in had.given if assigned not in allocation.given)
-        self._losses[place] = self._losses[place]._replace(is_told=True)
+        lost = tuple(assigned for assigned in previous.given if assigned not in allocation.given)
+        self._losses[place] = self._losses[place]._replace(is_reported=True)
         if not lost:
             self.forget(place)
         return lost
@@ -82,6 +82,6 @@ class LostNames:
         return new
 
 
-def _format_addresses(had: Allocation) -> str:
+def _format_addresses(previous: Allocation) -> str:
     """Formats the addresses of an allocation, without the hidden name address."""
-    return ranges_in_words(had.ranges[: len(had.given)])
+    return ranges_in_words(previous.ranges[: len(previous.given)])

@@ -51,7 +51,7 @@ Advise: TypeAlias = Callable[[Collection[Peer]], str]
 """A function that returns advice to append to a message about some members, or "" if they all respond."""
 
 
-def no_advice(_about: Collection[Peer]) -> str:
+def no_advice(_peers: Collection[Peer]) -> str:
     """Returns no advice. This is the default `Advise`."""
     return ""
 

@@ -241,7 +241,7 @@ class NameStore:
         )
         return [Persist((), tuple(record.record_key for record in deleted), Durability.HOST)]
 
-    def answer(self, entries: Sequence[NameEntry], number: int = 0) -> tuple[list[Persist], NameReply]:
+    def handle(self, entries: Sequence[NameEntry], number: int = 0) -> tuple[list[Persist], NameReply]:
         """
         Stores, ends or looks up the entries of a `NameRequest`, and returns the writes and the reply.
 

@@ -155,7 +155,7 @@ class Pools:
         """The total number of pool addresses in all rings."""
         self.counts = (0, 0)
         """The number of pools and the number of their ranges, excluding automatic pools."""
-        self.bounded: set[str] = set()
+        self.disabled_or_limited: set[str] = set()
         """The pools that may reject a request despite free addresses: disabled, or with a `node_limit`."""
         self.divided: set[str] = set()
         """The pools with `per_node`."""
@@ -164,7 +164,7 @@ class Pools:
         self.for_services: set[str] = set()
         """The pools for Service addresses."""
         self.cooling: dict[PoolSlice, None] = {}
-        """The slices that have cooling addresses, or had some at the last `CooldownRecords.note`."""
+        """The slices that have cooling addresses, or had some at the last `CooldownRecords.take_write`."""
         self.to_review: dict[PoolSlice, None] = {}
         """
         The slices whose free addresses have changed, and that may need a refill. The consumer clears it.
@@ -287,7 +287,7 @@ class Pools:
                 name = self.parent(name)
         return tuple(self._pools[name] for name in sorted(found))
 
-    def concerned(self, put: Iterable[Pool], drop: Iterable[str]) -> tuple[Pool, ...]:
+    def relevant_to(self, put: Iterable[Pool], drop: Iterable[str]) -> tuple[Pool, ...]:
         """
         Returns the pools that are relevant to a `Command` with this `put` and `drop`, sorted by name.
 
@@ -478,7 +478,7 @@ class Pools:
         if not is_for_names(pool):
             insort(self._names.setdefault(pool.network, []), pool.name)
         if pool.disabled or pool.node_limit is not None:
-            self.bounded.add(pool.name)
+            self.disabled_or_limited.add(pool.name)
         if pool.per_node:
             self.divided.add(pool.name)
         if pool.preallocations or pool.namespace_selector or pool.pod_selector:
@@ -498,7 +498,7 @@ class Pools:
             del names[bisect_left(names, pool.name)]
             if not names:
                 del self._names[pool.network]
-        for names_with_trait in (self.bounded, self.divided, self.selective, self.for_services):
+        for names_with_trait in (self.disabled_or_limited, self.divided, self.selective, self.for_services):
             names_with_trait.discard(pool.name)
         if not is_alike:
             self._parents.pop(pool.name, None)

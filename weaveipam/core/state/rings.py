@@ -159,7 +159,7 @@ class Rings:
                 return False
         return True
 
-    def merge(self, ring: RingId, theirs: Ring) -> RingChange:
+    def merge(self, ring: RingId, incoming: Ring) -> RingChange:
         """
         Merges statements into this daemon's replica of a ring.
 
@@ -167,7 +167,7 @@ class Rings:
         statement. A daemon that has lost a statement which other members know cannot keep its identity.
         """
         mine = self[ring]
-        merged = merge(mine, theirs)
+        merged = merge(mine, incoming)
         if not merged.won:
             return RingChange(ring, (), (), (), merged.conflicts, None)
         self._rings[ring] = merged.ring

@@ -153,7 +153,7 @@ def lose_name(local: LocalState, kept: Allocation) -> Report:
 
     This happens if another key uses the addresses, or if they are no longer in any pool.
     """
-    local.allocations.mark_changed(record_place(kept))
+    local.allocations.queue_for_replication(record_place(kept))
     return local.lost_names.lose(kept)
 
 

@@ -62,7 +62,7 @@ class Assembly:
         Finds the candidate blocks. Call `advance` to send the first requests.
 
         Args:
-            requester: Receives the owners' responses, and must pass them to `answered`.
+            requester: Receives the owners' responses, and must pass them to `handle_response`.
             search: The search that found no owner with a whole free block.
             requests: Sends the requests to the owners.
             local: This daemon's state.
@@ -96,7 +96,7 @@ class Assembly:
         """Allows this daemon to grant pieces of the block to other daemons again."""
         self._pool_space.collecting = None
 
-    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
+    def handle_response(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handles an owner's response to a survey or to the request for a piece."""
         owner = request.peer
         if isinstance(response, PieceFindings):
@@ -131,8 +131,8 @@ class Assembly:
         for candidate in self._wave:
             free = [piece.addresses.size for piece in candidate.pieces if piece in self._free]
             count = sum(free) + sum(own.size for own in candidate.own)
-            if self._search.near is None or count > self._search.near[1]:
-                self._search.near = candidate.block, count
+            if self._search.best_candidate is None or count > self._search.best_candidate[1]:
+                self._search.best_candidate = candidate.block, count
             if self._target is None and len(free) == len(candidate.pieces):
                 self._target = candidate
         self._wave = []

@@ -40,7 +40,12 @@ def pieces_of(ring: Ring, block: Range) -> list[BlockPiece]:
 
 
 def candidates(
-    query: SpaceQuery, ring: Ring, assignable: Sequence[Range], space: Space, me: Peer, there: Container[Peer]
+    query: SpaceQuery,
+    ring: Ring,
+    assignable: Sequence[Range],
+    space: Space,
+    me: Peer,
+    reachable: Container[Peer],
 ) -> list[Candidate]:
     """
     Returns the blocks that match a query and may be completely free, best first.
@@ -54,7 +59,7 @@ def candidates(
         assignable: The assignable addresses of the pool slice, as sorted, disjoint ranges.
         space: This daemon's free addresses in the pool slice.
         me: This daemon's identity.
-        there: The other reachable members.
+        reachable: The other reachable members.
 
     Cost: linear in the number of runs, not in the number of addresses.
     """
@@ -73,7 +78,7 @@ def candidates(
                 if (
                     len(pieces) > 1
                     and sum(piece.addresses.size for piece in pieces) == block.size
-                    and all(piece.owner in there for piece in others)
+                    and all(piece.owner in reachable for piece in others)
                     and all(space.free_within(addresses) == addresses.size for addresses in own)
                 ):
                     found.append(Candidate(block, own, others))

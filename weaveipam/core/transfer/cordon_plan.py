@@ -30,7 +30,7 @@ The number of ranges in a ring at which a daemon stops splitting them for small 
 Without this limit, every gap between the pods of a node that is not drained yet would become a separate range
 in the ring.
 """
-LARGE = 64
+LARGE_GAP_SIZE = 64
 """The number of addresses from which a range is handed over even if that fragments the ring further."""
 
 
@@ -46,7 +46,7 @@ def idle_names(local: LocalState) -> list[Allocation]:
 
 def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
     """Returns the sorted, unused ranges to hand over, by ring. Rings without any are omitted."""
-    taken = local.allocations.taken()
+    taken = local.allocations.allocated_ranges()
     spare: dict[RingId, list[Range]] = {}
     for ring, ranges in by_ring(transferable(local)).items():
         kept = union((*taken.get(ring, ()), *local.loans.ranges(ring), *_blocks(local, ring)))
@@ -125,5 +125,5 @@ def _limit_fragmentation(ring: Ring, me: Peer, unused: Sequence[Range]) -> list[
     # until there are `FRAGMENTS_MAX` ranges, and beyond that only for large gaps.
     fragments = len(ring.ranges_of(me))
     gaps = sorted(filter(divides, unused), key=lambda addresses: -addresses.size)
-    kept = {gap for gap in gaps[max(0, FRAGMENTS_MAX - fragments) :] if gap.size < LARGE}
+    kept = {gap for gap in gaps[max(0, FRAGMENTS_MAX - fragments) :] if gap.size < LARGE_GAP_SIZE}
     return [addresses for addresses in unused if addresses not in kept]

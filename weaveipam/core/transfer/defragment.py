@@ -36,20 +36,20 @@ ISLANDS_KEPT = 2
 """How many islands an owner keeps in each pool. With more, the ring would have too many ranges."""
 GRANTS_MAX = 16
 """The most islands to grant at a time, which limits the damage if a receiver turns out to be unreachable."""
-FOUND_MAX = 256
+ISLANDS_FOUND_MAX = 256
 """
 The number of spare islands in one pool at which the scan of a ring stops.
 
 A decision can leave one island for each sticky name, so there may be very many.
 """
-PATIENCE = 10
+POSTPONED_PAUSES_MAX = 10
 """The longest time for which allocations can postpone a scan, as a multiple of the usual pause."""
 SLICES_PER_PAUSE = 500
 """The number of pool slices above which the pause grows proportionally, because a scan visits every slice."""
 
 
 class DefragmentTimer:
-    """Schedules the scan for islands: after a pause without allocations, or after `PATIENCE` pauses."""
+    """Schedules the scan for islands: after a pause without allocations, or after a maximum delay."""
 
     def __init__(self, settings: AllocationSettings, rng: Random, slices: Callable[[], int] = int) -> None:
         """`slices` returns the number of pool slices."""
@@ -74,7 +74,7 @@ class DefragmentTimer:
     def postpone(self, now: float) -> None:
         """Delays a scheduled scan. Call it after an allocation, because more addresses may be needed soon."""
         if self.wake_at < math.inf:
-            self.wake_at = min(self._random_time(now), self._since + PATIENCE * self._pause_s())
+            self.wake_at = min(self._random_time(now), self._since + POSTPONED_PAUSES_MAX * self._pause_s())
 
     def restart(self, now: float) -> None:
         """Schedules the next scan after a pause."""
@@ -106,7 +106,7 @@ def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRang
     """
     Returns the islands that this daemon can grant, with their receivers.
 
-    The result may be incomplete, because the scan of a ring stops early; see `FOUND_MAX`.
+    The result may be incomplete, because the scan of a ring stops early; see `ISLANDS_FOUND_MAX`.
 
     Args:
         local: This daemon's state.
@@ -121,7 +121,9 @@ def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRang
         mine = runs.ranges_of(local.me)
         if not any(_adjacent_runs(addresses, runs) for addresses in mine):
             continue
-        if len(mine) > FOUND_MAX:  # the scan may stop early, so start with the ranges that have a receiver
+        if (
+            len(mine) > ISLANDS_FOUND_MAX
+        ):  # the scan may stop early, so start with the ranges that have a receiver
             mine = _reachable_first(mine, runs, reachable)
         unused, by_pool = _find_unused(local, ring, mine, home_ranges)
         kept = {
@@ -163,8 +165,10 @@ def _find_unused(
         unused.append(addresses)
         for pool, size in free.items():
             by_pool[pool].append((size, addresses.size, addresses))
-        crowded = (pool for pool in free if len(by_pool[pool]) > FOUND_MAX)
-        if any(len(by_pool[pool]) > FOUND_MAX + _count_kept(local, local.pools[pool]) for pool in crowded):
+        crowded = (pool for pool in free if len(by_pool[pool]) > ISLANDS_FOUND_MAX)
+        if any(
+            len(by_pool[pool]) > ISLANDS_FOUND_MAX + _count_kept(local, local.pools[pool]) for pool in crowded
+        ):
             break
     return unused, by_pool
 

@@ -110,9 +110,9 @@ class Donor:
             Report(Level.INFO, event, fields if contents.allocations else fields[:2]),
         ]
 
-    def give(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
+    def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """Responds to a request for addresses with a grant or a refusal, or for `Need.LOOK` with an offer."""
-        if self.grants.answered(header.sender, request.request):
+        if self.grants.was_granted(header.sender, request.request):
             return []
         pool_slice = self._local.pools.slice_for(request.pool, request.ring, request.within)
         known = pool_slice in self._local.pools.spaces  # if not, one side has missed a decision
@@ -227,9 +227,9 @@ class Donor:
         free = tuple(addresses for addresses in survey.pieces if self._is_free(pool_slice, addresses))
         return [SendMessage(header.endpoint, PieceFindings(survey.request, free))]
 
-    def give_piece(self, header: Header, request: PieceRequest, now: float) -> list[Step]:
+    def handle_piece_request(self, header: Header, request: PieceRequest, now: float) -> list[Step]:
         """Grants exactly the requested piece of a block, or refuses."""
-        if self.grants.answered(header.sender, request.request):
+        if self.grants.was_granted(header.sender, request.request):
             return []
         if not self._local.readiness.serving or not self.can_receive(header.sender):
             return refuse(header, request, RefusalReason.NOT_READY)
@@ -334,7 +334,7 @@ class Donor:
             cooling: The parts of the range for which the receiver must start a cooldown.
         """
         event = "space-drifted" if request == UNSOLICITED else "space-granted"
-        change = self._local.give_away(ring, addresses, receiver)
+        change = self._local.transfer_ownership(ring, addresses, receiver)
         assert change.persist is not None, "a grant raises epochs, so it always changes the ring"
         contents = TransferredContents((change,), (), tuple(cooling), change.persist)
         return self._send(contents, receiver, request, event, now)

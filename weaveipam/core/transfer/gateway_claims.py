@@ -43,7 +43,7 @@ class GatewayClaims:
         due = [(at, claim) for at, claim in self._claims.items() if claim.is_due and claim.retry.at <= now]
         return [step for (ring, address), claim in due for step in self._advance(ring, address, claim, now)]
 
-    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
+    def handle_response(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handles an owner's response; see `Requester`."""
         ring, (addresses,) = request.query.pool_slice.ring, request.query.within
         claim = self._claims.get((ring, addresses.start))
@@ -70,7 +70,7 @@ class GatewayClaims:
         message = SpaceRequest(0, pool_slice.pool, ring, query.within, 1, Need.COOLING)
         steps = [] if run is None else self._requests.ask(self, query, run.owner, message, now)
         if steps:
-            claim.retry.stop()  # `answered` restarts the timer
+            claim.retry.stop()  # `handle_response` restarts the timer
         else:
             claim.retry.again(now)
         return steps

@@ -245,7 +245,7 @@ def _receive_allocation(
     if allocation.waits and not can_keep(local, allocation):
         return None, [] if has_name(local, allocation) else [lose_name(local, allocation)]
     if allocation.lacks_idle_date:  # COMPAT(0.3.0, stored): its pending grants and records have no date
-        allocation = local.dated(allocation, now)
+        allocation = local.with_timestamp(allocation, now)
     return keep_allocation(local, allocation, donor)
 
 

@@ -154,7 +154,7 @@ class Leaver:
     def leave(self, request_id: int, now: float) -> list[Step]:
         """Starts to leave, or responds with the reason why that is impossible. The request is idempotent."""
         if self.leaving:
-            return [Reply(request_id, self.departure())]
+            return [Reply(request_id, self.progress())]
         if not self._local.readiness.serving:
             detail = f"the daemon is not ready: {self._local.readiness.reason}"
             return [Reply(request_id, Refusal(Reason.NOT_READY, detail))]
@@ -171,7 +171,7 @@ class Leaver:
             if is_of_node(allocation.key, self._local.me.name)
         ]
         steps += AllocationManager(self._local).release(own, now)
-        return [*steps, *self._continue_leave(now), Reply(request_id, self.departure())]
+        return [*steps, *self._continue_leave(now), Reply(request_id, self.progress())]
 
     def stay(self, request_id: int) -> list[Step]:
         """Cancels the leave, unless the daemon has already left. Transferred ranges do not return."""
@@ -185,16 +185,16 @@ class Leaver:
             steps.append(Report.info("staying"))
             for member in self._membership.alive():
                 steps += self._send_cancellation(member.peer, member.endpoint, self._attempt)
-        return [*steps, Reply(request_id, self.departure())]
+        return [*steps, Reply(request_id, self.progress())]
 
-    def client_asked(self) -> list[Step]:
+    def note_client_request(self) -> list[Step]:
         """Records a client's request, after which a daemon that is back from a leave wants ranges again."""
         if self._left_identity is None or self.leaving:
             return []
         earlier, self._left_identity = self._left_identity, None
         return [Persist((Left(earlier, used=True),), (), Durability.PROCESS)]
 
-    def departure(self) -> LeaveProgress:
+    def progress(self) -> LeaveProgress:
         """Returns the progress of the leave or, before a leave, its obstacles and planned transfers."""
         ranges = [addresses for _, addresses in owned(self._local)]
         receivers = self._receivers() if self.leaving else self._members()

@@ -68,9 +68,9 @@ def why_not_transfer(local: LocalState) -> str:
 
 def _format_allocations(allocations: Sequence[Allocation]) -> str:
     """Formats up to `SHOWN_MAX` keys with their addresses."""
-    shown = []
+    texts = []
     for allocation in allocations[:SHOWN_MAX]:
         ranges = [format_range(assigned.family, assigned.range) for assigned in allocation.given]
-        shown.append(f"{allocation.key} ({', '.join(ranges)})")
-    more = len(allocations) - len(shown)
-    return ", ".join(shown) + (f" and {more} more" if more else "")
+        texts.append(f"{allocation.key} ({', '.join(ranges)})")
+    more = len(allocations) - len(texts)
+    return ", ".join(texts) + (f" and {more} more" if more else "")

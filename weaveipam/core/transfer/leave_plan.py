@@ -18,7 +18,7 @@ from ring.address import Range, meeting, subtract, union
 from ring.changes import new_owners
 from ring.ring import Peer
 from weaveipam.core.protocol.values import RingId, by_ring
-from weaveipam.core.state.allocation_table import ranges_held
+from weaveipam.core.state.allocation_table import ranges_in_ring
 from weaveipam.core.state.local_state import LocalState
 
 
@@ -41,7 +41,7 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     for ring in local.pools.rings():
         runs = tuple(local.rings[ring].owned_by(local.me))
         pinned = union((*local.awaited(runs), *local.cooldowns.withheld(ring)))
-        allocated = ranges_held(ring, local.allocations)
+        allocated = ranges_in_ring(ring, local.allocations)
         found += [
             (ring, addresses)
             for addresses in subtract((run.range for run in runs), pinned)

@@ -21,7 +21,7 @@ from ring.ring import Ring
 from weaveipam.core.protocol.effects import Report, Step
 from weaveipam.core.protocol.messages.transfer import Grant, RefusalReason, SpaceRefusal
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.state.allocation_table import ranges_held
+from weaveipam.core.state.allocation_table import ranges_in_ring
 from weaveipam.core.state.home_ranges import selects_node
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, reachable
@@ -42,9 +42,9 @@ from weaveipam.core.transfer.space_query import SpaceQuery
 
 RETRY_S = 5.0
 """Seconds between two attempts to find a block, before random jitter."""
-REFUSED_S = 10.0
+SKIP_REFUSED_S = 10.0
 """Seconds for which a block is skipped after an owner has refused its piece."""
-RETURN_S = 3.0
+FORMER_BLOCK_WAIT_S = 3.0
 """
 Seconds for which a rejoined node waits for its former block.
 
@@ -104,7 +104,7 @@ class NodeBlockClaims:
         """Returns whether this node is eligible for a block in a pool slice."""
         return pool_slice in self._block_sizes
 
-    def is_taking(self, pool_slice: PoolSlice) -> bool:
+    def is_acquiring(self, pool_slice: PoolSlice) -> bool:
         """Returns whether this node has no block in a pool slice yet, but may still get one."""
         if pool_slice in self.blocks or pool_slice not in self._block_sizes:
             return False
@@ -151,7 +151,7 @@ class NodeBlockClaims:
         self._retry_at = min(self._retry_at, retry_at) if lacking else math.inf
         return steps
 
-    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
+    def handle_response(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handles an owner's response; see `Requester`."""
         if isinstance(response, Grant):
             return self.follow(now)
@@ -170,7 +170,7 @@ class NodeBlockClaims:
             map(self._is_own_record, self._local.allocations.within(pool_slice.ring, target))
         ):
             return False
-        return now < self._awaited_until.setdefault(pool_slice, now + RETURN_S)
+        return now < self._awaited_until.setdefault(pool_slice, now + FORMER_BLOCK_WAIT_S)
 
     def _is_own_record(self, allocation: Allocation) -> bool:
         """Returns whether an allocation is a durable key that was not inherited from another node."""
@@ -343,16 +343,18 @@ class NodeBlockClaims:
     def _blocks_with(self, pool_slice: PoolSlice, allocations: Iterable[Allocation]) -> list[Range]:
         """Returns the usable blocks in which the allocations have addresses, in order."""
         size, areas = self._block_sizes[pool_slice], self._areas(pool_slice)
-        starts = {addresses.start // size * size for addresses in ranges_held(pool_slice.ring, allocations)}
+        starts = {
+            addresses.start // size * size for addresses in ranges_in_ring(pool_slice.ring, allocations)
+        }
         blocks = (Range(start, start + size) for start in sorted(starts))
         inside = (block for block in blocks if any(area.covers(block) for area in areas))
         return [block for block in inside if self._may_use(pool_slice, block)]
 
     def _skip(self, pool_slice: PoolSlice, now: float) -> None:
-        """Abandons the block that is being collected, and skips it for `REFUSED_S`."""
+        """Abandons the block that is being collected, and skips it for `SKIP_REFUSED_S`."""
         pool_space = self._local.pools.spaces[pool_slice]
         if pool_space.collecting is not None:
-            self._skipped[pool_slice, pool_space.collecting] = now + REFUSED_S
+            self._skipped[pool_slice, pool_space.collecting] = now + SKIP_REFUSED_S
             pool_space.collecting = None
 
     def _claim(self, pool_slice: PoolSlice, block: Range, now: float) -> list[Step]:

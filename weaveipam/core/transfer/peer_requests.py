@@ -2,7 +2,7 @@
 Sends requests to the owners of addresses, and retransmits each until it gets a response or times out.
 
 Searches, block assembly, node block claims and gateway claims all send their requests through `PeerRequests`.
-The outcome is passed to `Requester.answered`: the response, or None after a timeout.
+The outcome is passed to `Requester.handle_response`: the response, or None after a timeout.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from weaveipam.core.transfer.space_query import SpaceQuery
 PeerMessage: TypeAlias = PieceSurvey | PieceRequest | SpaceRequest
 PeerResponse: TypeAlias = Grant | PieceFindings | SpaceRefusal
 
-REFILL_PATIENCE = 8
+REFILL_TIMEOUT_FACTOR = 8
 """
 The factor by which a refill's timeout is longer than usual, because no client is waiting for it.
 
@@ -43,7 +43,7 @@ A slow donor still sends its grant. If other donors were asked in the meantime, 
 class Requester(Protocol):
     """A component that sends requests to owners through `PeerRequests`."""
 
-    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
+    def handle_response(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handles a response, or None if the owner gave none. A grant is already stored and merged."""
 
 
@@ -140,7 +140,7 @@ class PeerRequests:
         if request is None or request.peer != sender:
             return []
         del self._open[response.request]
-        return request.requester.answered(request, response, now)
+        return request.requester.handle_response(request, response, now)
 
     def wake(self, now: float) -> list[Step]:
         """Retransmits the requests that are due, or gives up if no tries are left or the owner is gone."""
@@ -151,7 +151,7 @@ class PeerRequests:
             member = as_identity(request.peer, self._membership)
             if member is None or request.repeats_left <= 0:
                 del self._open[number]
-                steps += request.requester.answered(request, None, now)
+                steps += request.requester.handle_response(request, None, now)
                 continue
             request.repeats_left -= 1
             request.wake_at = now + self._timeout_s(request.message)
@@ -161,7 +161,7 @@ class PeerRequests:
     def _timeout_s(self, message: PeerMessage) -> float:
         """Returns the seconds to wait for a response."""
         is_refill = isinstance(message, SpaceRequest) and message.need is Need.REFILL
-        factor = REFILL_PATIENCE if is_refill else 1
+        factor = REFILL_TIMEOUT_FACTOR if is_refill else 1
         return factor * self._local.settings.donor_timeout_s + self.round_trip_s
 
     def cancel(self, requester: Requester, query: SpaceQuery) -> None:

@@ -207,14 +207,14 @@ class Reclaimer:
 
     # The owner's side
 
-    def answer(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
+    def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
         """Grants addresses that a key uses on another daemon, or else reserves them for that key."""
         if not request.within:
             self._local.loans.release(header.sender, request.request)
             return self._local.end_loans(now)
         (addresses,) = request.within
         loan = Loan(request.ring, addresses, request.key)
-        if self._donor.grants.answered(header.sender, request.request):
+        if self._donor.grants.was_granted(header.sender, request.request):
             return []
         allocation = self._local_allocation(loan)
         if allocation is None and self._is_released_name(request.name, loan):

@@ -132,7 +132,7 @@ class Searches:
         if known is None or known.need is Need.REFILL:
             self._add(query, Need.FREE).resume_at = at
 
-    def allocated(self, pool_slice: PoolSlice, now: float) -> list[Step]:
+    def note_allocation(self, pool_slice: PoolSlice, now: float) -> list[Step]:
         """Starts a refill if a pool slice is running low. Call it after each allocation."""
         self._local.pools.spaces[pool_slice].in_surplus = False
         return self._refill(self._refiller.queries(pool_slice), now)
@@ -180,15 +180,17 @@ class Searches:
 
     # Responses and further rounds
 
-    def answered(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
+    def handle_response(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
         """Handles an owner's response; see `Requester`."""
         query = request.query
         if query in self._sequential:
-            self._sequential.answered(request, response)
+            self._sequential.handle_response(request, response)
             return self._ask_lower(query, now)
         search, assembly = self._searches[query], self._assemblies.get(query)
         if assembly is not None and (self._waiting.awaits(query) or assembly.is_whole):
-            return self._continue_assembly(search, assembly, assembly.answered(request, response, now), now)
+            return self._continue_assembly(
+                search, assembly, assembly.handle_response(request, response, now), now
+            )
         if not isinstance(response, Grant):
             reason = response.reason if isinstance(response, SpaceRefusal) else None
             search.refused(request.peer, reason, self._local.settings.donor_tries)
@@ -223,14 +225,14 @@ class Searches:
         # If the ring changes during a round, free addresses may have moved to an owner that has already
         # refused.
         merge_count = self._local.rings.merge_counts.get(query.pool_slice.ring, 0)
-        if search.moves < 0:
+        if search.merge_count < 0:
             search.begin(self._donors.donors(search), merge_count)
         while search.queue:
             if requests := self._ask(search, search.queue.pop(0), now):
                 return requests
         # No owner had a whole block of the pool's `block_size`, so ask again for just what is needed.
         if search.need is not Need.REFILL and self._donors.size(search) > query.size:
-            search.accepts_partial, search.moves = True, -1
+            search.accepts_partial, search.merge_count = True, -1
             return self._continue(search, now)
         need = search.need
         search.end_round(merge_count, now, self._local.settings.round_pause_s)

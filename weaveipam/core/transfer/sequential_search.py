@@ -34,7 +34,7 @@ class SequentialSearches:
     def __init__(
         self, requester: Requester, requests: PeerRequests, donors: DonorChoice, local: LocalState
     ) -> None:
-        """`requester` receives the owners' responses, and must pass them to `answered`."""
+        """`requester` receives the owners' responses, and must pass them to `handle_response`."""
         self._requester = requester
         self._requests = requests
         self._donors = donors
@@ -109,7 +109,7 @@ class SequentialSearches:
                     return request
         return None
 
-    def answered(self, request: PeerRequest, response: PeerResponse | None) -> None:
+    def handle_response(self, request: PeerRequest, response: PeerResponse | None) -> None:
         """Records the lowest free address that an owner has offered or granted."""
         free_from = self._free_from[request.query]
         if isinstance(response, PieceFindings) and response.free:

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from ring.address import Range, meeting, union
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import RingId
-from weaveipam.core.state.home_ranges import NAMED_MAX, only_host
+from weaveipam.core.state.home_ranges import REQUESTED_MAX, only_host
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 
@@ -29,7 +29,7 @@ class SharedRanges:
     def note(self, request: Allocate) -> bool:
         """Remembers the shared ranges of a request. Returns whether any range is waiting to be checked."""
         for want in request.wants:
-            if want.shared and want.family is not None and len(self._requested) < NAMED_MAX:
+            if want.shared and want.family is not None and len(self._requested) < REQUESTED_MAX:
                 self._requested[RingId(request.network, want.family), want.within] = None
         return bool(self._requested)
 

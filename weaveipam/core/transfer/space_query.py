@@ -60,7 +60,7 @@ class Search:
     """The owners that have yet to be asked in this round, in order."""
     tries: Counter[Peer] = field(default_factory=Counter)
     """How many times each owner has failed to respond in this round."""
-    moves: int = -1
+    merge_count: int = -1
     """The ring's merge count at the start of the round, or -1 if no round is in progress."""
     resume_at: float = math.inf
     """When to start the next round, in seconds on the monotonic clock."""
@@ -80,18 +80,20 @@ class Search:
     """Whether the last round has ended the search without a result."""
     found_none: bool = False
     """For a refill, whether a client's search for the same query has failed since the last attempt."""
-    near: tuple[Range, int] | None = None
+    best_candidate: tuple[Range, int] | None = None
     """The candidate block with the most free addresses, and the number of those addresses."""
 
-    def begin(self, owners: Iterable[Peer], moves: int) -> None:
-        """Starts a round that asks `owners` in order. `moves` is the ring's current merge count."""
-        self.queue, self.moves, self.tries, self.silent = [*owners], moves, Counter(), []
+    def begin(self, owners: Iterable[Peer], merge_count: int) -> None:
+        """Starts a round that asks `owners` in order, given the current merge count of the ring."""
+        self.queue, self.merge_count, self.tries, self.silent = [*owners], merge_count, Counter(), []
 
-    def end_round(self, moves: int, now: float, pause_s: float) -> None:
+    def end_round(self, merge_count: int, now: float, pause_s: float) -> None:
         """Ends a round in which no owner granted anything. The search fails, or schedules another round."""
         if self.need is Need.REFILL or self.taken:
             self.failed = True
-        elif self.moves != moves and (self.need is Need.COOLING or self.repeats < FREE_ROUNDS_MAX):
+        elif self.merge_count != merge_count and (
+            self.need is Need.COOLING or self.repeats < FREE_ROUNDS_MAX
+        ):
             self.repeats += 1
             self.again(now + pause_s)
         elif self.need is Need.FREE:
@@ -102,7 +104,7 @@ class Search:
 
     def again(self, at: float) -> None:
         """Schedules a new round for the time `at`."""
-        self.failed, self.moves, self.resume_at = False, -1, at
+        self.failed, self.merge_count, self.resume_at = False, -1, at
 
     def refused(self, owner: Peer, reason: RefusalReason | None, tries_max: int) -> None:
         """

@@ -77,6 +77,7 @@ class Rules:
         any quorum knows all members. If exactly half of the electors remain, they are a quorum only if they
         include the first elector. Otherwise two halves could remove each other.
         """
+        # The first elector breaks a tie: it adds half a vote to the side that contains it.
         left = set(electors).difference(fenced)
         return 2 * len(left) + (min(electors) in left) > len(set(electors))
 
@@ -229,7 +230,7 @@ class Rules:
         return new_electors
 
     def ends_name(self, stored: NameRecord, ended: NameRecord) -> bool:
-        """`name-ended`: the end (tombstone) of a name does not delete the record of a later use."""
+        """`name-ended`: the *end* (tombstone) of a name does not delete the record of a later use."""
         return stored.token <= ended.token
 
     def stores_ends(self) -> bool:
@@ -237,7 +238,12 @@ class Rules:
         return True
 
     def is_outdated(self, record: NameRecord, listed: int) -> bool:
-        """`names-listed`: a complete list of names supersedes the records that electors stored before it."""
+        """
+        `names-listed`: a complete list of names supersedes the records that electors stored before it.
+
+        `listed` is the number of the decision that delivered the list. A record with number 0 is undated, and
+        is never outdated.
+        """
         return 0 < record.number <= listed
 
     # Admission of new members

@@ -1,4 +1,4 @@
-"""The settings of a node."""
+"""The settings of a `Node`, the daemon's state machine."""
 
 from __future__ import annotations
 

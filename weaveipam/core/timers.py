@@ -13,7 +13,7 @@ from weaveipam.core.protocol.effects import Step
 
 
 class Timed(Protocol):
-    """A component with a timer. Its owner keeps one list of such components for both `wake_at` and `wake`."""
+    """A component with a timer. Its owner reads `wake_at`, and calls `wake` when that time has come."""
 
     @property
     def wake_at(self) -> float:

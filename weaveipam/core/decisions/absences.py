@@ -1,15 +1,18 @@
 """
 Lets the removal of a member finish while other members are down.
 
-Normally a removal needs a promise from every remaining member, because any of them may have received
-addresses from the removed member. To avoid waiting for a member that has been unreachable for a while, a
-decision *marks* it as absent. Every daemon that knows this decision transfers nothing to the marked member,
-and renews the tokens of its own addresses with the decision's number as their generation. Only a daemon that
-knows the decision can own an address with such a token, so the address cannot reach the marked member, not
-even through a third daemon. A removal can therefore reclaim the address without the marked member's promise.
+Normally a removal needs a *promise* (a Paxos phase 1 response) from every remaining member, because any of
+them may have received addresses from the removed member. Until then the removed member is *closed*: it is no
+longer a member, but still owns its addresses.
 
-The first decision for which the member promises clears its mark, and the member proposes such a decision as
-soon as it learns of the mark. `docs/design/safety.md` has the full argument.
+To avoid waiting for a member that has been unreachable for a while, a decision *marks* it as absent. Every
+daemon that knows this decision transfers nothing to the marked member. It also *renews* its own addresses,
+which raises their version (*token*) to the decision's number. Only a daemon that knows the decision can own a
+renewed address, so the address cannot reach the marked member, not even through a third daemon. A removal can
+therefore reclaim the address without the marked member's promise.
+
+The first decision for which the member promises clears its mark, and the member proposes such a decision soon
+after it learns of the mark. `docs/design/safety.md` has the full argument.
 """
 
 from __future__ import annotations
@@ -85,7 +88,7 @@ def freeable(
 def sharing_owners(
     kept: Iterable[Allocation], rings: Mapping[RingId, Ring], reachable: Collection[Peer]
 ) -> frozenset[Peer]:
-    """Returns all owners of each allocation that is at least partly owned by a member outside `reachable`."""
+    """Returns all owners of each allocation in `kept` that is partly owned by an unreachable member."""
     found: set[Peer] = set()
     for allocation in kept:
         owners = set(owners_of(allocation, rings))

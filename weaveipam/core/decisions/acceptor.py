@@ -6,8 +6,10 @@ immutable, so that the model checker can run the same code: each method returns 
 on stable storage before the response is sent. Electors (the voting members) also store the *roster*, which
 lists all members that they have admitted.
 
-`Acceptor` persists that state, and applies each complete decision to this daemon's rings and pools.
-`weaveipam.core.rules` has the safety rules, and defines the terms *fenced*, *closed* and *withhold*.
+`Acceptor` persists that state, and applies each complete decision to this daemon's pools and *rings* (the
+maps from addresses to owners). An entry of a ring is called a *run* or *statement*, and the *genesis* is the
+cluster's initial state. `weaveipam.core.rules` has the safety rules, and defines the terms *fenced*, *closed*
+and *withhold*. `names.py` explains name records.
 """
 
 from __future__ import annotations
@@ -436,6 +438,7 @@ class Acceptor:
         self._local = local
         self.adoption = Adoption(local)
         self._key = b""
+        """The key for digests, which is derived from the genesis."""
         self.state = AcceptorState.new(me, ClusterGenesis(b"", (), ()))
         self._removed: frozenset[Peer] = frozenset()
         """The members that decisions have removed, as far as the configuration still lists them."""
@@ -528,12 +531,14 @@ class Acceptor:
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
         gained = gained_ranges(self._local, changes, frozenset(removed)) if state.config.kept else {}
         kept = inherited(self._local, state.config.still_kept, gained)
+        # Drop obsolete name records, and forget the removed members that were still transferring addresses.
         if self._local.names:
             writes += self._forget_names(before.config, name_space)
         owned = self._local.rings.owned() if removed else ()
         donors = {run.author for _, run in owned}.union(self._local.departing)
         for peer in sorted(donors.intersection(removed)):
             after += forget_departed(self._local, peer, now)
+        # Adopt the allocations that the decision has preserved. `inheritance.py` describes these steps.
         kept, outdated = keep_newest(self._local, kept, from_disk, owners_before, removed, now)
         holders = holder_names(self._local, kept, owners_before, removed)
         after += [*outdated, *self.adoption.begin(state.config, holders, gained, now)]
@@ -555,6 +560,7 @@ class Acceptor:
         if not self.state.stores_names():
             return names.clear(size)
         has_less_space = not set(space_before) <= set(self._local.pools.name_space())
+        # A scan of all records is expensive, so a large store is scanned only if it may have obsolete ones.
         is_due = names.size <= size or has_less_space or may_end_names(before, config)
         return names.drop(EndedNames(config, self._local.pools.range_at)) if is_due else []
 
@@ -586,6 +592,7 @@ class Acceptor:
         return replace(reply, owned=self._local.received(request.vacates), heard=heard)
 
     def _change_state(self, state: AcceptorState, now: float) -> Persist:
+        """Switches to a new state, updates the pools and withheld addresses, and returns the write."""
         before = self.state
         put, delete = state.records_since(before)
         persist = Persist(tuple(put), tuple(delete), Durability.HOST)

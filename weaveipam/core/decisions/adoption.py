@@ -1,11 +1,14 @@
 """
-Adopts a removed member's allocations at its heir, in slices if there are many, so that pods need not wait.
+Stores the allocations that this daemon inherits from a removed member, without making pods wait.
 
-A removal preserves sticky names and durable allocations, and `inheritance.py` determines which of them this
-daemon inherits. If there are many, the write that applies the decision only takes the inherited addresses out
-of the free space, and stores an `Adopting` record. Each later write adopts one slice, and at the end the
-unused addresses return to the pool. The allocations themselves are in the stored configuration, so a daemon
-that restarts can finish the work.
+When the cluster decides to remove a member, it preserves the member's sticky names and durable allocations.
+The daemon that receives them is the *heir*, and storing them there is called *adoption*. `inheritance.py`
+determines which of them this daemon inherits.
+
+If there are many, the write that applies the decision only takes the inherited addresses out of the free
+space, and stores an `Adopting` record. Each later write adopts one slice, and at the end the unused addresses
+return to the pool. The allocations themselves are in the stored configuration, so a daemon that restarts can
+finish the work.
 
 During an adoption the daemon knows only some of its allocations. So `Node` serves only pods, and `Acceptor`
 finishes the adoption before it promises or applies another decision.
@@ -32,7 +35,9 @@ class Adoption:
         self._local = local
         self._slice_size = local.settings.names_per_page
         self._work: Iterator[list[Step]] | None = None
+        """The generator that performs the adoption step by step, or None if none is in progress."""
         self._now = 0.0
+        """The time of the latest `advance` call, for use by that generator."""
         self.keys: frozenset[str] = frozenset()
         """The keys of all allocations in the adoption that is in progress."""
 
@@ -73,12 +78,14 @@ class Adoption:
         record = next((record for record in records if isinstance(record, Adopting)), None)
         if record is None:
             return []
+        # Discard a record that belongs to an earlier identity or to another configuration.
         if (record.heir, record.number) != (self._local.me, config.number):
             return [Persist((), (record.record_key,), Durability.HOST)]
         self._start(record, config)
         return self.finish(now)
 
     def _start(self, record: Adopting, config: ClusterConfig) -> None:
+        """Takes the inherited addresses out of the free space, and prepares the generator."""
         for span in record.closed:
             for addresses in span.ranges:
                 self._local.pools.remove_free(span.ring, addresses)

@@ -1,4 +1,4 @@
-"""Randomized backoff for a proposer whose ballot was preempted, so that one of the competitors wins."""
+"""Randomized backoff for a Paxos proposer whose ballot was preempted, so that one competitor wins."""
 
 from __future__ import annotations
 

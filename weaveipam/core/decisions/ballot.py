@@ -5,10 +5,13 @@ The proposer collects promises (phase 1), chooses a `Command`, and collects acce
 is immutable, so that the model checker can run the same code: each method returns the next state.
 
 The proposer asks every member that is not *fenced* (being removed), and each elector's promise can reveal
-more members. A majority of the electors is a quorum, but the command may take addresses only from members
-that have promised, or from fenced members if every member that could have received their addresses has
-promised. A removed member whose addresses cannot be reclaimed yet stays *closed* until a later decision
-reclaims them.
+more members. A majority of the electors (voting members) is a quorum, but the command may take addresses only
+from members that have promised, or from fenced members if every member that could have received their
+addresses has promised. A removed member whose addresses cannot be reclaimed yet stays *closed* until a later
+decision reclaims them.
+
+A *statement* is an entry of the ring, which assigns a range to an owner. A *candidacy* describes how suitable
+a member is as an elector. For name addresses see `names.py`, and for absence marks see `absences.py`.
 
 Nothing here is persisted. After a restart, the proposer starts a higher ballot.
 """
@@ -473,6 +476,7 @@ class Proposal:
         return rules.vote_to_repeat(votes)
 
     def _skips(self, rules: Rules) -> int:
+        """Returns how many decision numbers to skip, which is 0 unless the quorum is lost."""
         return rules.skips() if self._needs_survivors(rules) else 0
 
     def _may_reclaim_all(self, rules: Rules) -> bool:
@@ -533,6 +537,7 @@ class Proposal:
     def _new_command(
         self, rings: Known, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
     ) -> Command:
+        """Builds the command for the request: the new owners, the pool changes and the next electors."""
         request, frees, skips = self.request, self._may_reclaim_all(rules), self._skips(rules)
         losers, owners = self._members_to_reclaim(rings, names, rules, is_settled=is_settled)
         kept = orphaned(names, owners, losers) if owners else ()
@@ -549,6 +554,7 @@ class Proposal:
         ]
         if rules.restates_owners(all_promised=self.all_promised(rules)):
             statements += takeover.restated(self.owned)
+        # A decision that reclaims nothing may instead take the unused name addresses of unreachable members.
         if self.asks_names and not (frees or losers) and (absent := request.names_of - self.promised):
             unused = unused_names(request.name_space, rings, absent, names)
             taken = first_gaps(unused, request.wanted_names, request.gaps_max)
@@ -595,6 +601,7 @@ class Proposal:
             yield RingRuns(ring, tuple(taken))
 
     def _new_space_statements(self, takeover: Takeover) -> Iterable[RingRuns]:
+        """Yields the statements that assign the addresses which the request adds to the pools."""
         leaving = {member for member, candidacy in self.candidacies.items() if candidacy.leaving}
         members = [self.state.me, *sorted(self.asked_to_accept - leaving - {self.state.me})]
         return (first_owners(takeover, span, self.request.put, members) for span in self.request.new_space)

@@ -36,12 +36,15 @@ class Candidacies:
         self.leaves_cluster = False
         """Whether this daemon is leaving the cluster. The node sets it."""
         self._received: dict[Peer, Candidacy] = {}
+        """The last candidacy that each other member has sent."""
         self._announced: Candidacy | None = None
+        """The candidacy that this member last sent to the electors, or None if it has sent none."""
         self._has_announced_non_default = False
         """Whether this process has ever announced a candidacy other than the default."""
         self._reported_leaving: frozenset[Peer] = frozenset()
         """The members that a client of this daemon has reported as leaving."""
         self._reported_until = -math.inf
+        """When `_reported_leaving` expires."""
         self._leaves_until = -math.inf
         """
         The time until which this member counts as leaving, because a client of any daemon has reported so.

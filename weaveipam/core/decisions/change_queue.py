@@ -1,5 +1,5 @@
 """
-The queue of pool and network changes that this member's proposer has yet to get decided.
+The queue of pool and network changes that this member has to propose to the cluster.
 
 A change comes from a waiting client, or from the daemon itself. Changes are decided in the order of their
 arrival, with two exceptions: later changes can overtake a change that waits for an unreachable member, or
@@ -38,7 +38,9 @@ class QueuedChange:
     """The ID of the client's request, or None if no client waits for the change."""
     change: Change
     deadline: float
+    """When the change times out, in seconds on the monotonic clock."""
     index: Pools | None
+    """An index of the current pools, which speeds up validation; None to examine all pools."""
     is_draining: bool = False
     """Whether a ballot has found that addresses which the change removes are in use."""
     _cached_request: tuple[ClusterConfig, DecisionRequest | Refusal | None] | None = None

@@ -106,11 +106,13 @@ def _choose(
         leaving = set()  # even if all members are leaving, some must be electors
     remaining = frozenset(current).intersection(members)
     candidates = _Candidates(sorted(answering - leaving), candidacies, remaining)
+    # Compare the current electors, topped up to `count`, with a fresh selection. A tie keeps the former.
     count = min(len(candidates.members), max(elector_count(len(candidates.members)), len(remaining)))
     unchanged = candidates.pick(count, remaining.intersection(candidates.members))
     chosen = min(unchanged, candidates.pick_from_scratch(), key=candidates.sort_key)
     if len(chosen) == len(candidates.members):
-        # An unreachable elector may return, but it stays only if it does not enlarge the quorum.
+        # An unreachable elector may return, but it stays only if it does not enlarge the quorum. `| 1` rounds
+        # up to an odd number.
         count_max = min(len(remaining), max(TOLERANT_MIN, len(chosen) | 1))
         chosen |= set(sorted(remaining - answering - leaving)[: max(0, count_max - len(chosen))])
     return tuple(sorted(chosen))
@@ -160,6 +162,7 @@ class _Candidates:
                 for zone in zones
             ]
         else:
+            # Assume that any `size` members with consecutive names (a third, rounded up) share a rack.
             size = -(-len(self.members) // RACKS)
             places = (place for place, member in enumerate(self.members) if member in electors)
             losses = [list(self.members[place : place + size]) for place in places]
@@ -195,3 +198,4 @@ class _Candidates:
 
 
 _UNKNOWN = Candidacy()
+"""The candidacy that is assumed for a member that has not sent one."""

@@ -2,7 +2,9 @@
 Chooses the first owners of addresses that a decision adds to the pools.
 
 A large range is divided among all members, so that each of them can allocate from the pool immediately. All
-other ranges go to the proposer or to a few members, so that many small pools do not bloat the rings.
+other ranges go to the member that proposes the decision, or to a few members, so that many small pools do not
+bloat the *rings* (the replicated maps from addresses to owners). The result is a list of *statements*, which
+are ring entries that each assign one range to an owner.
 """
 
 from __future__ import annotations
@@ -20,9 +22,9 @@ from weaveipam.core.state.home_ranges import only_host
 SHARE_MIN = 32
 """The smallest share for one member. With far fewer addresses, the member would immediately request more."""
 FIRST_OWNERS_MAX = 5
-"""The number of members among which the smaller ranges of a manual pool are divided."""
+"""The maximum number of first owners of a manual pool (one that serves only explicit requests)."""
 DIVIDED_RANGES_MAX = 64
-"""The number of those ranges that are divided individually. The remaining ranges are divided as one set."""
+"""The most ranges that are divided among those owners individually. The rest are divided as one set."""
 
 
 def first_owners(
@@ -72,8 +74,10 @@ def _shares(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
         unit //= 2
     family = span.ring.family
     blocks = [1 << (family.bits - size.prefix_length) for size in pool.block_size if size.family is family]
+    # Give up if a unit is smaller than the minimum share, or than the blocks that members transfer.
     if unit < max([SHARE_MIN, *blocks]):
         return []
+    # Cut at unit boundaries. The outer shares extend to the ends of the new range.
     units, whole = _units(piece, unit), next(part for part in span.ranges if part.covers(piece))
     inner = [unit * units[len(units) * index // count] for index in range(1, count)]
     return [Range(*edges) for edges in pairwise([whole.start, *inner, whole.stop])]

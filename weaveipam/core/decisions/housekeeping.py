@@ -164,6 +164,7 @@ class Housekeeping:
         has_majority = state.config.by_majority and RULES.is_majority(state.electors, present)
         # A member on the minority side of a partition must not mark the others when the partition heals.
         self.absences.count(self._attendance.absent() if has_majority else (), len(present))
+        # Decide whether to propose. Resuming this member's own ballot comes first.
         if busy or not state.admitted:
             return None
         if self._unfinished_checks >= CHECKS_FOR_PROPOSER and self._proposer == self._acceptor.me:
@@ -178,6 +179,7 @@ class Housekeeping:
         is_due = finishes or bool(left) or self._wants_other_electors(now, first=first)
         if has_majority and (is_due or (first and self._has_work_without_absent(now))):
             return DecisionRequest(removes=left)
+        # The remaining cases need the promise of every member that has not left.
         has_leftovers = bool(state.config.closed) or self._acceptor.has_removed_owners
         is_due = is_due or (first and (has_leftovers or not state.config.by_majority))
         return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
@@ -206,6 +208,7 @@ class Housekeeping:
         self._unfinished_checks = 0
 
     def _count_unfinished(self, state: AcceptorState) -> None:
+        """Counts the consecutive checks that have found the same unfinished ballot."""
         vote = state.vote
         unfinished = state.fenced or state.withholds or state.freezes_names or vote is not None
         seen = (state.config.number, state.promised, None if vote is None else vote.ballot)
@@ -242,6 +245,7 @@ class Housekeeping:
         return (admitted & present) - state.fenced - state.config.former_peers
 
     def _wants_other_electors(self, now: float, *, first: bool) -> bool:
+        """Returns whether it is this elector's turn to propose different electors. Call it once per check."""
         state = self._acceptor.state
         if state.me not in state.electors:
             return False

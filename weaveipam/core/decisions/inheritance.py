@@ -1,15 +1,21 @@
 """
 Determines which allocations this daemon inherits when members are removed, and stores them.
 
-A decision that removes a member preserves the member's sticky names and durable allocations, which the
-electors have replicated. The decision lists these *kept* allocations, and assigns their addresses to a
-remaining member, the *heir*. When `Acceptor` applies the decision, it uses this module in four steps:
+The electors (voting members) store a *record* of each durable allocation and each *sticky name*, which
+reserves addresses for the next container with that name. A sticky name is *idle* while no container uses it.
+Each record is filed under the last address of its allocation, which `record_place` returns.
+
+A decision that removes a member preserves these allocations. The decision lists them as *kept*, and assigns
+their addresses to a remaining member, the *heir*. When `Acceptor` applies the decision, it uses this module
+in four steps:
 
 1. `gained_ranges` finds the addresses that this daemon has gained.
 2. `inherited` selects the kept allocations within those addresses.
-3. `keep_newest` resolves conflicts with this daemon's own disk. They can arise if the removed member is an
-   earlier identity of this daemon, for example after the disk was restored from a snapshot.
+3. `keep_newest` resolves conflicts with this daemon's own disk.
 4. `inherit` stores the allocations. `Adoption` calls it, in slices if there are many.
+
+Conflicts can arise if the removed member is an earlier identity of this daemon, for example after the disk
+was restored from a snapshot.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """
 The entry point for consensus, which dispatches messages to the acceptor, the proposer and the admission.
 
-It also helps members that have missed decisions to catch up. `docs/design/safety.md` explains how the members
-make decisions, and why that is safe.
+Each *decision* is one numbered instance of Paxos, and the *electors* are the voting members. This module also
+helps members that have missed decisions to catch up. `weaveipam.core.rules` defines further terms, and
+`docs/design/safety.md` explains how the members make decisions and why that is safe.
 """
 
 from __future__ import annotations
@@ -85,11 +86,16 @@ class DecisionMember:
         self._notice_sent_at = -math.inf
         """When the last `RemovalNotice` was sent."""
         self._promised_at = -math.inf
+        """When this member last promised another member's ballot."""
         self._lagging: dict[str, int] = {}
         """By member name: the decision number that the member reported when it last lagged behind."""
 
     def restore(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
-        """Loads the stored state and starts taking part in decisions. Persist the result with `genesis`."""
+        """
+        Loads the stored state, and starts taking part in decisions.
+
+        `genesis` is the cluster's initial state. The returned writes must be committed together with it.
+        """
         self.acceptor.restore(genesis, records)
         is_founded = genesis.by_majority and not self.number
         steps = self.acceptor.save(self.acceptor.state.found(), now) if is_founded else []
@@ -340,6 +346,7 @@ class DecisionMember:
         return steps
 
     def _admit(self, header: Header, request: AdmissionRequest, now: float) -> list[Step]:
+        """Adds a new member to the roster and sends it a vote, if this member is an elector and may do so."""
         state = self.acceptor.state
         if request.number < state.config.number:
             return [self._config_for(header)]
@@ -374,6 +381,7 @@ class DecisionMember:
         return [*self.acceptor.save(state.admit(), now), Report.info("admitted")]
 
     def _receive_number(self, header: Header, decided: Decided, now: float) -> list[Step]:
+        """Compares a member's decision number with this member's, so that the one that lags catches up."""
         state, number = self.acceptor.state, decided.number
         if number < state.config.number:
             return [self._help_lagging_member(header, number)]
@@ -384,6 +392,7 @@ class DecisionMember:
         return []
 
     def _receive_config(self, header: Header, message: ConfigShare, now: float) -> list[Step]:
+        """Adopts a newer configuration, or takes a new identity if this member cannot safely catch up."""
         state, config = self.acceptor.state, message.config
         if config.number <= state.config.number:
             return []

@@ -1,9 +1,10 @@
 """
-Attaches lists of name records to promises and proposals.
+Attaches lists of name records to Paxos promises and proposals.
 
-The electors store a record for each sticky name, cluster-wide key and durable allocation. Some ballots
-collect these records with the promises, and send the merged list to the next electors with the proposal. A
-short list travels in the message itself, and a long list follows in pages (see `name_pages.py`).
+The electors (voting members) store a record for each sticky name, cluster-wide key and durable allocation.
+Some ballots collect these records with the promises, and send the merged list to the next electors with the
+proposal. A short list travels in the message itself. For a long list the message carries only an *offer*, the
+number under which the receiver fetches the list in pages (see `name_pages.py`).
 
 A promise counts, and a proposal is accepted, only after its last page has arrived. So the rest of the
 protocol sees only complete lists.
@@ -45,6 +46,7 @@ class _PagedPromise:
     is_whole: bool = False
 
     def whole(self) -> Promise:
+        """Returns the promise with the fetched records in place of its offer."""
         return replace(self.promise, names=tuple(self.names), ended=tuple(self.ended), offer=0)
 
 
@@ -181,6 +183,7 @@ class NameLists:
             return vote(chosen, chosen.accept(acceptor.me), now)
 
         def pieces() -> Iterator[list[Persist]]:
+            """Merges the lists, chooses the command and stores the list, yielding after each small step."""
             nonlocal proposal
             merged = NameStore()
             yield from ([] for _ in merged.merge(proposal.listed, MERGED_PAGES * self._page_size))

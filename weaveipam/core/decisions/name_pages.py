@@ -1,6 +1,9 @@
 """
 Transmits long lists of name records in pages, so that the daemon can serve its clients between pages.
 
+A *name record* is the replica of a sticky name or durable allocation, and some Paxos ballots exchange all
+such records (see `name_lists.py`).
+
 The sender *offers* a list under a random number, and the receiver fetches the pages one at a time. Offers and
 fetches belong to the ballot that the member has promised, so a new promise, a decision or a crash ends them.
 """
@@ -45,8 +48,11 @@ class _Fetch:
 
     offer: int
     take: Callable[[NamePage, float], list[Step]]
+    """The callback that receives each page and the current time."""
     index: int = 0
+    """The index of the next page."""
     ask_at: float = -math.inf
+    """When to request that page, or to request it again."""
     until: float = math.inf
     """When the wait for the next page times out; infinite until that page has been requested."""
 
@@ -65,6 +71,9 @@ class NamePages:
         self._stalled: dict[Peer, _Fetch] = {}
         """The fetches that have timed out, by sender. They resume if the missing page arrives."""
         self._work: tuple[Iterator[Sequence[Step]], Callable[[float], list[Step]]] | None = None
+        """
+        The remaining steps of the current task and its completion callback, or None if there is no task.
+        """
         self.progressing_until = -math.inf
         """The time until which the ballot counts as making progress."""
 
@@ -158,6 +167,7 @@ class NamePages:
         offer, index = self._offers.get(query.offer), query.index
         if offer is None or index > len(offer.pages):
             return None
+        # Read one page ahead, to know whether the requested page is the last.
         offer.pages += islice(offer.source, max(0, index + 2 - len(offer.pages)))
         if index > offer.sent.get(member, -1):
             offer.sent[member] = index

@@ -2,11 +2,14 @@
 Computes what a decision does with names and durable allocations.
 
 Each sticky name or cluster-wide key maps to a hidden *name address*, and only the owner of that address may
-use the name. The electors store a *record* of each name in use and of each durable allocation, and an *end*
-(tombstone) when one is released. A decision uses these records in two ways:
+use the name. The electors (voting members) store a *record* of each name in use and of each durable
+allocation, and an *end* (tombstone) when one is released. A decision uses these records in two ways:
 
 - It takes unused name addresses from an unreachable owner, so that other members can serve new names.
 - It preserves the names and durable allocations of removed members, and assigns each to an *heir*.
+
+Ownership is recorded in *rings*. Each entry of a ring, a *run* or *statement*, has a range, an owner, the
+member that wrote it (the *author*), and a version (the *token*).
 """
 
 from __future__ import annotations
@@ -29,7 +32,12 @@ _START = attrgetter("start")
 
 
 def stores_records(member: Peer, electors: Collection[Peer]) -> bool:
-    """Returns whether a member stores records, as an elector or as a possible standby of the only elector."""
+    """
+    Returns whether a member may store records.
+
+    Electors do. If there is only one elector, any member may, because that elector keeps a copy on another
+    member, its *standby*.
+    """
     return member in electors or len(electors) == 1
 
 
@@ -138,7 +146,11 @@ def _without_overlaps(allocations: Iterable[Allocation]) -> list[Allocation]:
 
 
 def _place_order(allocation: Allocation) -> tuple[str, int, int]:
-    """Returns a sort key with the same order as `record_place`, but several times faster."""
+    """
+    Returns a sort key for the address under which an allocation's record is filed: its last address.
+
+    The order is that of `record_place`, but this key is several times faster to compute.
+    """
     last = allocation.addresses[-1]
     return allocation.network, last.family, last.range.start
 
@@ -160,6 +172,8 @@ def keepers(
     namesakes, turns = {member.name: member for member in members}, cycle(members)
     heirs = {peer: namesakes.get(peer.name) or next(turns) for peer in sorted(removed)}
     remaining = frozenset(members)
+    # `whole` has the entire runs that each heir gets, and `exact` has the addresses of allocations with
+    # several owners.
     whole: dict[Peer, set[tuple[RingId, Run]]] = {}
     exact: dict[Peer, list[RingRanges]] = {}
     last: dict[tuple[str, Family], Run] = {}  # by ring: a run in `whole` that many allocations share
@@ -186,6 +200,7 @@ def keepers(
 
 
 def _is_within(allocation: Allocation, runs: Mapping[tuple[str, Family], Run]) -> bool:
+    """Returns whether each address of an allocation lies within the given run of its ring."""
     for address in allocation.addresses:
         run = runs.get((allocation.network, address.family))
         if run is None or not run.start <= address.range.start < address.range.stop <= run.stop:
@@ -230,6 +245,7 @@ class EndedNames:
         ring, address = record.ring, record.address.start
         if (*ring, address) not in self._kept:
             run = self._stated.get(ring, EMPTY).at(address)
+            # Only decisions create tokens with epoch 0 here, because a transfer raises the epoch.
             if run is not None and run.token.epoch == 0 and run.token > record.token:
                 return True
         return self._pool_at(ring, address) is None

@@ -1,10 +1,13 @@
 """
 Messages that tell operators why the members cannot decide, and which command helps.
 
-Decisions and admissions need a quorum of the electors, and addresses can be reclaimed only with a response
-from every identity that may own them. An identity that is permanently gone never responds, so an operator
-must remove it. But a node behind a network partition looks the same, and its pods are still running. The
-advice therefore starts with a harmless check, and mentions the removal last.
+Decisions and admissions need a quorum of the electors (voting members), and addresses can be reclaimed only
+with a response from every *identity* (incarnation of a daemon) that may own them. An identity that is
+permanently gone never responds, so an operator must remove it. But a node behind a network partition looks
+the same, and its pods are still running. The advice therefore starts with a harmless check, and mentions the
+removal last.
+
+An identity is *closed* if its removal is decided, but its addresses have not been reclaimed yet.
 """
 
 from __future__ import annotations

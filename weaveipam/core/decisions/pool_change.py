@@ -3,6 +3,9 @@ Validates pool and network changes, and translates them into requests for a deci
 
 This module cannot check whether the addresses that a change removes are in use. That is known only after the
 members have promised; see `Proposal.is_blocked`.
+
+An *automatic pool* is the hidden pool that holds a network's name addresses (see
+`weaveipam.core.protocol.name_pools`). A pool with a `kind` may be nested inside other pools.
 """
 
 from __future__ import annotations
@@ -153,6 +156,7 @@ def request_for(
     if isinstance(change, ChangeNetwork):
         return _network_request_for(change, config, index)
     current = config.pool(change.name)
+    # `beside` has the additional pools that the same decision creates.
     beside = tuple(pool for pool in change.beside if pool != config.pool(pool.name))
     if is_identical([current], [change.wanted]) and not beside:
         return None

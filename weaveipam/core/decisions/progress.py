@@ -1,4 +1,10 @@
-"""Explains to operators and clients why the proposer's request has not been decided yet."""
+"""
+Explains to operators and clients why a removal or pool change has not been decided yet.
+
+A decision needs responses from a quorum of the electors (voting members), and from the owners of any
+addresses that it takes. If a removal would destroy the quorum, the operator must list the *survivors*, which
+are all remaining members.
+"""
 
 from __future__ import annotations
 
@@ -71,6 +77,7 @@ class Progress:
             members = present.intersection((*state.roster, *state.electors, *self._attendance.owners()))
             self._missing_survivors = self._attendance.absent() - fenced - left
             known = {peer.name for peer in present | self._missing_survivors}
+            # The wrong names are the members that are not listed, and the listed names that are unknown.
             why = wrong_survivors({peer.name for peer in members} - survivors | survivors - known)
             if self._missing_survivors and not why:
                 why = "with --survivors, the removal begins only when all remaining daemons answer"

@@ -498,6 +498,7 @@ class Proposer:
         """Replies to clients and schedules the next request. Call it after a decision by any proposer."""
         state = self._acceptor.state
         removed, former = state.config.removed_peers, state.config.former_peers
+        # `has_closed` is false after a ballot of this member whose only purpose was to reclaim addresses.
         has_closed = self.proposal is None or bool(self.proposal.fenced)
         self.proposal = None
         self._backoff.reset()

@@ -2,9 +2,14 @@
 Assigns the addresses of removed members to the remaining members, as part of a decision.
 
 - An address that a pod or container on a remaining member still uses goes to that member.
-- All addresses of a sticky name or a durable allocation go to a single member, which keeps them allocated.
+- All addresses of a sticky name or a durable allocation go to one member (the *heir*), which keeps them
+  allocated.
 - `ring.changes.take_over` distributes all other addresses. Small ranges go to the owner of an adjacent range,
   and members that own few addresses are preferred.
+
+The result consists of *statements*: entries of the ring (the ownership map) that each assign a range to an
+owner. Their *generation*, the major part of their version, is the decision's number, so they supersede all
+earlier statements.
 
 The new owner can allocate an address only after the cooldown; see `LocalState.apply_decision`.
 """
@@ -23,6 +28,7 @@ from weaveipam.core.protocol.values import Pool, RingId, RingRuns
 from weaveipam.core.state.extent import without_owner
 
 _NO_OWNER = Peer("", 0)
+"""A placeholder for the previous owner of new addresses, so that `take_over` can distribute them too."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -103,6 +103,8 @@ class Formation:
                 case KnownPeer():
                     self.known.restore(record)
                 case BirthVote(promised, accepted):
+                    # Only the round `ROUND_MAX` is a vote for a founder. Other rounds are ballots of an old
+                    # release.
                     if promised.round == ROUND_MAX:
                         self._election.vote = promised.proposer
                     elif accepted is not None:
@@ -173,6 +175,7 @@ class Formation:
         if not missed:
             return set()
         founder = missed & self.known.endpoints_of(self._founder)
+        # Each member contacts the founder with a probability of `GREETERS` divided by the cluster size.
         chosen = founder if self._rng.random() * len(listening) < GREETERS else set()
         return {self._rng.choice(sorted(missed)), *chosen}
 
@@ -360,6 +363,7 @@ class Formation:
 
     @property
     def _forms_alone(self) -> bool:
+        """Whether this daemon is configured to form a cluster without any other daemon."""
         return self._options.init in {Init((self._me.name,)), Init(consensus=1)}
 
     def decide(self, now: float) -> ClusterGenesis | None:

@@ -1,10 +1,13 @@
 """
-Gives a daemon a new identity.
+Detects that a daemon needs a new identity, and creates one.
 
-A daemon needs a new identity if it was removed, if its disk was rolled back, or if another daemon runs with a
-copy of its disk, because other members may own its addresses by now. The new identity initially owns no
-addresses. The daemon keeps everything that does not depend on the old identity: the cluster, the rings, and
-its allocations, so that pods keep their addresses.
+An *identity* is the daemon's name plus an incarnation number, and addresses are owned by identities. A daemon
+needs a new one if it was removed, if its disk was rolled back, or if another daemon runs with a copy of its
+disk, because other members may own its addresses by now.
+
+The new identity initially owns no addresses. The daemon keeps everything that does not depend on the old
+identity: its cluster, its copy of the *ring* (the replicated map from addresses to owners), and its
+allocations, so that pods keep their addresses.
 """
 
 from __future__ import annotations
@@ -30,13 +33,20 @@ NEW_IDENTITY_DETAIL = "this daemon is taking a new identity; try again in a mome
 
 def lost_statement(me: Peer, learned: RingChange) -> Run | None:
     """
-    Returns a statement by this identity that was missing from its own ring, or None if there is none.
+    Returns a ring entry that this identity once wrote but no longer has, or None if there is none.
 
-    An owner persists its statements before it sends them, so learning of one from a peer proves that the disk
-    was rolled back. Statements with epoch 0 do not count, because the genesis or a decision makes those on
-    the owner's behalf.
+    Each ring entry, or *statement*, assigns a range to an owner, and records its author and a version. An
+    author persists a statement before sending it, so learning one's own statement from a peer proves that the
+    disk was rolled back.
+
+    Args:
+        me: This daemon's identity.
+        learned: The result of merging a peer's statements into the local ring.
     """
+    # Ignore statements whose version has epoch 0. The cluster makes those on the owner's behalf, when it is
+    # formed or reassigns addresses.
     own = (run for run in learned.won if run.author == me and run.token.epoch > 0)
+    # A different statement with the same version means that this identity has used the version twice.
     conflicting = (
         conflict.theirs
         for conflict in learned.conflicts
@@ -53,6 +63,7 @@ def next_identity(identities: Iterable[Peer], rng: Random) -> Peer:
     daemons with copies of one disk may take new identities at the same time.
     """
     latest = max(identities)
+    # Advance the millisecond part by at least one.
     return Peer(
         latest.name,
         latest.incarnation + (1 << INCARNATION_RANDOM_BITS) + rng.getrandbits(INCARNATION_RANDOM_BITS),

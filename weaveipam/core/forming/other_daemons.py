@@ -1,4 +1,10 @@
-"""Tracks the other daemons that belong to no cluster yet, with their bootstrap options and votes."""
+"""
+Tracks the other daemons that belong to no cluster yet, with their bootstrap options and votes.
+
+A daemon without a cluster sends *inquiries* to the endpoints that it knows (see `formation.py`), and this
+module records the responses. A cluster is then formed either by the *seeds*, a fixed list of daemons, or by
+an elected *founder*.
+"""
 
 from __future__ import annotations
 
@@ -43,6 +49,7 @@ class OtherDaemon:
     header: Header
     init: Init
     answered: bool = False
+    """Whether the daemon has responded to an inquiry, as opposed to only sending its own."""
     answered_at: float = -math.inf
     """When the daemon last responded, in seconds on the monotonic clock."""
     earlier: Peer | None = None

@@ -1,11 +1,12 @@
 """
 Detects that a daemon's disk was rolled back, for example because a snapshot was restored.
 
-Gossip restores lost statements about ownership, but not lost allocations, which only the daemon itself knows.
-Each daemon therefore has a counter, its *mark*. The daemon raises the mark after it has written a record with
-`raises_mark`, at most once every `rollback_mark_s`. It persists the mark and sends it to `WITNESSES` members,
-which store it too. After a restart, the daemon queries these *witnesses*. If one of them knows a higher mark
-than the disk has, the daemon takes a new identity, because addresses that appear to be free may be in use.
+Gossip restores lost information about who owns which addresses, but not lost allocations, which only the
+daemon itself knows. Each daemon therefore has a counter, its *mark*. The daemon raises the mark after it has
+written a record with `raises_mark`, at most once every `rollback_mark_s`. It persists the mark and sends it
+to `WITNESSES` members, which store it too. After a restart, the daemon queries these *witnesses*. If one of
+them knows a higher mark than the disk has, the daemon takes a new identity, because addresses that appear to
+be free may be in use.
 
 - There are no false alarms, because a mark is persisted before it is sent.
 - A daemon that serves from an old disk while it is isolated can raise its mark above the lost value. So each
@@ -13,11 +14,11 @@ than the disk has, the daemon takes a new identity, because addresses that appea
 - A rollback is not detected if it loses only allocations from the last `rollback_mark_s` before the daemon
   stopped, or while no witness is reachable.
 
-An elector must not forget its Paxos votes either, but a witness that was down would confirm an old disk. So
-an elector raises its mark immediately when it accepts a proposal, and also sends its marks to all other
-electors. After a restart it takes no part in decisions until the electors that have responded form a quorum
-without it, because every quorum that counted its vote includes one of them. It stops waiting after
-`sync_wait`, or when the electors that it waits for are being removed.
+An elector (voting member) must not forget its Paxos votes either, but a witness that was down would confirm
+an old disk. So an elector raises its mark immediately when it accepts a proposal, and also sends its marks to
+all other electors. After a restart its disk is *in doubt*, and it takes no part in decisions until the
+electors that have responded form a quorum without it, because every quorum that counted its vote includes one
+of them. It stops waiting after `sync_wait`, or when the electors that it waits for are being removed.
 
 Witnesses are chosen by rendezvous hashing (Thaler and Ravishankar, 1998). So a daemon queries the same
 witnesses after a restart, and a member that joins or leaves changes at most one of them.
@@ -186,6 +187,8 @@ class RollbackWitness:
             self._update_doubt()
         if self._raise_at <= now:
             self._raise_at = math.inf
+            # The new mark is proven if the disk was confirmed, and the previous mark was proven or has
+            # reached all witnesses.
             proven = (
                 self.confirmed and bool(self._confirmed_marks) and (self._proven == self._mark or self.known)
             )
@@ -247,6 +250,7 @@ class RollbackWitness:
             ]
         if reply.identity != self._me:
             return []
+        # The disk is outdated if the witness had a higher mark before this process started, or has one now.
         lost = reply.before is not None and reply.before > self._initial_mark
         if lost or reply.mark > self._mark or reply.proven > self._proven:
             why = "members know of later allocations than its own store, so its disk went back in time"
@@ -276,6 +280,8 @@ class RollbackWitness:
             return [
                 SendMessage(header.endpoint, WitnessReply(peer, known.mark, request.process, known.proven))
             ]
+        # On the first request of a process, remember the mark that earlier processes left. All replies to
+        # that process report it, so that it can compare the mark with its disk.
         if self._last_senders.get(peer.name, (0, None))[0] != request.process:
             self._last_senders[peer.name] = (
                 request.process,

@@ -1,10 +1,11 @@
 """
-Forms a cluster with `seeds=`, where the seed whose name sorts first is the founder.
+Forms a cluster with `--init seeds=A,B,C`, which lists the founding daemons (*seeds*) by name.
 
-The first seed waits until every other seed has responded that it belongs to no cluster, has the same seed
-list, and knows no earlier identity of the first seed. One seed list therefore cannot produce two clusters:
-the first seed persists the new cluster before any other daemon learns of it, and if it later loses its disk,
-the other seeds know its earlier identity.
+The seed whose name sorts first creates the *genesis*, the cluster's initial state. It waits until every other
+seed has responded that it belongs to no cluster, has the same seed list, and knows no earlier identity of the
+first seed. One seed list therefore cannot produce two clusters: the first seed persists the new cluster
+before any other daemon learns of it, and if it later loses its disk, the other seeds know its earlier
+identity.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from weaveipam.core.forming.other_daemons import Init, OtherDaemons
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, Pool
 
 GENESIS_NONCE_BYTES = 16
+"""The length of the random value that makes each cluster's genesis unique."""
 
 
 class Seeds:

@@ -78,6 +78,7 @@ class BulkProbe:
         """
         if now < self.wake_at:
             return []
+        # The round counts only if at least half of the helpers have replied.
         is_connected = 2 * sum(self._helper_replied.values()) >= len(self._helper_replied)
         dead = []
         for peer, pings in list(self._pings.items()):

@@ -75,6 +75,7 @@ class Lateness:
         late_s = min(max(0.0, now - due - ON_TIME_S), LATE_MAX_S)
         counted_s, self._last_s = min(late_s, self._last_s), late_s
         self.seconds += (RISE if counted_s > self.seconds else FALL) * (counted_s - self.seconds)
+        # Round a negligible average to 0, because it would otherwise decay forever.
         if self.seconds < ON_TIME_S / 4:
             self.seconds = 0.0
         self.wake_at = now + self._interval_s if self.seconds or late_s else math.inf

@@ -220,9 +220,11 @@ class Members:
             self._hints.pop(rumour.peer.name, None)
         self._others[rumour.peer.name] = after
         self.moves += before is None or before.endpoint != after.endpoint
+        # Replace, insert or remove the entry in the sorted list of live members.
         index = bisect_left(self._present, after.peer.name, key=lambda member: member.peer.name)
         stop = index + (before is not None and before.present)
         self._present[index:stop] = [after] if after.present else []
+        # Deleting the name first moves it to the end of `_gone`, which is ordered by the last state change.
         if after.present or not is_same_state:
             self._gone.pop(after.peer.name, None)
         if not after.present:

@@ -1,7 +1,8 @@
 """
 Reports rejected packets, and tracks which encryption key each member sends with.
 
-The encryption itself is in `seal`, and the replay protection is in `replay`.
+The encryption itself is in `seal`, and the replay protection is in `replay`. A *notice* is a small
+unencrypted datagram that tells a peer that its packet could not be decrypted.
 """
 
 from __future__ import annotations

@@ -77,7 +77,7 @@ MISSED_WEIGHT = 0.1
 """The weight of the latest ping in the moving average of missed acks, which spans about ten rounds."""
 
 MISSED_LOSSY = 0.19
-"""The fraction of pings that get no ack if the network loses one packet in ten."""
+"""The fraction of pings that get no ack if the network loses one packet in ten: 1 - 0.9 * 0.9."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -305,8 +305,10 @@ class FailureDetector:
         pending = self._pending
         is_current_probe = pending is not None and (ack.probe, ack.subject) == (pending.probe, pending.target)
         if pending is not None and is_current_probe:
+            # An infinite `ask_at` means that the ack has missed the timeout, and helpers were asked.
             self._miss_rate += MISSED_WEIGHT * ((pending.ask_at == math.inf) - self._miss_rate)
             self._pending = None
+        # The default makes this false for a member that this daemon has not accused.
         is_from_accused = ack.probe > self._accused.get(ack.subject.name, ack.probe)
         if is_current_probe or is_from_accused:
             self._recover(now)

@@ -1,9 +1,12 @@
 """
-Disseminates profiles. A profile is a small, opaque value that only its own member changes.
+Disseminates *profiles*: small values in which each member describes its host.
+
+A profile is opaque to gossip, and only its own member changes it. `weaveipam.core.protocol.node_profile`
+defines the content.
 
 A change is pushed immediately, and members pull whatever the pushes have missed. Each ack carries a
-fingerprint of all profiles, and a prober whose fingerprint differs requests the parts of the table that
-differ. The traffic of an idle cluster therefore does not depend on the profiles.
+fingerprint of all profiles, and a prober whose fingerprint differs requests the *parts* (hash buckets) of the
+table that differ. The traffic of an idle cluster therefore does not depend on the profiles.
 
 Profiles are not stored on disk. A restarted daemon learns its previous profile from the other members, and
 publishes the new one with a higher version.
@@ -46,6 +49,8 @@ _ENTRY_BYTES = 32
 
 
 class _Entry(NamedTuple):
+    """A stored profile, with its hash bucket and its fingerprint."""
+
     profile: Profile
     part: int
     fingerprint: int
@@ -66,6 +71,7 @@ class Profiles:
         self.revision = 0
         """A counter that changes whenever a profile or the state of a member changes."""
         self._quota_reset_at = -math.inf
+        """When the counters for `PUSHES_MAX` and `RESPONSE_BYTES_MAX` are reset next."""
         self._pushes = self._response_bytes = 0
 
     def of(self, peer: Peer) -> bytes:
@@ -113,11 +119,13 @@ class Profiles:
                 assert_never(message)
 
     def _learn(self, profile: Profile, *, is_news: bool) -> list[SendMessage]:
+        """Stores a profile if it is newer, and forwards it if it was pushed (`is_news`)."""
         member, known = self._members.get(profile.peer.name), self._known(profile.peer)
         is_newer = (profile.version, profile.content) > (known.version, known.content)
         if member is None or member.peer != profile.peer or not is_newer or profile.version > VERSION_MAX:
             return []
         self._store(profile)
+        # A profile from an earlier process of this daemon must be overridden with a higher version.
         if (
             member is self._members.me
             and self._own_content is not None

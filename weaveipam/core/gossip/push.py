@@ -23,7 +23,7 @@ from weaveipam.core.protocol.messages import Message
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
 
 RUNS_MAX = 1024
-"""The most runs in one push, which is about 40 kB. Anti-entropy transfers larger changes more cheaply."""
+"""The most runs (ranges with an owner) in one push: about 40 kB. Anti-entropy suits larger changes."""
 
 
 @dataclass(slots=True)

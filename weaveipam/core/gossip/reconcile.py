@@ -46,7 +46,7 @@ SHARED_MAX = 4
 """The most entries that are sent directly. They take about as many bytes as finer fingerprints would."""
 
 BULK_MAX = 64
-"""Replaces `SHARED_MAX` if all parts are followed and most differ, as most finer parts would differ too."""
+"""Replaces `SHARED_MAX` when most parts differ, because subdividing them would then save little."""
 
 FOLLOWED_MAX = 4
 """How many parts are followed if all of them differ, and rumours will deliver most of the differences."""

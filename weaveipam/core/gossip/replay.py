@@ -43,12 +43,14 @@ class ReplayWindows:
             return None
         if highest - counter >= WINDOW:
             return f"it is older than the last {WINDOW} packets of its sender"
+        # Test bit `highest - counter` of the bitmap.
         return "it was opened before" if seen >> highest - counter & 1 else None
 
     def note(self, session: bytes, counter: int) -> None:
         """Records a packet's counter. Call it only for authentic packets that were not rejected."""
         highest, seen = self._windows.pop(session, (counter, 0))
         if counter > highest:
+            # Slide the window forward. A jump beyond its width clears it.
             ahead = counter - highest
             seen = seen << ahead & _WINDOW_MASK if ahead < WINDOW else 0
             highest = counter

@@ -62,6 +62,8 @@ BLOCKS_MAX: Final = 1 << 34
 CIPHERS_MAX: Final = 1 << 15
 """The number of session ciphers that the process caches."""
 
+# `_DERIVATION` separates session keys from other uses of the hash, and the padding extends the counter to
+# AES-GCM's 12-byte nonce.
 _SEALED_PREFIX: Final = bytes((SEALED,))
 _DERIVATION: Final = b"weaveipam seal 1"
 _NONCE_PADDING: Final = bytes(12 - COUNTER_BYTES)
@@ -139,6 +141,7 @@ class Seal:
         self._replay = ReplayWindows()
         self._keys: dict[bytes, Key] = {}
         self._plain = True
+        """Whether unencrypted packets are accepted."""
         self.ring = ring
         self.use(ring)
 

@@ -1,10 +1,10 @@
 """
 Tracks which wire version each peer supports, and handles packets from incompatible releases.
 
-Each packet's header contains the highest version that its sender supports, and a sender always supports the
-previous version too. A daemon writes the previous version until it learns that the receiver supports the
-current one. It is safe for this knowledge to be lost or wrong, because a peer that cannot read a packet
-immediately replies with its own version.
+Each packet's header contains the highest version that its sender supports (`Header.speaks`), and a sender
+always supports the previous version too. A `Dialect` is the codec for one version. A daemon writes the
+previous version until it learns that the receiver supports the current one. It is safe for this knowledge to
+be lost or wrong, because a peer that cannot read a packet immediately replies with its own version.
 """
 
 from __future__ import annotations
@@ -76,6 +76,7 @@ class Versions:
         """
         self.heard(header)
         lowest, highest = self._wire.common.version, self._wire.own.version
+        # The sender supports `speaks` and `speaks - 1`, so the two ranges may not overlap.
         is_incompatible = highest < header.speaks - 1 or header.speaks < lowest or self.is_refused(header)
         if not (self._may_report if is_incompatible else self._may_reply)(header.sender.name, now):
             return False, []

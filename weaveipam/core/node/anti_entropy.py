@@ -1,10 +1,12 @@
 """
 Anti-entropy: two members compare their rings and membership tables, and exchange the differences.
 
-This repairs whatever gossip has failed to deliver. `weaveipam.core.gossip.reconcile` implements the
-comparison, and this module supplies the *tables* to compare: one for each ring, and the membership table,
-whose name is None. A starting node uses the same mechanism to request everything that it lacks, with a
-`Sync`.
+This repairs whatever gossip has failed to deliver. A *ring* maps the addresses of one network and family to
+their owners, and its entries are called *statements* or *runs*.
+
+`weaveipam.core.gossip.reconcile` implements the comparison, and this module supplies the *tables* to compare:
+one for each ring, and the membership table, whose name is None. A starting node uses the same mechanism to
+request everything that it lacks, with a `Sync`.
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """
 Holds back responses that may be wrong only because this daemon has missed a decision.
 
-A client can create a pool through one daemon, and immediately use it through another. So before a daemon
-rejects a request that is allowed to wait, it asks the electors for the number of their last decision. This is
-sufficient because a quorum has accepted every decision that was reported to a client. If the daemon is
-behind, it fetches the electors' configuration and retries the request. If too few electors reply, the
-rejection is sent after a short wait.
+A client can create a pool through one daemon, and immediately use it through another. Pool changes are
+numbered *decisions* of the electors (voting members). So before a daemon rejects a request that is allowed to
+wait, it asks the electors for the number of their last decision. This is sufficient because a quorum has
+accepted every decision that was reported to a client. If the daemon is behind, it fetches the electors'
+configuration and retries the request. If too few electors reply, the rejection is sent after a short wait.
 
 A change that appears to have been made already waits in the same way, because a missed decision may have
 undone it. It succeeds only if a quorum replies.
@@ -118,9 +118,10 @@ class CatchUp:
         The allocations that are waiting for addresses and the changes waiting for a decision, by request ID.
         """
         self._question = process >> 2
-        """The number of the last question."""
+        """The number of the last question. The shift leaves room to count up within 64 bits."""
         self._due_at = math.inf
         self._repeat_at = math.inf
+        """When to repeat the question to the electors that have not replied."""
 
     # Clients
 
@@ -228,6 +229,8 @@ class CatchUp:
         """Looks for an elector's reply in a packet. Call it after handling each packet from a member."""
         if not self._held:
             return
+        # Extract the question's number, the elector's last decision, and the last decision that it has
+        # accepted.
         questions = [message.query for message in messages if isinstance(message, PresenceReply)]
         question = max((number for number in questions if number <= self._question), default=0)
         numbers = (message.number for message in messages if isinstance(message, Decided))
@@ -268,6 +271,7 @@ class CatchUp:
         return steps
 
     def _advance(self, request_id: int, held: _HeldRequest, now: float) -> Sequence[Step]:
+        """Retries a held request if the configuration has changed, or responds once its wait is over."""
         config = self._acceptor.state.config
         if held.config is not config or (held.needs_vote and self._local.readiness.voting):
             del self._held[request_id]
@@ -292,6 +296,7 @@ class CatchUp:
         return held.deadline if helps else min(held.deadline, held.patient_until)
 
     def _patience_s(self) -> float:
+        """Returns how many seconds to wait for the electors, which is longer if a quorum seems reachable."""
         state, settings = self._acceptor.state, self._local.settings
         present = [peer for peer in state.electors if peer == state.me or is_present(peer, self._membership)]
         is_expected = RULES.is_majority(state.electors, present)

@@ -2,7 +2,8 @@
 Applies the cluster's decisions to this node's addresses.
 
 `DecisionMember` takes part in consensus, and `AddressManager` manages addresses. This module connects the
-two: it initializes both when the node joins or restarts, and passes state between them after each input.
+two: it initializes both from the *genesis* (the cluster's initial state) when the node joins or restarts, and
+passes state between them after each input.
 """
 
 from __future__ import annotations
@@ -30,9 +31,7 @@ class DecisionFollower:
         The configuration that was last applied. None after a start, so that the last one is applied again.
         """
         self.recovered: Sequence[Leased] = ()
-        """
-        The allocations recovered from a damaged store that has lost its `Born` record. `join` loads them.
-        """
+        """The allocations recovered from a damaged store that has lost the genesis. `join` loads them."""
 
     def join(self, genesis: ClusterGenesis, now: float) -> list[Step]:
         """Persists a cluster's genesis, starts taking part in its decisions, and sets up the rings."""
@@ -54,6 +53,7 @@ class DecisionFollower:
         return [*steps, *self._decisions.acceptor.adoption.restore(state.config, other_records, now)]
 
     def _begin(self, genesis: ClusterGenesis, records: Sequence[Record], now: float) -> list[Persist]:
+        """Restores the consensus state, passes it to the address manager, and returns its writes."""
         founded = self._decisions.restore(genesis, records, now)
         self._manager.rollback.follow(self._decisions.acceptor.state, now)
         self._manager.readiness.admitted = self._decisions.admitted
@@ -64,6 +64,8 @@ class DecisionFollower:
         """Applies the decisions completed since the last call, and proposes those that this node needs."""
         self._decisions.candidacies.leaves_cluster = self._manager.leaver.leaving
         steps = self._decisions.announce(now)
+        # Clients may be waiting for sticky names whose owners are unreachable, and only a decision can take
+        # those.
         owners = self._manager.names.take_absent_owners()
         # If this daemon cannot vote yet, the clients that still wait will trigger the proposal again.
         if owners is not None and self._local.readiness.voting:
@@ -73,6 +75,7 @@ class DecisionFollower:
             self._manager.leaver.follow_decisions(is_bound=self._decisions.must_stay)
             steps += self._decisions.resign_as_elector(now)
         self._manager.names.follow(self._decisions.acceptor.state)
+        # A new configuration object means that a decision has been applied.
         if self._config is not self._decisions.acceptor.state.config:
             before, self._config = self._config, self._decisions.acceptor.state.config
             if self._config.absent and (before is None or before.absent != self._config.absent):

@@ -17,6 +17,7 @@ from weaveipam.core.protocol.requests.remote import GetReport
 from weaveipam.core.state.local_state import LocalState
 
 _READS_ALLOCATIONS = (GetAllocations, Lookup, GetCheck, GetConflicts, GetReport)
+"""The read-only requests whose response depends on the complete allocation table."""
 
 
 class DeferredRequests:

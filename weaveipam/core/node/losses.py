@@ -1,9 +1,12 @@
 """
-Notifies the daemon of lost names and durable allocations, and of removals that may have lost some.
+Notifies the daemon of lost sticky names and durable allocations, and of removals that may have lost some.
 
-The survivors never learn what a removed daemon had on its disk. They can only know that its records were not
-replicated to them. A removal without such evidence is not reported, so that routine autoscaling leaves no
-findings in `check`.
+Both are replicated as *records* to the electors (voting members) and, if there is only one elector, to one
+other member, its *standby*.
+
+The remaining members never learn what a removed daemon had on its disk. They can only know that its records
+were not replicated to them. A removal without such evidence is not reported, so that routine autoscaling
+leaves no findings in `weaveipam check`.
 """
 
 from __future__ import annotations
@@ -49,10 +52,11 @@ class LossWatch:
 
     def ask_release(self, header: Header, now: float) -> list[SendMessage]:
         """
-        Returns a query for a member's candidacy, which reveals its release, to send with the ack to a ping.
+        Returns a query for the sender's `Candidacy`, if needed, to send with the ack to its ping.
 
-        Members announce their candidacy once, and only to electors. So an elector may have missed it, a
-        former elector may have missed an upgrade, and a standby never receives the only elector's.
+        That message reveals which weaveipam release a member runs. Members announce it once, and only to
+        electors. So an elector may have missed it, a former elector may have missed an upgrade, and a standby
+        never receives it from the only elector.
         """
         electors = self._decisions.acceptor.state.config.electors
         known = self._decisions.candidacies.known(now).get(header.sender)
@@ -83,12 +87,13 @@ class LossWatch:
         """Explains why any removed member's records may lack a replica, or returns "" without evidence."""
         if not before.by_majority:
             return "removed before the cluster began to replicate"
+        # The decision number jumps by `SURVIVORS_SKIP` when a removal has cost the electors their quorum.
         if after.number - before.number >= SURVIVORS_SKIP and not self._had_no_records(before, after, known):
             return "removed with half or more of the electors"
         return ""
 
     def _had_no_records(self, before: ClusterConfig, after: ClusterConfig, known: Container[Peer]) -> bool:
-        """Returns whether this daemon was there to receive the lost electors' records, and none exist."""
+        """Returns whether the lost electors replicated to this daemon, and it has no records from them."""
         if len(self._local.names) or after.kept:
             return False
         is_standby = len(before.electors) == 1 and before.electors[0] in known

@@ -198,6 +198,7 @@ class Node:
         )
         self._restored: list[Step] = []
         """The steps produced by `restore`. They are returned with the effects of the first input."""
+        # The components with timers, before and after this node has a cluster.
         self._timed_before_joining, self._timed = self._list_timed()
 
     @classmethod
@@ -589,10 +590,12 @@ class Node:
 
 
 def _keeps_identity(step: Step) -> bool:
+    """Returns whether this identity continues after a step, so that later steps still apply."""
     return type(step) is not TakeNewIdentity and type(step) is not Stop
 
 
 def _keeps_store(step: Step) -> bool:
+    """Returns whether the store still belongs to this identity after a step."""
     return type(step) is not FinishLeave and _keeps_identity(step)
 
 

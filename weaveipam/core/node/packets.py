@@ -127,6 +127,8 @@ class Packets:
         if all(entries) or self._versions.is_known(target):
             yield from self._pack(target, dialect, list(filter(None, entries)), stream=stream)
             return
+        # The receiver's version is unknown. Messages that the older version lacks, whose entry is empty, go
+        # into separate packets in this daemon's version.
         for is_new, group in groupby(zip(messages, entries, strict=True), lambda pair: not pair[1]):
             run = [entry or own.encode_message(message) for message, entry in group]
             yield from self._pack(target, own if is_new else dialect, list(filter(None, run)), stream=stream)

@@ -65,7 +65,11 @@ SENTENCES_MAX = 100
 
 
 class Queries:
-    """The handler for read-only requests. It reads all components of a node, and changes none of them."""
+    """
+    The handler for read-only requests. It reads all components of a node, and changes none of them.
+
+    It keeps only a little state of its own, such as the targets of the last removal request.
+    """
 
     def __init__(  # noqa: PLR0913, PLR0917 - the parts of the node
         self,
@@ -185,6 +189,7 @@ class Queries:
         return self._advisor(about).advice(about) if about else ""
 
     def _advisor(self, more: Collection[Peer] = ()) -> RemovalAdvisor:
+        """Returns an advisor for all unresponsive identities, including those in `more`."""
         state, members = self._decisions.acceptor.state, self._gossip.members
         silent = unremoved(
             self._admitted().union(self._decisions.proposer.attendance.absent(), more), state, members
@@ -271,6 +276,7 @@ class Queries:
         )
 
     def _decision_view(self, query: GetDecisionProgress, now: float) -> DecisionProgress:
+        """Returns the progress of the current decision, and of the removal of the daemons in the query."""
         removed = tuple(self._removed(query.names))
         view = replace(self._decisions.view(now), removed=removed)
         view = self._with_advice(view, now, is_removal=bool(query.names))
@@ -287,6 +293,7 @@ class Queries:
         )
 
     def _with_advice(self, view: DecisionProgress, now: float, *, is_removal: bool) -> DecisionProgress:
+        """Adds the unresponsive members, and advice about those that the decision waits for."""
         state, advisor = self._decisions.acceptor.state, self._advisor()
         awaited = set(view.awaited)
         about = {peer for peer in advisor.silent if display_name(peer, self._gossip.members) in awaited}
@@ -326,6 +333,7 @@ class Queries:
         return only if page is None else self._local.pools.page(page.after, page.limit)[0]
 
     def _check(self, now: float, page: PoolPage | None = None) -> Check:
+        """Collects all problems that this daemon can detect. `page` limits the pools that are audited."""
         state, why = self._state(now)
         problems = [] if state == "ready" else [Problem("not-ready", f"{state}: {why}")]
         if state == "ready":
@@ -357,6 +365,7 @@ class Queries:
         page, pools = query.page, self._pools(query.page)
         problems: Sequence[Problem] = ()
         if query.check:
+            # Problems that concern no pool are reported only with the first page.
             is_later = page is not None and page.after
             problems = audit(self._local, page) if is_later else self._check(now, page).problems
         return MemberReport(

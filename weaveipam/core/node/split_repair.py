@@ -2,9 +2,9 @@
 Restores what running containers need after this member has abandoned its configuration in a split.
 
 In a *split* (see `splits`), members have conflicting results for the same decision, and one side adopts the
-other's configuration. That configuration may lack the pools of addresses that are in use on this member, and
-the other side may never have admitted this member. This module fixes both through ordinary decisions and
-admission requests.
+other's configuration. That configuration may lack the pools of addresses that are in use on this member. The
+other side's electors (voting members) may also never have added this member to their *roster*, the list of
+admitted members. This module fixes both through ordinary decisions and admission requests.
 """
 
 from __future__ import annotations

@@ -54,6 +54,7 @@ class Splits:
         self._reported: tuple[int, int] | None = None
         """The decision number and digest of the losing configuration in the last reported split."""
         self._detail = ""
+        """The description of the last split, which `check` reports until `_shown_until`."""
         self._shown_until = -math.inf
 
     @property
@@ -137,6 +138,7 @@ class Splits:
         return [*reports, SendMessage(header.endpoint, ConfigShare(config), stream=True)]
 
     def _receive_config(self, header: Header, message: ConfigShare, now: float) -> list[Step]:
+        """Handles another member's configuration, and starts a repair if it replaces a conflicting one."""
         before, digest, config = self._acceptor.state.config, self.digest, message.config
         sender_digest = dict(message.history).get(before.number, 0)
         is_split = self._differs(before.number, sender_digest)
@@ -152,6 +154,8 @@ class Splits:
             return []
         if self._acceptor.state.config is before:
             return steps
+        # Take over the sender's older digests. After a split, this member's own belong to the abandoned
+        # history.
         earlier = {number: digest for number, digest in message.history if number < config.number}
         self._history = earlier if is_split else earlier | self._history
         if not is_split:

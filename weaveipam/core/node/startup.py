@@ -50,7 +50,7 @@ WITNESS_S = 10.0
 REJOIN_S = 5.0
 """Seconds between attempts to reach configured or previously known members that are not seen alive."""
 AUDIT_S = 10.0
-"""Seconds between incremental checks for memory corruption. Checking 100,000 runs takes about 70 minutes."""
+"""Seconds between incremental checks for memory corruption. 100,000 ring entries take about 70 minutes."""
 
 
 class Startup:
@@ -128,7 +128,7 @@ class Startup:
         return steps
 
     def _audit(self, now: float) -> list[Step]:
-        """Checks some runs and members for memory corruption. It needs no timer, as the node wakes often."""
+        """Checks a few ring entries and members for memory corruption. It has no timer of its own."""
         if now < self._audit_at:
             return []
         self._audit_at = now + AUDIT_S
@@ -193,6 +193,7 @@ class Startup:
         return self.serve(now) if known else []
 
     def _serve_alone(self, now: float) -> list[Step]:
+        """Starts serving without confirmation, and logs a warning if other daemons are known."""
         steps = self.serve(now)
         if self._formation.endpoints():
             who = "member" if self._synced_at == math.inf else "witness of its mark"

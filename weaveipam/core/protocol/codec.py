@@ -305,6 +305,7 @@ class Dialect:
         for start in range(0, len(config.pools), count):
             pools += map(self._pool.encode, config.pools[start : start + count])
             yield
+        # Encode the rest of the message without pools, and splice the encoded pools into the configuration.
         head, *rest = self._codecs[tag].encode(replace(message, config=replace(config, pools=())))
         number, electors, _, *others = head
         return _pack([tag, (number, electors, pools, *others), *rest])
@@ -355,6 +356,7 @@ class Dialect:
         header = self._decode_header(first)
         messages = []
         for entry in rest:
+            # A message starts with a one-byte array header, so its tag is the second byte.
             shared = entry[1:2] in _SHARED_TAGS and len(entry) <= _SHARED_BYTES_MAX
             message = self._decode_shared(entry) if shared else self._decode(entry)
             if message is not None:
@@ -573,6 +575,7 @@ def run_digests(ring_id: RingId, key: bytes) -> Callable[[Run], int]:
 
     def digest(run: Run) -> int:
         # This is called for every changed run, and is three times as fast as the generic run codec.
+        # 17 bytes, because the end of the IPv6 address space is 2^128.
         start, stop = run.start.to_bytes(17, "big"), run.stop.to_bytes(17, "big")
         content = name + _pack((start, stop, run.token, run.owner, run.author))
         return int.from_bytes(blake2b(content, digest_size=8, key=key).digest(), "big")

@@ -34,8 +34,8 @@ def config_digest(config: ClusterConfig, known: PoolSum) -> int:
     """
     Returns a 64-bit digest of a configuration. The digest is never 0.
 
-    It covers only the removals and ownership statements of the last decision. That is enough, because members
-    compare their digests before each decision.
+    It covers the pools, networks, electors and closed members, but only those removals and ownership changes
+    that the last decision made. That is enough, because members compare their digests before each decision.
 
     Args:
         config: The configuration to hash.
@@ -43,6 +43,7 @@ def config_digest(config: ClusterConfig, known: PoolSum) -> int:
             hashed.
     """
     number = config.number
+    # The ring entries that a decision creates have the version `(number, 0)`.
     statements = (
         RingRuns(statement.ring, tuple([run for run in statement.runs if run.token == (number, 0)]))
         for statement in config.statements

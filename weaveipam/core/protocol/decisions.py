@@ -404,6 +404,7 @@ def differences(before: Sequence[Pool], after: Sequence[Pool]) -> list[PoolDiffe
     """
     if before is after:
         return []
+    # Skip the common prefix and suffix. `compress(count(), ...)` yields the indexes at which objects differ.
     shorter_length = min(len(before), len(after))
     head = next(compress(count(), map(is_not, before, after)), shorter_length)
     tail = next(compress(count(), map(is_not, reversed(before), reversed(after))), shorter_length)

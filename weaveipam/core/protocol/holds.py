@@ -1,9 +1,12 @@
 """
-Finds the held addresses of a pool. A *hold* sets an address aside until a restore has claimed it.
+Finds the addresses of a pool that are on *hold*.
 
-A held address is in `PoolRange.reserved`, but not in the operator's `reserve` setting. This has two
-advantages: daemons that predate holds do not allocate the address either, and the hold is not part of the
-pool's definition, which WeavePools and configuration files overwrite.
+While a backup is being restored, a hold keeps each address in the backup from being allocated to other
+clients, until the restore has allocated it to its original key.
+
+A held address is in `PoolRange.reserved`, but not in the operator's `reserve` setting (`PoolRange.written`).
+This has two advantages: daemons that predate holds do not allocate the address either, and the hold is not
+part of the pool's definition, which WeavePools and configuration files overwrite.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """
 The allocation keys and sticky names that have a special meaning to the daemon.
 
+A *key* is the ID of an allocation. A *sticky name* reserves addresses after their release, for the next
+request with the same name.
+
 Clients normally choose their own keys. The prefixes here are special, mostly because weaveipam itself
 allocates addresses under them. For encryption keys, see `keyring`.
 """

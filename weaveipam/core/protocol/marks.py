@@ -33,7 +33,9 @@ class Mark(Enum):
     """
     UNHASHED = auto()
     """
-    The field was added to `ClusterGenesis` after version 1. The hash omits it, to keep cluster IDs stable.
+    The hash of `ClusterGenesis` (a cluster's initial state) omits the field.
+
+    That hash is the cluster ID, so fields that were added after wire version 1 must not change it.
     """
     UNCOMPARED = auto()
     """`==` ignores the field. This mark is implied by `field(compare=False)`."""

@@ -196,6 +196,7 @@ def _nearest_free_block(space: Range, occupied: Sequence[Range], like: Range) ->
     """Returns the free aligned block in `space` that is nearest to `like` and has its size, or None."""
     starts: list[int] = []
     for gap in subtract((space,), occupied):
+        # The lowest and the highest aligned start at which a block of that size fits into the gap.
         first, last = -(-gap.start // like.size) * like.size, (gap.stop // like.size - 1) * like.size
         if first <= last:
             starts.append(min(max(like.start, first), last))

@@ -236,6 +236,7 @@ def content_of(profile: NodeProfile, bytes_max: int) -> bytes:
 
 def _shorten_link(link: Link) -> Link:
     """Returns the link with only the first address of each subnet, and its first /32 or /128."""
+    # Iterate backwards, so that the first address of each subnet overwrites the later ones.
     kept = {own.network if own.network.num_addresses > 1 else None: own for own in reversed(link.addresses)}
     return link._replace(addresses=tuple(kept.values()))
 

@@ -24,7 +24,7 @@ class DecisionsApplied:
 
     absent_members: tuple[str, ...] = ()
     closed_members: tuple[str, ...] = ()
-    """The members whose removal has been decided, but is not complete yet."""
+    """The members whose removal has been decided, but whose addresses are not reclaimed yet."""
     removed_members: tuple[str, ...] = ()
     created_pools: tuple[str, ...] = ()
     changed_pools: tuple[str, ...] = ()

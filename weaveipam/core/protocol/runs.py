@@ -58,6 +58,7 @@ def check(peers_count: int, integers: Sequence[int]) -> None:
     Raises:
         ValueError: The encoding is invalid.
     """
+    # `integers[n::INTEGERS]` is column n: 0 gap, 1 length, 2 generation, 3 epoch, 4 owner, 5 author.
     if len(integers) % INTEGERS or min(integers, default=0) < 0:
         raise ValueError("integers that are no runs")
     if max(max(integers[4::INTEGERS], default=-1), max(integers[5::INTEGERS], default=-1)) >= peers_count:
@@ -80,6 +81,7 @@ def restored(peers: Sequence[Peer], integers: Sequence[int]) -> tuple[Run, ...]:
     check(len(peers), integers)
     runs: list[Run] = []
     stop = 0
+    # Zipping one iterator with itself yields consecutive groups of `INTEGERS` values.
     for skip, length, generation, epoch, owner, author in zip(*[iter(integers)] * INTEGERS, strict=True):
         start = stop + skip
         stop = start + length

@@ -19,6 +19,7 @@ OBJECT_UNSERVED = "object-unserved"
 SERVICE_UNANNOUNCED = "service-unannounced"
 SYMPTOMS = (REQUESTS_REFUSED, OBJECT_UNSERVED, SERVICE_UNANNOUNCED)
 DETAIL_CHARACTERS_MAX = 1000
+"""The maximum length of a symptom's detail text."""
 FINDINGS_MAX = 5
 """The most findings of one kind that are listed individually. They must fit into packets, and be readable."""
 OVERSIZED = "Request a smaller block, or add a larger pool."
@@ -50,6 +51,7 @@ def without_explained(problems: Iterable[Problem], others: Iterable[Problem]) ->
 
 
 def _explains(cause_kind: str, cause: str, kind: str, detail: str) -> bool:
+    """Returns whether the finding with `cause_kind` and the text `cause` explains a symptom."""
     if kind == REQUESTS_REFUSED:
         return _explains_refusals(cause_kind, cause, detail)
     if kind != SERVICE_UNANNOUNCED:
@@ -60,11 +62,13 @@ def _explains(cause_kind: str, cause: str, kind: str, detail: str) -> bool:
 
 
 def _explains_refusals(cause_kind: str, cause: str, detail: str) -> bool:
+    """Returns whether a finding explains the `requests-refused` symptom with the text `detail`."""
     if cause_kind == "not-ready":
         return heading_of(detail).endswith("(not-ready)")
     if cause_kind == "owner-away":
         return heading_of(detail).endswith("(not-owner)")
     if cause_kind == "pool-full" and (pool := _FULL_POOL.search(cause)):
+        # The symptom must mention the full pool, possibly in a list such as "pools a, b are".
         return bool(re.search(rf"\bpools? (\S+, )*{re.escape(pool[1])}(, \S+)* (is|are|has|have) ", detail))
     if cause_kind == OBJECT_UNSERVED and (nad := _QUOTED_NAD.search(detail)):
         return cause.startswith(f"{nad[0]} ")

@@ -1,8 +1,8 @@
 """
 Decodes the text files that users supply, whichever editor saved them.
 
-Windows programs may write a byte-order mark or UTF-16, and old programs end lines with CR. Every reader of
-user-supplied files therefore uses this module.
+Windows programs may write a byte-order mark or UTF-16, and old programs end lines with CR. Use this module to
+read any user-supplied file.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@ The value types that messages, requests and records share, such as pools and all
 
 These classes are encoded by reflection for the wire and the disk, so the order of their fields matters. Read
 the rules in `codec` before you change them.
+
+A *ring* maps the addresses of one network and family to their owners, in ranges called *runs*. A *key* is the
+ID of an allocation. A *sticky name* reserves an allocation's addresses after their release, and is *idle*
+while no container uses them.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ class Header:
     """
 
     cluster_id: Annotated[bytes, Between(8, 8)]
-    """The 8-byte hash of the `ClusterGenesis`, or `UNFORMED`."""
+    """The 8-byte hash of the cluster's initial state (`ClusterGenesis`), or `UNFORMED`."""
     sender: Peer
     endpoint: Endpoint
     speaks: Annotated[int, Between(1, 255)] = 1

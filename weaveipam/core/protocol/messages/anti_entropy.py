@@ -1,6 +1,7 @@
 """
 Messages that spread ownership changes, and that find and repair differences between two daemons.
 
+A *ring* maps addresses to their owners, and consists of *runs*: ranges with an owner and a version.
 Anti-entropy compares *tables*: each ring is one table, and the membership table is another.
 `weaveipam.core.gossip.reconcile` describes the algorithm.
 """

@@ -1,4 +1,9 @@
-"""Messages with which a new daemon finds a cluster to join, or forms one with other daemons."""
+"""
+Messages with which a new daemon finds a cluster to join, or forms one with other daemons.
+
+The *seeds* are the daemons that are configured to form a cluster together, and the *genesis* is the initial
+state of the cluster that they form. `weaveipam.core.forming.formation` implements the protocol.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +27,9 @@ class Inquiry:
     consensus: int = 0
     """The number of daemons that the sender expects to form the cluster together, or 0 if not configured."""
     back: bool = False
-    """Whether the receiver's own `Inquiry` prompted this one. The sender's configuration may not list it."""
+    """
+    Whether the receiver contacted the sender first. The sender's configuration may not list the receiver.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,8 +1,9 @@
 """
-Messages that replicate names and durable allocations to the electors.
+Messages that replicate names and durable allocations to the electors (voting members).
 
-The owner of a name sends the electors a record when the name comes into use, and an *end* (a tombstone) when
-the name is released. docs/design/safety.md explains why.
+A *name* is a sticky name or a cluster-wide key, which has the same addresses at every daemon. Its owner sends
+the electors a record when the name comes into use, and an *end* (a tombstone) when the name is released. A
+record's *token* is its version. docs/design/safety.md explains the protocol.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ class RemoteRequest:
     """
 
     request: int
-    """A random ID. A retransmitted request has the same ID, and is executed only once."""
+    """A random ID. A retransmission has the same ID, so that releases and claims are not executed twice."""
     allocations: GetAllocations | None = None
     release: Release | None = None
     report: GetReport | None = None

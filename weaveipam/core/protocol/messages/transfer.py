@@ -2,8 +2,10 @@
 Messages that transfer addresses from one daemon, the *donor*, to another.
 
 A daemon that needs addresses sends a `SpaceRequest`, and the donor responds with a `Grant` or a
-`SpaceRefusal`. The `Piece` messages collect specific ranges, for example to assemble a block that has several
-owners. The notices announce that a daemon is leaving, or that its host may shut down soon.
+`SpaceRefusal`. A grant consists of *runs*, the entries of the ownership map (*ring*) that name the new owner.
+
+The `Piece` messages collect specific ranges, for example to assemble a block that has several owners. The
+notices announce that a daemon is leaving, or that its host may shut down soon.
 """
 
 from __future__ import annotations

@@ -3,7 +3,9 @@ Messages that admit new members and make decisions with Paxos.
 
 A proposer sends `Prepare` to collect a `Promise` from each member that it needs, then `Accept` to collect
 `Accepted`, and finally announces `Decided`. A member that is being removed is *fenced*, which means that the
-others ignore it once they have promised. The *roster* lists the members that an elector has admitted.
+others ignore it once they have promised. The *electors* are the voting members, and the *roster* lists the
+members that an elector has admitted. A *statement* is an entry of the ring, which assigns a range to an
+owner. `messages.names` explains name records.
 
 `weaveipam.core.decisions` implements the protocol, and docs/design/safety.md explains it.
 """
@@ -310,7 +312,7 @@ class ConfigShare:
 
 @dataclass(frozen=True, slots=True)
 class ConfigSum:
-    """Identifies the sender's configuration. It accompanies each `PresenceReply`, and some acks."""
+    """Identifies the sender's configuration. It accompanies some acks, and a member's `PresenceReply`."""
 
     SINCE: ClassVar[int] = 4
 
@@ -325,7 +327,7 @@ class RemovalNotice:
     """Tells a daemon that the other members have removed it, or are about to."""
 
     removed: tuple[Peer, ...]
-    """All removed and fenced members including the receiver, sorted."""
+    """The identities that the notice is about. The receiver ignores the notice unless it is one of them."""
 
 
 PageMessage: TypeAlias = NamePageQuery | NamePage | Listing

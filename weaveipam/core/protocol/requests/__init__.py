@@ -71,7 +71,7 @@ Request: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """The error response. The request was rejected, and has changed nothing."""
+    """The error response, for a request that was rejected or could not be completed in time."""
 
     reason: Reason
     detail: str

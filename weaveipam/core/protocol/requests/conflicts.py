@@ -126,6 +126,6 @@ class Problem:
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """The response to `GetCheck` and `ReportVanished`. The problems are sorted by kind."""
+    """The response to `GetCheck`, `ReportVanished` and `ReportNetwork`."""
 
     problems: tuple[Problem, ...]

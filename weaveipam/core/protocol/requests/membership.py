@@ -1,4 +1,4 @@
-"""Requests to remove members, to replace electors, and to leave the cluster."""
+"""Requests to remove members, to replace electors (voting members), and to leave the cluster."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class DecisionProgress:
     awaited: tuple[str, ...]
     """The names of the members that have not responded yet, sorted."""
     agreed: bool
-    """Whether all members have promised, so that they only have to accept."""
+    """Whether enough members have promised, so that the proposal only has to be accepted."""
     detail: str
     """One sentence that explains what blocks the decision, or empty if nothing does."""
     electors: tuple[Peer, ...]

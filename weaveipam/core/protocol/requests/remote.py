@@ -70,7 +70,7 @@ class MemberReport:
     counts: tuple[PoolCount, ...]
     """Sorted by pool and family."""
     keys: tuple[str, ...] = ()
-    """The IDs of the member's encryption keys, with the sending key first. Empty if it does not encrypt."""
+    """The IDs of the member's encryption keys, with the sending key first. `plain` means no encryption."""
     options: tuple[tuple[str, str], ...] = ()
     """The names and values of the options that should be the same on all members."""
     problems: tuple[Problem, ...] = ()
@@ -84,7 +84,7 @@ class MemberReport:
 
 @dataclass(frozen=True, slots=True)
 class GetReplicas:
-    """Requests a `RecordPage` of the records that an elector or standby stores for the member `node`."""
+    """Requests a `RecordPage` of the replicas that a member stores for the allocations of `node`."""
 
     node: str
     after: tuple[RingId, Range] | None = None
@@ -99,7 +99,7 @@ class Claims:
     """The JSON body of each request, in the format of `POST /v1/allocations`."""
     dry_run: bool = False
     release: bool = False
-    """Whether to release each key afterwards, which leaves its sticky name idle."""
+    """Whether to release each key afterwards, so that only its sticky name reserves the addresses."""
 
 
 @dataclass(frozen=True, slots=True)

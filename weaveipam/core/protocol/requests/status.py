@@ -1,4 +1,4 @@
-"""Requests for the state of this daemon, the members and the rings."""
+"""Requests for the state of this daemon, the members, and the rings (the maps from addresses to owners)."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ class GetMembers:
 
 @dataclass(frozen=True, slots=True)
 class GetRing:
-    """Lists the runs of one ring."""
+    """Lists the runs of one ring, which are its address ranges with their owners."""
 
     ring: RingId
 
@@ -105,10 +105,10 @@ class MemberList:
 
 @dataclass(frozen=True, slots=True)
 class GetServicePools:
-    """Lists the Service pools, without counting their addresses."""
+    """Lists the pools for Kubernetes Services, without counting their addresses."""
 
     with_groups: bool = False
-    """Whether to include the pool for the ranges of ServiceGroups."""
+    """Whether to include the pool that contains the ranges of PureLB ServiceGroups."""
 
 
 @dataclass(frozen=True, slots=True)

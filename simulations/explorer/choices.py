@@ -111,7 +111,10 @@ def _ballot_steps(world: World, shell: Shell, member: Member, scene: Scene) -> I
             yield (
                 text,
                 partial(
-                    shell.begin, member, replace(wanted, away=crashed, retired=retired, marks=marks), kind
+                    shell.begin,
+                    member,
+                    replace(wanted, overdue_electors=crashed, retired=retired, marks=marks),
+                    kind,
                 ),
             )
 

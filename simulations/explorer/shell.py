@@ -170,7 +170,7 @@ class Shell:
         if member.me in proposal.fenced:
             return None
         survivors = (Peer(name, member.me.incarnation) for name in sorted(wanted.survivors or ()))
-        return self._send_prepare(member, proposal.with_survivors(survivors).withholding_later())
+        return self._send_prepare(member, proposal.with_survivors(survivors).with_withholding_postponed())
 
     def widen(self, member: Member, more: Collection[Peer]) -> Step | None:
         """Adds members to the removal in progress, in a new ballot if the rules require one."""

@@ -13,8 +13,8 @@ from ring.ring import Peer, Ring, Run, Token
 from weaveipam.core.decisions.absences import (
     CHECKS_MAX,
     AbsenceWatch,
-    freeable,
     next_absences,
+    reclaimable_members,
     sharing_owners,
 )
 from weaveipam.core.protocol.decisions import REMOVED_MAX, Absence, ClusterConfig, Command, Removal
@@ -50,7 +50,7 @@ def test_the_latest_mark_of_the_silent_members_counts(silent: set[Peer], freed: 
     """A closed member is freed only if all its tokens are newer than the marks of unresponsive members."""
     rings = {V4: Ring.of([run(0, X, 3), run(1, X, 8), run(2, Y, 7), run(3, A, 0)])}
 
-    assert freed == freeable({X, Y}, silent, CONFIG, rings)
+    assert freed == reclaimable_members({X, Y}, silent, CONFIG, rings)
 
 
 def test_an_allocation_that_is_partly_at_an_absent_member_delays_the_removal() -> None:

@@ -13,8 +13,8 @@ SETTINGS = AllocationSettings()
 def after_round_trip(seconds: float) -> Backoff:
     """The state after one ballot with this round trip."""
     back_off = Backoff(SETTINGS, Random(1))
-    back_off.ask(100.0)
-    back_off.hear(100.0 + seconds)
+    back_off.note_start(100.0)
+    back_off.note_response(100.0 + seconds)
     return back_off
 
 

@@ -421,7 +421,7 @@ def test_a_majority_of_the_electors_decides() -> None:
 
 def test_an_absent_elector_is_replaced_only_on_request() -> None:
     """An absent elector is replaced only on request, and stays if it promises after all."""
-    away = DecisionRequest(away=frozenset({X}))
+    away = DecisionRequest(overdue_electors=frozenset({X}))
 
     assert (A, B, X) == command_of(by_majority(NOTHING, B, C)).electors
     assert (A, B, C) == command_of(by_majority(away, B, C)).electors
@@ -478,7 +478,7 @@ def test_a_change_needs_the_owners_of_its_addresses() -> None:
 def test_addresses_are_withheld_once_a_majority_has_promised() -> None:
     """Once a majority has promised, the proposer asks again in the same ballot, to withhold the addresses."""
     vacates = (RingRanges(RING, (Range(8, 16),)),)
-    first = by_majority(DecisionRequest(drop=("p",), vacates=vacates), B).withholding_later()
+    first = by_majority(DecisionRequest(drop=("p",), vacates=vacates), B).with_withholding_postponed()
     second = first.with_next_round()
 
     assert () == first.prepare(weigh).vacates

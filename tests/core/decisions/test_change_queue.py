@@ -68,7 +68,7 @@ def test_a_late_change_is_withdrawn() -> None:
     """A change that times out is rejected with the reason, and is no longer proposed."""
     changes = ChangeQueue()
     queued = changes.add(1, NEW_Q, 0.0)
-    assert (5.0, math.inf) == (changes.late_at(None), changes.late_at(queued))
+    assert (5.0, math.inf) == (changes.next_deadline(None), changes.next_deadline(queued))
     assert [] == changes.remove_finished(config(P), why, 6.0, besides=queued)
     (reply,) = changes.remove_finished(config(P), why, 6.0, besides=None)
     assert isinstance(reply.response, Refusal)

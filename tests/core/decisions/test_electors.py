@@ -25,7 +25,7 @@ def choose(current: str, members: str, *, leaving: str = "", away: str = "", con
         for zone in zones
         for peer in peers(zone)
     }
-    chosen = next_electors(peers(current), peers(members) - peers(away), candidacies, away=peers(away))
+    chosen = next_electors(peers(current), peers(members) - peers(away), candidacies, unreachable=peers(away))
     return "".join(peer.name for peer in chosen)
 
 
@@ -148,4 +148,4 @@ def test_a_cordoned_member_replaces_an_unreachable_elector() -> None:
     """A cordoned member replaces an unreachable elector, or the loss of a or b would leave no quorum."""
     cordoned = {Peer("c", 1): Candidacy(leaving=True, may_stay=True)}
 
-    assert set(next_electors(peers("abe"), peers("abc"), cordoned, away=peers("e"))) == peers("abc")
+    assert set(next_electors(peers("abe"), peers("abc"), cordoned, unreachable=peers("e"))) == peers("abc")

@@ -149,12 +149,12 @@ def test_the_first_elector_removes_members_that_left() -> None:
 def test_a_new_identity_removes_its_earlier_one() -> None:
     """A new identity removes its earlier identity if that has left, owns nothing and is not yet removed."""
     desk = Desk(D, A, B, C, DEAD)
-    desk.it.own_earlier = Peer("d", 1)
+    desk.it.previous_identity = Peer("d", 1)
     assert DecisionRequest(removes=frozenset((Peer("d", 1),))) == desk.it.run_check(0.0, busy=False)
     decided = replace(desk.acceptor.state.config, number=1, removed=(Removal(1, Peer("d", 1)),))
     desk.acceptor.save(replace(desk.acceptor.state, config=decided), 0.0)
     assert 0 == desk.looks()
-    desk.it.own_earlier = DEAD
+    desk.it.previous_identity = DEAD
     assert 0 == desk.looks()
 
 

@@ -7,7 +7,14 @@ from dataclasses import replace
 from ring.address import Family, Range
 from ring.ring import Peer, Ring, Run, Token
 from support.cluster import pool
-from weaveipam.core.decisions.names import EndedNames, first_gaps, keepers, name_space, orphaned, unused_names
+from weaveipam.core.decisions.names import (
+    EndedNames,
+    assign_heirs,
+    name_space,
+    orphaned_allocations,
+    select_gaps,
+    unused_names,
+)
 from weaveipam.core.protocol.decisions import ClusterConfig, NameRecord, RingRanges
 from weaveipam.core.protocol.values import NAMES, Allocation, Assigned, RingId, RingRuns
 from weaveipam.core.state.pools import Pools
@@ -48,7 +55,7 @@ def test_a_decision_takes_the_largest_gaps_and_the_wanted_ones() -> None:
     """A decision takes the largest gaps and those with wanted names. A wanted name in use has no gap."""
     unused = [RingRanges(V6, (names(0, 2), names(3, 9), names(10, 13), names(14, 15)))]
 
-    taken = first_gaps(unused, [(V6, names(1, 2)), (V6, names(13, 14))], 1)
+    taken = select_gaps(unused, [(V6, names(1, 2)), (V6, names(13, 14))], 1)
 
     assert taken == (RingRanges(V6, (names(0, 2), names(3, 9))),)
 
@@ -63,10 +70,10 @@ def test_a_name_is_kept_if_removed_members_own_all_of_it() -> None:
         V4: Ring.of([run(Range(0, 3), X), run(Range(3, 9), A)]),
         V6: Ring.of([run(names(0, 9), X)]),
     }
-    kept = orphaned([sticky(1), sticky(2), sticky(3), replace(sticky(0), kept=None)], rings, {X})
+    kept = orphaned_allocations([sticky(1), sticky(2), sticky(3), replace(sticky(0), kept=None)], rings, {X})
 
     assert kept == (sticky(1).kept, sticky(2).kept)
-    assert keepers(kept, [A, B], rings, {X}) == {
+    assert assign_heirs(kept, [A, B], rings, {X}) == {
         A: (RingRanges(V4, (Range(0, 3),)), RingRanges(V6, (names(0, 9),))),
     }
 

@@ -11,7 +11,7 @@ import pytest
 from ring.ring import Peer
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.decisions.obstacles import (
-    SPELLED_OUT_MAX,
+    LISTED_IDENTITIES_MAX,
     RemovalAdvisor,
     objection,
     removal_command,
@@ -102,7 +102,7 @@ def test_the_command_is_one_for_a_shell() -> None:
     assert [str(B), odd.name] == shlex.split(command)[3:]
 
 
-@pytest.mark.parametrize("count", [1, SPELLED_OUT_MAX + 1])
+@pytest.mark.parametrize("count", [1, LISTED_IDENTITIES_MAX + 1])
 def test_on_kubernetes_the_advice_never_removes_a_peer(count: int) -> None:
     """
     On Kubernetes the advice never suggests a removal, because the controller removes daemons there.
@@ -144,10 +144,10 @@ def test_a_closed_identity_needs_no_command() -> None:
 
 def test_no_command_removes_a_whole_partition() -> None:
     """If many members are unresponsive, the advice is short, and points to the network."""
-    many = [(Peer(f"n{number}", 1), MemberState.DEAD) for number in range(SPELLED_OUT_MAX)]
+    many = [(Peer(f"n{number}", 1), MemberState.DEAD) for number in range(LISTED_IDENTITIES_MAX)]
     advice = advisor(members(*many)).advice([B])
 
-    assert advice.startswith(f"{SPELLED_OUT_MAX + 1} members are not responding, so check the network")
+    assert advice.startswith(f"{LISTED_IDENTITIES_MAX + 1} members are not responding, so check the network")
     assert "peer remove" not in advice
 
 

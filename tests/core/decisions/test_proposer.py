@@ -75,16 +75,16 @@ class Desk:
         """One member promises. Returns the steps of the proposer."""
         self.states[member], declined = self.states[member].promise(asked, ())
         if declined is not None:
-            return self.it.declined(header(member), declined, now)
+            return self.it.receive_declined(header(member), declined, now)
         told = promise_reply(self.states[member], self.acceptor.rings, asked, self.acceptor.digest)
-        return self.it.promised(header(member), told, now)
+        return self.it.receive_promise(header(member), told, now)
 
     def accepts(self, member: Peer, asked: Accept, now: float = 0.0) -> list[Step]:
         """One member accepts. Returns the steps of the proposer."""
         self.states[member], declined = self.states[member].accept(asked)
         if declined is not None:
-            return self.it.declined(header(member), declined, now)
-        return self.it.accepted(member, Accepted(asked.number, asked.ballot), now)
+            return self.it.receive_declined(header(member), declined, now)
+        return self.it.receive_accepted(member, Accepted(asked.number, asked.ballot), now)
 
 
 def sent(steps: Sequence[Step], kind: type) -> dict[str, object]:
@@ -199,7 +199,7 @@ def test_a_new_ballot_names_all_fenced_members() -> None:
     desk = Desk()
     asked = prepare_of(desk.remove())
     objection = Declined(1, asked.ballot, Objection.CLOSED, None, (C, DEAD))
-    more = prepare_of(desk.it.declined(header(B), objection, 0.0))
+    more = prepare_of(desk.it.receive_declined(header(B), objection, 0.0))
 
     assert (C, DEAD) == more.fenced
     assert 2 == more.ballot.fenced
@@ -211,7 +211,7 @@ def test_an_objection_to_another_ballot_is_ignored() -> None:
     asked = prepare_of(desk.remove())
     late = Declined(1, asked.ballot._replace(round=9), Objection.CLOSED, None, (C,))
 
-    assert [] == desk.it.declined(header(B), late, 0.0)
+    assert [] == desk.it.receive_declined(header(B), late, 0.0)
     assert "" == desk.it.progress.obstacles(desk.it.proposal, 0.0)
 
 
@@ -224,7 +224,7 @@ def test_the_next_ballot_is_higher_than_all_known_ones() -> None:
     desk = Desk()
     asked = prepare_of(desk.remove())
     higher = Ballot(1, 7, B)
-    assert [] == desk.it.declined(
+    assert [] == desk.it.receive_declined(
         header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 0.0
     )
     assert "b takes part in another ballot" in desk.it.progress.obstacles(desk.it.proposal, 0.0)
@@ -278,7 +278,9 @@ def test_housekeeping_is_left_to_a_higher_ballot() -> None:
             assert desk.it.proposal is not None
             asked = desk.it.proposal.prepare(desk.acceptor.digest)
         higher = asked.ballot._replace(round=asked.ballot.round + 1, proposer=B)
-        desk.it.declined(header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 200.0)
+        desk.it.receive_declined(
+            header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 200.0
+        )
         assert asked_for == desk.it.busy
 
 
@@ -287,7 +289,7 @@ def test_housekeeping_begins_again_after_an_admission() -> None:
     desk = Desk()
     desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 1, ME), (DEAD,), 1, (), 0), ()))
     asked = prepare_of(desk.it.wake(desk.it.wake_at))
-    desk.it.declined(
+    desk.it.receive_declined(
         header(B), Declined(1, asked.ballot, Objection.ROSTER_GREW, asked.ballot, (DEAD,)), 200.0
     )
 
@@ -302,7 +304,7 @@ def test_housekeeping_is_not_left_to_a_dead_proposer() -> None:
     desk.members.hear(Rumour(C, Endpoint("c", 1), MemberState.DEAD, 0), 0.0)
     asked = prepare_of(desk.it.wake(desk.it.wake_at))
     higher = asked.ballot._replace(round=9, proposer=C)
-    desk.it.declined(header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 200.0)
+    desk.it.receive_declined(header(B), Declined(1, asked.ballot, Objection.BALLOT, higher, (DEAD,)), 200.0)
 
     assert prepare_of(desk.it.wake(400.0)).ballot > higher
 
@@ -357,7 +359,7 @@ def test_a_request_outlives_its_ballot() -> None:
     desk.keep(desk.acceptor.state.promise(Prepare(1, Ballot(1, 9, B), (DEAD,), 1, (), 0), ()))
     told = promise_reply(AcceptorState.new(C, BIRTH), {}, asked, desk.acceptor.digest)
     dropping = Vote(Ballot(1, 0, C), Command((DEAD,), (), (ME, B, C), drop=("p",)))  # so all are asked again
-    desk.it.promised(header(C), replace(told, vote=dropping), 60.0)
+    desk.it.receive_promise(header(C), replace(told, vote=dropping), 60.0)
 
     assert desk.it.request == DecisionRequest(removes=frozenset((DEAD,)), forced=frozenset((DEAD,)))
     assert prepare_of(desk.it.wake(desk.it.wake_at)).ballot.round > 9

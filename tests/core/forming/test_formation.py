@@ -91,9 +91,9 @@ def test_what_prevents_a_cluster(reply: InquiryReply | None, expected: str) -> N
 def test_an_identity_is_stored_before_it_is_answered() -> None:
     """An identity is persisted before the first reply to it, and later replies need no write."""
     one = formation(B)
-    first = one.answer(header(A), ASKING, None, in_use=False)
-    second = one.answer(header(A), ASKING, None, in_use=False)
-    later = one.answer(header(Peer("a", 2)), ASKING, None, in_use=False)
+    first = one.respond(header(A), ASKING, None, in_use=False)
+    second = one.respond(header(A), ASKING, None, in_use=False)
+    later = one.respond(header(Peer("a", 2)), ASKING, None, in_use=False)
 
     assert isinstance(first[0], Persist)
     assert Durability.HOST is first[0].durability
@@ -150,7 +150,7 @@ def test_two_identities_of_each_name_are_stored() -> None:
     one = formation(B)
     disk: set[object] = set()
     for incarnation in range(1, 30):
-        for step in one.answer(header(Peer("a", incarnation)), ASKING, None, in_use=False):
+        for step in one.respond(header(Peer("a", incarnation)), ASKING, None, in_use=False):
             if isinstance(step, Persist):
                 disk.update(record.record_key for record in step.put)
                 disk.difference_update(step.delete)
@@ -166,8 +166,8 @@ def test_an_identity_without_room_is_not_answered() -> None:
     genesis = ClusterGenesis(bytes(16), (B,), ())
 
     full = Report(Level.DEBUG, "lives-full", (("peer", str(A)),))
-    assert [full] == one.answer(header(A), ASKING, None, in_use=False)
-    assert [SendMessage] == [type(step) for step in one.answer(header(A), ASKING, genesis, in_use=False)]
+    assert [full] == one.respond(header(A), ASKING, None, in_use=False)
+    assert [SendMessage] == [type(step) for step in one.respond(header(A), ASKING, genesis, in_use=False)]
 
 
 def test_endpoints_without_a_member_are_contacted() -> None:

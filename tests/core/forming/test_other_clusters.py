@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from ring.ring import Peer
-from weaveipam.core.forming.other_clusters import CLUSTERS_MAX, LISTED_S, REPORT_INTERVAL_S, OtherClusters
+from weaveipam.core.forming.other_clusters import CLUSTERS_MAX, EXPIRY_S, REPORT_INTERVAL_S, OtherClusters
 from weaveipam.core.protocol.messages import UNFORMED, Header
 from weaveipam.core.protocol.values import Endpoint
 
@@ -45,11 +45,11 @@ def test_a_cluster_is_shown_while_it_is_heard() -> None:
     strangers = OtherClusters()
     strangers.heard(header(), SOURCE, OURS, 0.0)
     strangers.heard(header(name="y"), SOURCE, OURS, 10.0)
-    (shown,) = strangers.conflicts(LISTED_S + 5)
+    (shown,) = strangers.conflicts(EXPIRY_S + 5)
 
     assert OURS.hex() in shown
     assert THEIRS.hex() in shown
-    assert () == strangers.conflicts(LISTED_S + 10)
+    assert () == strangers.conflicts(EXPIRY_S + 10)
 
 
 def test_the_number_of_shown_clusters_is_limited() -> None:

@@ -33,11 +33,11 @@ def test_an_endpoint_is_asked_several_times() -> None:
     b, c = Endpoint("b", 1), Endpoint("c", 1)
     heard.note(header(Peer("b", 1)), SEEDS, needed=False)
     heard.others["b"].answered = True
-    assert "c:1 is still being asked for a cluster" == heard.still_asking([b, c])
+    assert "c:1 is still being asked for a cluster" == heard.describe_pending_inquiry([b, c])
     for _ in range(INQUIRIES_BEFORE_ALONE):
         heard.ask(c)
 
-    assert "" == heard.still_asking([b, c])
+    assert "" == heard.describe_pending_inquiry([b, c])
 
 
 def test_daemons_with_other_options_are_named() -> None:
@@ -57,14 +57,14 @@ def test_silent_endpoints_are_named() -> None:
     heard = OtherDaemons()
     places = [Endpoint("192.0.2.1", number) for number in range(1, 9)]
     for _ in range(INQUIRIES_BEFORE_ALONE):
-        assert "" == heard.silence(places)
+        assert "" == heard.describe_unresponsive(places)
         for place in places:
             heard.ask(place)
 
-    assert "; no response from 192.0.2.1:1, 192.0.2.1:2:" in heard.silence(places[:2])
-    assert "192.0.2.1:5 and 3 more: if" in heard.silence(places)
-    assert "behind NAT, --advertise the public address" in heard.silence(places)
+    assert "; no response from 192.0.2.1:1, 192.0.2.1:2:" in heard.describe_unresponsive(places[:2])
+    assert "192.0.2.1:5 and 3 more: if" in heard.describe_unresponsive(places)
+    assert "behind NAT, --advertise the public address" in heard.describe_unresponsive(places)
 
     heard.note(header(Peer("b", 1)), SEEDS, needed=False)
     heard.others["b"].answered = True
-    assert "" == heard.silence(places)
+    assert "" == heard.describe_unresponsive(places)

@@ -165,7 +165,7 @@ def test_a_place_is_shared_whole() -> None:
 
     asked = reconcile.begin([(None, other.digest)])
     for mine, theirs in 4 * [(one, other), (other, one)]:
-        answers = [answer for outline in asked for answer in reconcile.answer(outline, mine.digest)]
+        answers = [answer for outline in asked for answer in reconcile.respond(outline, mine.digest)]
         asked = [answer for answer in answers if isinstance(answer, TableDigest)]
         for share in answers:
             if isinstance(share, MemberShare):

@@ -28,7 +28,7 @@ def refused(one: PacketSecurity, packet: bytes, now: float = 0.0) -> tuple[Effec
     """The effects of a packet that cannot be opened."""
     with pytest.raises(PeerError) as caught:
         one.open(packet)
-    return one.refused(caught.value, THERE, now)
+    return one.reject(caught.value, THERE, now)
 
 
 def sealed(key: Key) -> bytes:

@@ -12,9 +12,9 @@ import pytest
 from ring.ring import Peer
 from weaveipam.core.gossip.members import Members
 from weaveipam.core.gossip.probe import (
+    GRACE_ROUNDS,
     HEALING_PROBES_MAX,
     RELAYS_MAX,
-    RESPITE_ROUNDS,
     Digest,
     FailureDetector,
 )
@@ -69,7 +69,7 @@ class Prober:
         """Acks every ping."""
         for tell in tells:
             if isinstance(tell.message, Ping):
-                self.probe.acked(Ack(tell.message.probe, tell.message.target, 7), self.now)
+                self.probe.receive_ack(Ack(tell.message.probe, tell.message.target, 7), self.now)
 
     def pinged(self, rounds: int) -> list[str]:
         """Returns the members that are pinged in this many wake-ups. All of them ack."""
@@ -163,7 +163,7 @@ def test_acks_of_one_ping_count_once() -> None:
     target = pings[0].target
     first, *_, last = sorted({ping.probe for ping in pings if ping.target == target})
     for number, health in ((first, 3), (first, 3), (last, 2), (first, 2), (last, 2)):
-        prober.probe.acked(Ack(number, target, 7), prober.now)
+        prober.probe.receive_ack(Ack(number, target, 7), prober.now)
         assert health == prober.probe.health
 
 
@@ -175,7 +175,7 @@ def test_other_acks_do_not_count(wrong: str) -> None:
     ping = tell.message
     assert isinstance(ping, Ping)
     ack = Ack(ping.probe, ping.target, 7)
-    prober.probe.acked(
+    prober.probe.receive_ack(
         replace(ack, probe=99) if wrong == "probe" else replace(ack, subject=Peer("n0", 2)), prober.now
     )
     prober.wake()
@@ -340,8 +340,8 @@ def test_a_helper_relays_an_ack_once() -> None:
 
     ack = Ack(ping.probe, target, 8)
 
-    assert [SendMessage(endpoint(1), Ack(5, target, 8))] == prober.probe.acked(ack, prober.now)
-    assert prober.probe.acked(ack, prober.now) == []
+    assert [SendMessage(endpoint(1), Ack(5, target, 8))] == prober.probe.receive_ack(ack, prober.now)
+    assert prober.probe.receive_ack(ack, prober.now) == []
 
 
 def test_the_number_of_relays_is_limited() -> None:
@@ -357,8 +357,8 @@ def test_the_number_of_relays_is_limited() -> None:
         assert bool(reports) == (len(numbers) == RELAYS_MAX)
         numbers.append(tell.message.probe)
 
-    assert prober.probe.acked(Ack(numbers[0], Peer("n0", 1), 7), prober.now) == []
-    assert len(prober.probe.acked(Ack(numbers[1], Peer("n0", 1), 7), prober.now)) == 1
+    assert prober.probe.receive_ack(Ack(numbers[0], Peer("n0", 1), 7), prober.now) == []
+    assert len(prober.probe.receive_ack(Ack(numbers[1], Peer("n0", 1), 7), prober.now)) == 1
 
 
 def test_a_lone_daemon_continues_its_rounds() -> None:
@@ -385,12 +385,12 @@ def test_a_member_that_has_just_refuted_gets_a_respite() -> None:
     prober = Prober(1)
     prober.hear(0, SUSPECT)
     prober.hear(0, ALIVE, refutation=1)
-    ends_at = prober.now + RESPITE_ROUNDS * SETTINGS.probe_interval_s
+    ends_at = prober.now + GRACE_ROUNDS * SETTINGS.probe_interval_s
     tells: list[SendMessage] = []
     while prober.probe.wake_at < ends_at:
         tells += prober.wake()
 
-    assert 3 <= len(tells) <= RESPITE_ROUNDS + 1
+    assert 3 <= len(tells) <= GRACE_ROUNDS + 1
     assert not prober.probe.suspicions
     for _ in range(4):
         prober.wake()

@@ -41,7 +41,7 @@ class Side:
         """Returns the replies to one message."""
         answers: list[TableDigest | reconcile.Share] = []
         if isinstance(told, TableDigest):
-            answers += reconcile.answer(told, self.table)
+            answers += reconcile.respond(told, self.table)
         if isinstance(told, RingShare):
             self.ring = merge(self.ring, Ring.of(told.runs)).ring
             said = set(told.runs)
@@ -184,7 +184,7 @@ def test_a_fine_digest_is_answered_quickly() -> None:
     table = Side(ring_of(100_000, Random(6))).table
     (outline,) = reconcile.sync([(V4, table)])
     began_s = process_time()
-    said = reconcile.answer(replace(outline, prints=bytes(len(outline.prints))), table)
+    said = reconcile.respond(replace(outline, prints=bytes(len(outline.prints))), table)
 
     assert len(said) == len(outline.lengths) == 1024
     assert process_time() - began_s < 0.5
@@ -194,16 +194,16 @@ def test_an_exchange_can_follow_random_parts() -> None:
     """If all parts of a digest differ, only some are followed. Otherwise every differing part is."""
     table, rng = Side(ring_of(2000, Random(7))).table, Random(7)
     (whole,) = reconcile.begin([(V4, table)])
-    (finer,) = reconcile.answer(replace(whole, prints=bytes(FINGERPRINT_BYTES)), table)
+    (finer,) = reconcile.respond(replace(whole, prints=bytes(FINGERPRINT_BYTES)), table)
     assert isinstance(finer, TableDigest)
     wrong = replace(finer, prints=bytes(len(finer.prints)))
     nearly = replace(wrong, prints=finer.prints[:FINGERPRINT_BYTES] + wrong.prints[FINGERPRINT_BYTES:])
-    chosen = {tuple(reconcile.answer(wrong, table, rng)) for _ in range(10)}
+    chosen = {tuple(reconcile.respond(wrong, table, rng)) for _ in range(10)}
 
     assert {reconcile.FOLLOWED_MAX} == set(map(len, chosen))
     assert len(chosen) > 1
-    assert len(reconcile.answer(wrong, table)) == reconcile.PARTS
-    assert len(reconcile.answer(nearly, table, rng)) == reconcile.PARTS - 1
+    assert len(reconcile.respond(wrong, table)) == reconcile.PARTS
+    assert len(reconcile.respond(nearly, table, rng)) == reconcile.PARTS - 1
 
 
 @given(st.integers(0, 1 << 33), st.lists(st.integers(1, 1 << 32), min_size=1, max_size=8), st.binary())
@@ -211,6 +211,6 @@ def test_invalid_digests_are_harmless(low: int, lengths: list[int], prints: byte
     """A digest with too many parts, or with places that the table does not have, does no harm."""
     side = Side(ring_of(40, Random(5)))
     padded = (prints + bytes(len(lengths) * 6))[: len(lengths) * 6]
-    for message in reconcile.answer(TableDigest(V4, low, tuple(lengths), padded), side.table):
+    for message in reconcile.respond(TableDigest(V4, low, tuple(lengths), padded), side.table):
         assert isinstance(message, TableDigest | RingShare)
         codec.encode_message(message)

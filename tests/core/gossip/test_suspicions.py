@@ -25,7 +25,7 @@ def suspicions(*names: str) -> Suspicions:
 def test_without_suspects_there_is_no_deadline() -> None:
     """Without suspects there is no deadline, and nothing is due."""
     assert suspicions().wake_at == math.inf
-    assert suspicions().due(1e9, ill=False) == []
+    assert suspicions().due(1e9, unhealthy=False) == []
 
 
 def test_suspects_are_due_in_the_order_of_their_deadlines() -> None:
@@ -34,9 +34,9 @@ def test_suspects_are_due_in_the_order_of_their_deadlines() -> None:
     made.expire_soon("c", 1.0)
 
     assert made.wake_at == 2 + LEAST
-    assert made.due(MOST, ill=False) == ["c", "a"]
+    assert made.due(MOST, unhealthy=False) == ["c", "a"]
     assert made.wake_at == 1 + MOST
-    assert made.due(1e9, ill=False) == ["b"]
+    assert made.due(1e9, unhealthy=False) == ["b"]
     assert len(made) == 0
 
 
@@ -47,7 +47,7 @@ def test_a_suspicion_can_end() -> None:
     made.end("unknown")
 
     assert not made.confirm("a", "other", 1.0)
-    assert made.due(1e9, ill=False) == ["b"]
+    assert made.due(1e9, unhealthy=False) == ["b"]
 
 
 def test_a_new_suspicion_has_the_longest_time() -> None:
@@ -94,7 +94,7 @@ def test_a_late_confirmation_causes_no_missed_deadline() -> None:
         made.confirm("a", accuser, MOST - 1)
 
     assert made.wake_at == MOST - 1
-    assert made.due(MOST - 1, ill=False) == ["a"]
+    assert made.due(MOST - 1, unhealthy=False) == ["a"]
 
 
 def test_an_ill_daemon_waits_longer() -> None:
@@ -105,7 +105,7 @@ def test_an_ill_daemon_waits_longer() -> None:
     seen: list[str] = []
     while not seen:
         now = made.wake_at
-        seen = made.due(now, ill=True)
+        seen = made.due(now, unhealthy=True)
 
     assert seen == ["a"]
     assert MOST <= now < MOST + SETTINGS.probe_interval_s
@@ -139,7 +139,7 @@ def test_the_next_deadline_is_the_earliest(steps: list[tuple[str, str, str]]) ->
     due: list[str] = []
     while made.wake_at < math.inf:
         before = made.wake_at
-        due += made.due(before, ill=False)
+        due += made.due(before, unhealthy=False)
         assert made.wake_at > before
 
     assert sorted(due) == sorted(running)

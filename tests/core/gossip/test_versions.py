@@ -76,12 +76,12 @@ def test_a_newer_peer_learns_the_versions_of_this_daemon() -> None:
     versions = Versions(SECOND)
     newer = header("a", 3)
 
-    answered, (report,) = versions.not_understood(newer, 10.0)
+    answered, (report,) = versions.handle_unsupported(newer, 10.0)
     assert answered
     assert (report.event, report.level) == ("version-shown", Level.DEBUG)
-    assert versions.not_understood(newer, 10.0 + REPLY_INTERVAL_S / 2) == (False, [])
-    assert versions.not_understood(header("b", 3), 10.5)[0]
-    assert versions.not_understood(newer, 10.0 + REPLY_INTERVAL_S)[0]
+    assert versions.handle_unsupported(newer, 10.0 + REPLY_INTERVAL_S / 2) == (False, [])
+    assert versions.handle_unsupported(header("b", 3), 10.5)[0]
+    assert versions.handle_unsupported(newer, 10.0 + REPLY_INTERVAL_S)[0]
 
 
 def test_a_peer_without_a_common_version_is_reported() -> None:
@@ -93,7 +93,7 @@ def test_a_peer_without_a_common_version_is_reported() -> None:
     for wire, speaks in ((SECOND, 4), (THIRD, 1)):
         versions = Versions(wire)
         far = header("a", speaks)
-        answered, (report,) = versions.not_understood(far, 10.0)
+        answered, (report,) = versions.handle_unsupported(far, 10.0)
 
         assert answered == (speaks == 1)
         assert ("needs 0.2.0 in between" in str(dict(report.fields)["detail"])) == answered
@@ -101,15 +101,15 @@ def test_a_peer_without_a_common_version_is_reported() -> None:
         assert dict(report.fields)["peer"] == str(far.sender)
         assert dict(report.fields)["theirs"] == speaks
         assert dict(report.fields)["ours"] == wire.own.version
-        assert versions.not_understood(far, 10.0 + REPORT_INTERVAL_S / 2) == (False, [])
-        assert len(versions.not_understood(far, 10.0 + REPORT_INTERVAL_S)[1]) == 1
+        assert versions.handle_unsupported(far, 10.0 + REPORT_INTERVAL_S / 2) == (False, [])
+        assert len(versions.handle_unsupported(far, 10.0 + REPORT_INTERVAL_S)[1]) == 1
 
 
 def test_answers_to_many_names_are_limited() -> None:
     """Both replies and reports are limited if many peers have an unsupported version."""
     versions = Versions(SECOND)
-    near = [versions.not_understood(header(f"n{number}", 3), 10.0)[0] for number in range(1000)]
-    far = [versions.not_understood(header(f"n{number}", 9), 10.0)[1] for number in range(1000)]
+    near = [versions.handle_unsupported(header(f"n{number}", 3), 10.0)[0] for number in range(1000)]
+    far = [versions.handle_unsupported(header(f"n{number}", 9), 10.0)[1] for number in range(1000)]
 
     assert sum(near) == REPLIES_MAX
     assert sum(map(len, far)) == REPORTS_MAX

@@ -16,7 +16,7 @@ from ring.ring import Ring
 from support.cluster import Cluster, messages
 from weaveipam.core.decisions.member import EAGER_SHARE_POOLS_MAX
 from weaveipam.core.decisions.pool_change import request_for
-from weaveipam.core.node.anti_entropy import RINGS_IN_TURN
+from weaveipam.core.node.anti_entropy import RINGS_PER_ROTATION
 from weaveipam.core.protocol.effects import SendMessage
 from weaveipam.core.protocol.messages.anti_entropy import TableDigest
 from weaveipam.core.protocol.messages.membership import ProbeMessage
@@ -213,7 +213,7 @@ def test_refills_of_many_small_pools_share_their_wake_ups() -> None:
 @pytest.mark.slow
 def test_a_change_of_one_ring_does_not_compare_all() -> None:
     """While one ring changes, the others are compared in turns. After that, all are compared together."""
-    pools = [replace(plain(f"p{n:03}", 0), network=f"n{n}") for n in range(3 * RINGS_IN_TURN - 1)]
+    pools = [replace(plain(f"p{n:03}", 0), network=f"n{n}") for n in range(3 * RINGS_PER_ROTATION - 1)]
     cluster = Cluster()
     cluster.form("abc", plain("busy", 0), *pools)
     cluster.run(5)
@@ -230,5 +230,5 @@ def test_a_change_of_one_ring_does_not_compare_all() -> None:
     compared(changes=False)
     turns = [compared(changes=True) for _ in range(3)]
 
-    assert all(busy in turn and len(turn) <= RINGS_IN_TURN + 1 for turn in turns)
+    assert all(busy in turn and len(turn) <= RINGS_PER_ROTATION + 1 for turn in turns)
     assert set().union(*turns) == compared(changes=False) == set(rings.all())

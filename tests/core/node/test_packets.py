@@ -36,7 +36,7 @@ def packets() -> Packets:
     for number in range(40):
         gossip._apply(Rumour(Peer(f"n{number}", 1), Endpoint(f"n{number}", 1), MemberState.ALIVE, 0), 0.0)
     made = Packets(ME, HERE, codec.WIRE, PacketSecurity(UNSEALED, b""), gossip)
-    made.introduce(b"cluster1")
+    made.set_cluster_id(b"cluster1")
     return made
 
 

@@ -299,8 +299,8 @@ def test_section_4_b_the_time_counts_from_the_beginning() -> None:
     for accuser in "bcd":
         suspicions.confirm("m", accuser, 1.0)
 
-    assert suspicions.due(5.9, ill=False) == []
-    assert suspicions.due(SETTINGS.suspicion_s(100, 3), ill=False) == ["m"]
+    assert suspicions.due(5.9, unhealthy=False) == []
+    assert suspicions.due(SETTINGS.suspicion_s(100, 3), unhealthy=False) == ["m"]
 
 
 def test_section_4_b_the_first_accusers_are_passed_on() -> None:

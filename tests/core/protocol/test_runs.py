@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.ring import Peer, Run, Token
-from weaveipam.core.protocol.runs import INTEGERS, flattened, restored
+from weaveipam.core.protocol.runs import INTEGERS, flatten, unflatten
 
 PEERS = st.builds(Peer, st.text(min_size=1, max_size=4), st.integers(0, 3))
 
@@ -25,17 +25,17 @@ def some_runs(draw: st.DrawFn) -> tuple[Run, ...]:
 @given(some_runs())
 def test_round_trip(runs: tuple[Run, ...]) -> None:
     """Converting runs to integers and back restores the same runs."""
-    assert restored(*flattened(runs)) == runs
+    assert unflatten(*flatten(runs)) == runs
 
 
 @given(st.lists(PEERS, max_size=3), st.lists(st.integers(-1, 3), max_size=18))
 def test_any_integers_are_runs_or_refused(peers: list[Peer], integers: list[int]) -> None:
     """Any integers are either rejected, or restored to runs that give the same integers again."""
     try:
-        runs = restored(peers, integers)
+        runs = unflatten(peers, integers)
     except ValueError:
         return
-    assert restored(*flattened(runs)) == runs
+    assert unflatten(*flatten(runs)) == runs
     assert len(runs) * INTEGERS == len(integers)
 
 
@@ -45,7 +45,7 @@ def test_unsorted_runs_are_refused(second: Run | None) -> None:
     first = Run(4, 8, Token(0, 0), Peer("a", 1), Peer("a", 1))
     last = second or first._replace(start=0, stop=4)
     with pytest.raises(ValueError, match="not sorted"):
-        flattened((first, last))
+        flatten((first, last))
 
 
 @pytest.mark.slow
@@ -57,4 +57,4 @@ def test_a_large_ring_is_short() -> None:
         Run(start + at * 16, start + at * 16 + 16, Token(0, at % 300), owners[at % 1000], owners[at % 999])
         for at in range(100_000)
     )
-    assert len(msgpack.packb(flattened(runs))) < 1_500_000
+    assert len(msgpack.packb(flatten(runs))) < 1_500_000

@@ -514,7 +514,7 @@ DEFECTS = (
     defect(
         "uses-not-told",
         "A member that is asked to give addresses up does not say that they are in use.",
-        Mutation(Acceptor.answer, "self._local.uses(...)", "()"),
+        Mutation(Acceptor.build_promise, "self._local.uses(...)", "()"),
         caught_by="pools",
         seed=1,
         faults=("pools",),
@@ -539,7 +539,7 @@ DEFECTS = (
     defect(
         "refusal-before-catching-up",
         "A daemon denies a pool that another one has just created.",
-        Mutation(CatchUp.answer, "request.wait_s <= 0", "True"),
+        Mutation(CatchUp.handle, "request.wait_s <= 0", "True"),
         caught_by="progress",
         seed=1,
         faults=("new-pools",),
@@ -547,7 +547,7 @@ DEFECTS = (
     defect(
         "electors-never-shrink",
         "Members whose hosts will be gone soon stay electors.",
-        Mutation(_choose, "answering <= leaving", "True"),
+        Mutation(_choose, "responding <= leaving", "True"),
         caught_by="progress",
         seed=1,
         faults=("scale-down",),

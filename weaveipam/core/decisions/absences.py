@@ -62,7 +62,7 @@ def next_absences(
     return tuple(Absence(peer, since[peer]) for peer in sorted(silent) if peer in since)
 
 
-def freeable(
+def reclaimable_members(
     closed: Collection[Peer],
     silent: Collection[Peer],
     config: ClusterConfig,

@@ -23,7 +23,12 @@ from typing import Self, TypeAlias
 from ring.address import union
 from ring.ring import EMPTY, TOTALS, Peer, Ring
 from weaveipam.core.decisions.adoption import Adoption
-from weaveipam.core.decisions.inheritance import gained_ranges, holder_names, inherited, keep_newest
+from weaveipam.core.decisions.inheritance import (
+    gained_ranges,
+    holder_names,
+    inherited_allocations,
+    keep_newest,
+)
 from weaveipam.core.decisions.names import EndedNames, may_end_names, stores_records
 from weaveipam.core.protocol.codec import digest_key, run_digests
 from weaveipam.core.protocol.decisions import (
@@ -371,8 +376,8 @@ class AcceptorState:
 
 def still_running(heard: Iterable[Peer], request: Prepare, rules: Rules = RULES) -> tuple[Peer, ...]:
     """Returns the `heard` members whose removal must wait because it is not forced, sorted."""
-    waiting = (peer for peer in heard if rules.refuses_removal([peer], forced=peer in request.forced))
-    return tuple(sorted(waiting))
+    running = (peer for peer in heard if rules.refuses_removal([peer], forced=peer in request.forced))
+    return tuple(sorted(running))
 
 
 def statements_about(
@@ -530,7 +535,7 @@ class Acceptor:
             # members would ignore them.
             after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
         gained = gained_ranges(self._local, changes, frozenset(removed)) if state.config.kept else {}
-        kept = inherited(self._local, state.config.still_kept, gained)
+        kept = inherited_allocations(self._local, state.config.still_kept, gained)
         # Drop obsolete name records, and forget the removed members that were still transferring addresses.
         if self._local.names:
             writes += self._forget_names(before.config, name_space)
@@ -583,7 +588,7 @@ class Acceptor:
         """Returns the monotonic time of the last packet from `peer`, or `-math.inf` if it is unknown."""
         return self._heard_at.get(peer, -math.inf)
 
-    def answer(self, request: Prepare, now: float) -> Promise:
+    def build_promise(self, request: Prepare, now: float) -> Promise:
         """Returns the `Promise` to send after this member has promised. `NameLists` adds the name records."""
         uses = self._local.uses(request.vacates)
         foreign_uses = self._local.foreign_uses(request.spans)

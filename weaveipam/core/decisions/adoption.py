@@ -68,8 +68,8 @@ class Adoption:
         if len(holders) <= self._slice_size:
             kept = config.still_kept if holders else ()
             return inherit(self._local, [(kept[index], name) for index, name in holders.items()], now)
-        closed = tuple(RingRanges(ring, subtract(parts, [NAMES])) for ring, parts in sorted(gained.items()))
-        record = Adopting(self._local.me, config.number, _slices(holders, self._slice_size), closed)
+        blocked = tuple(RingRanges(ring, subtract(parts, [NAMES])) for ring, parts in sorted(gained.items()))
+        record = Adopting(self._local.me, config.number, _slices(holders, self._slice_size), blocked)
         self._start(record, config)
         return [Persist((record,), (), Durability.HOST)]
 
@@ -109,18 +109,18 @@ class Adoption:
     def _writes(self, record: Adopting, kept: Sequence[Allocation]) -> Iterator[list[Step]]:
         """Adopts the allocations in batches, then frees the unused addresses. Yields each batch's steps."""
         local, slices = self._local, list(record.slices)
-        closed = {span.ring: span.ranges for span in record.closed}
+        blocked = {span.ring: span.ranges for span in record.closed}
         while slices:
             batch: list[tuple[Allocation, str]] = []
             while slices and len(batch) < self._slice_size:
                 start, stop, holder = slices.pop()
                 batch += ((allocation, holder) for allocation in kept[start:stop])
             for ring, ranges in ranges_by_ring(allocation for allocation, _ in batch).items():
-                parts = (part for each in union(ranges) for part in meeting(closed.get(ring, ()), each))
+                parts = (part for each in union(ranges) for part in meeting(blocked.get(ring, ()), each))
                 self._reopen(ring, list(parts))
             rest = Adopting(record.heir, record.number, tuple(slices), record.closed)
             yield [*inherit(local, batch, self._now), Persist((rest,), (), Durability.HOST)]
-        for ring, whole in closed.items():
+        for ring, whole in blocked.items():
             unused = subtract(
                 whole, [part for each in whole for part in local.allocations.allocated_ranges_in(ring, each)]
             )

@@ -18,7 +18,7 @@ import math
 from collections.abc import Iterable
 
 from ring.ring import EMPTY, Peer
-from weaveipam.core.decisions.absences import freeable
+from weaveipam.core.decisions.absences import reclaimable_members
 from weaveipam.core.decisions.acceptor import Acceptor
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.protocol.decisions import RingRanges
@@ -107,7 +107,9 @@ class Attendance:
         A member is *closed* if its removal is decided, but its addresses have not been reclaimed yet.
         """
         absent, config = self.absent(), self._acceptor.state.config
-        return not absent or bool(freeable(frozenset(config.closed), absent, config, self._acceptor.rings))
+        return not absent or bool(
+            reclaimable_members(frozenset(config.closed), absent, config, self._acceptor.rings)
+        )
 
     def missing_electors(self) -> frozenset[Peer]:
         """Returns the unreachable electors if the quorum is lost, and otherwise an empty set."""

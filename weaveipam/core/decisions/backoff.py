@@ -29,11 +29,11 @@ class Backoff:
         """When the last ballot started; None once a member has responded."""
         self._min_delay = Retry(settings.repeat_s, settings.member_check_s)
 
-    def ask(self, now: float) -> None:
+    def note_start(self, now: float) -> None:
         """Records the start of a ballot."""
         self._started_at = now
 
-    def hear(self, now: float) -> None:
+    def note_response(self, now: float) -> None:
         """
         Records a response to the ballot, and measures the round-trip time if it is the first response.
 

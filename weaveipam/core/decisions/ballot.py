@@ -26,15 +26,15 @@ from typing import Any, Self
 
 from ring.merge import merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring
-from weaveipam.core.decisions.absences import freeable, next_absences, sharing_owners
+from weaveipam.core.decisions.absences import next_absences, reclaimable_members, sharing_owners
 from weaveipam.core.decisions.acceptor import AcceptorState, Known, RunsDigest, statements_about
 from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.decisions.first_owners import first_owners
 from weaveipam.core.decisions.names import (
-    first_gaps,
-    given_to,
-    keepers,
-    orphaned,
+    assign_heirs,
+    assign_ranges,
+    orphaned_allocations,
+    select_gaps,
     stores_records,
     unused_names,
 )
@@ -59,7 +59,7 @@ class DecisionRequest:
     """The names of all remaining members, if an operator has listed them."""
     retired: frozenset[Peer] = frozenset()
     """Members to treat as leaving when the electors are chosen, regardless of their candidacies."""
-    away: frozenset[Peer] = frozenset()
+    overdue_electors: frozenset[Peer] = frozenset()
     """Electors that have been unreachable for a while. They are replaced unless they promise."""
     marks: frozenset[Peer] = frozenset()
     """Members to mark as absent, unless they promise."""
@@ -214,7 +214,7 @@ class Proposal:
         """Returns the ballot with the candidacies from which the next electors are chosen."""
         return replace(self, candidacies=candidacies)
 
-    def withholding_later(self) -> Proposal:
+    def with_withholding_postponed(self) -> Proposal:
         """
         Returns the ballot with `vacates` postponed until a quorum has promised.
 
@@ -483,13 +483,13 @@ class Proposal:
         return rules.may_free(all_promised=self.all_promised(rules))
 
     def _takes_addresses(self, rules: Rules) -> bool:
-        return self._may_reclaim_all(rules) or bool(self._freeable(self.known, rules))
+        return self._may_reclaim_all(rules) or bool(self._reclaimable_members(self.known, rules))
 
-    def _freeable(self, rings: Known, rules: Rules) -> frozenset[Peer]:
+    def _reclaimable_members(self, rings: Known, rules: Rules) -> frozenset[Peer]:
         """Returns the ignored members whose addresses can be reclaimed without the marked members."""
         if not self.ignored or self._next_absences(rules) is None:
             return frozenset()
-        return freeable(
+        return reclaimable_members(
             self.ignored, self.quorum - self._promised_without_objection, self.state.config, rings, rules
         )
 
@@ -516,20 +516,20 @@ class Proposal:
             if takes_nothing:
                 return self.gone, {}
             return self.gone, with_lost_owners(self._owners(rings), self.state.pools, self.gone)
-        losers = self._freeable(self.known, rules)
+        losers = self._reclaimable_members(self.known, rules)
         if not losers:
             return losers, {}
         # Since its own promise, the proposer may have learned of more addresses, which the ballot has not
         # asked the members about.
         owners = self._owners(rings)
-        losers &= self._freeable(owners, rules)
+        losers &= self._reclaimable_members(owners, rules)
         losers = frozenset(
             peer for peer in losers if not subtract_spans(owned_by([peer], owners), self.spans)
         )
         # An heir can adopt only a whole allocation, so a member keeps its addresses for now if it shares an
         # allocation with an owner that neither has promised nor loses its addresses.
         while shared := losers & sharing_owners(
-            orphaned(names, owners, losers), owners, losers | self.promised
+            orphaned_allocations(names, owners, losers), owners, losers | self.promised
         ):
             losers -= shared
         return losers, owners if losers else {}
@@ -540,13 +540,13 @@ class Proposal:
         """Builds the command for the request: the new owners, the pool changes and the next electors."""
         request, frees, skips = self.request, self._may_reclaim_all(rules), self._skips(rules)
         losers, owners = self._members_to_reclaim(rings, names, rules, is_settled=is_settled)
-        kept = orphaned(names, owners, losers) if owners else ()
+        kept = orphaned_allocations(names, owners, losers) if owners else ()
         takeover = Takeover(
             number=self.number + skips,
             removed=losers,
             remaining=self.asked_to_accept,
             foreign_uses=self.foreign_uses,
-            keepers=keepers(kept, sorted(self.asked_to_accept), owners, losers),
+            keepers=assign_heirs(kept, sorted(self.asked_to_accept), owners, losers),
         )
         statements = [
             *self._reclaim_statements(takeover, owners, rules),
@@ -557,8 +557,8 @@ class Proposal:
         # A decision that reclaims nothing may instead take the unused name addresses of unreachable members.
         if self.asks_names and not (frees or losers) and (absent := request.names_of - self.promised):
             unused = unused_names(request.name_space, rings, absent, names)
-            taken = first_gaps(unused, request.wanted_names, request.gaps_max)
-            statements += given_to(self.state.me, taken, takeover.number)
+            taken = select_gaps(unused, request.wanted_names, request.gaps_max)
+            statements += assign_ranges(self.state.me, taken, takeover.number)
         return Command(
             removes=tuple(sorted(self.ignored & losers)),
             statements=tuple(statement for statement in statements if statement.runs),
@@ -578,7 +578,9 @@ class Proposal:
     def _next_electors(self) -> tuple[Peer, ...]:
         request = self.request
         remaining = self.state.electors - self.fenced
-        return next_electors(remaining, self.asked_to_accept, self.candidacies, request.retired, request.away)
+        return next_electors(
+            remaining, self.asked_to_accept, self.candidacies, request.retired, request.overdue_electors
+        )
 
     def _owners(self, rings: Known) -> Known:
         """Returns the owners of all addresses, according to the proposer's rings and the promises."""

@@ -66,11 +66,11 @@ class Candidacies:
         """Returns the last known candidacy of each member, including this member."""
         return {**self._received, self._acceptor.me: self.own(now)}
 
-    def named(self, now: float) -> frozenset[Peer]:
+    def reported_leaving(self, now: float) -> frozenset[Peer]:
         """Returns the members that a client of this daemon has recently reported as leaving."""
         return self._reported_leaving if now < self._reported_until else frozenset()
 
-    def name(self, names: Collection[str], now: float) -> list[SendMessage]:
+    def report_leaving(self, names: Collection[str], now: float) -> list[SendMessage]:
         """Records that the hosts of these daemons are about to be deleted, and notifies the daemons."""
         me = self._acceptor.me
         others = [member for member in map(self._membership.get, sorted(names)) if member is not None]
@@ -106,7 +106,7 @@ class Candidacies:
         """Requests the candidacy of each of the `members` for which none is known."""
         return self._messages_to(sorted(set(members).difference(self._received)), CandidacyQuery())
 
-    def answer(self, header: Header, query: CandidacyQuery, now: float) -> list[SendMessage]:
+    def respond(self, header: Header, query: CandidacyQuery, now: float) -> list[SendMessage]:
         """Responds with this member's candidacy, or records that it is leaving if the query says so."""
         if not query.leaves:
             return [SendMessage(header.endpoint, self.own(now))]

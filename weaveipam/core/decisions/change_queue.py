@@ -79,7 +79,7 @@ class ChangeQueue:
         first = self._queue[0].change if self._queue else None
         return isinstance(first, ChangePool) and first.drain
 
-    def late_at(self, besides: QueuedChange | None) -> float:
+    def next_deadline(self, besides: QueuedChange | None) -> float:
         """Returns the earliest deadline of any change except `besides`, in seconds on the monotonic clock."""
         deadlines = (queued.deadline for queued in self._queue if queued is not besides)
         return min(deadlines, default=math.inf)

@@ -35,10 +35,10 @@ def elector_count(member_count: int) -> int:
 
 def next_electors(
     current: frozenset[Peer],
-    answering: frozenset[Peer],
+    responding: frozenset[Peer],
     candidacies: Mapping[Peer, Candidacy],
     retired: Collection[Peer] = (),
-    away: frozenset[Peer] = frozenset(),
+    unreachable: frozenset[Peer] = frozenset(),
 ) -> tuple[Peer, ...]:
     """
     Returns the electors after a decision, sorted.
@@ -47,35 +47,35 @@ def next_electors(
 
     Args:
         current: The electors before the decision, except those that it removes.
-        answering: The members that take part in the decision.
+        responding: The members that take part in the decision.
         candidacies: The last known candidacy of each member. Any member may be missing.
         retired: Members to treat as leaving, regardless of their candidacies.
-        away: Electors that have been unreachable for a long time. They stay only if no other member can
-            replace them, and if keeping them does not reduce the number of failures that the others tolerate.
+        unreachable: Electors that have been unreachable for a long time. They stay only if no other member
+            can replace them, and if they do not reduce the number of failures that the others tolerate.
     """
     known = {**candidacies}
     for member in retired:
         known[member] = replace(known.get(member, _UNKNOWN), leaving=True, may_stay=False)
-    chosen = _choose(current, answering | current, known, away - answering)
-    if not RULES.is_majority(chosen, answering):
-        chosen = _choose(current, answering, known)
-    reachable = [member for member in chosen if member in answering or member not in away]
+    chosen = _choose(current, responding | current, known, unreachable - responding)
+    if not RULES.is_majority(chosen, responding):
+        chosen = _choose(current, responding, known)
+    reachable = [member for member in chosen if member in responding or member not in unreachable]
     for base in (reachable, chosen):  # a cordoned member is a better elector than an unreachable one
-        if len(base) < TOLERANT_MIN and (filled := _with_cordoned(base, current, answering, known)):
+        if len(base) < TOLERANT_MIN and (filled := _with_cordoned(base, current, responding, known)):
             return filled
     # With an even number of electors, ties depend on the first elector. Add a leaving member to make the
     # number odd, provided that the others still form a quorum without it.
-    leaving = {member for member in answering.difference(chosen) if known.get(member, _UNKNOWN).leaving}
+    leaving = {member for member in responding.difference(chosen) if known.get(member, _UNKNOWN).leaving}
     if len(chosen) % 2 or not leaving:
         return chosen
     odd = tuple(sorted((*chosen, min(leaving, key=lambda member: (member not in current, member)))))
-    return odd if RULES.is_majority(odd, answering - leaving) else chosen
+    return odd if RULES.is_majority(odd, responding - leaving) else chosen
 
 
 def _with_cordoned(
     chosen: Collection[Peer],
     current: Collection[Peer],
-    answering: Collection[Peer],
+    responding: Collection[Peer],
     candidacies: Mapping[Peer, Candidacy],
 ) -> tuple[Peer, ...]:
     """
@@ -84,7 +84,7 @@ def _with_cordoned(
     Cordoned electors are the smaller risk. If they all disappear, the controller lists the survivors, whereas
     the failure of a sole elector blocks all decisions until an operator intervenes.
     """
-    others = {member: candidacies.get(member, _UNKNOWN) for member in answering if member not in chosen}
+    others = {member: candidacies.get(member, _UNKNOWN) for member in responding if member not in chosen}
     if not any(candidacy.may_stay for candidacy in others.values()):
         return ()
     eligible = (member for member, candidacy in others.items() if candidacy.may_stay or not candidacy.leaving)
@@ -97,15 +97,15 @@ def _choose(
     current: Collection[Peer],
     members: Collection[Peer],
     candidacies: Mapping[Peer, Candidacy],
-    away: Collection[Peer] = (),
+    unreachable: Collection[Peer] = (),
 ) -> tuple[Peer, ...]:
     """Chooses electors among `members`, and keeps the current electors unless a new selection is better."""
-    answering = set(members).difference(away)
+    responding = set(members).difference(unreachable)
     leaving = {member for member, candidacy in candidacies.items() if candidacy.leaving}
-    if answering <= leaving:
+    if responding <= leaving:
         leaving = set()  # even if all members are leaving, some must be electors
     remaining = frozenset(current).intersection(members)
-    candidates = _Candidates(sorted(answering - leaving), candidacies, remaining)
+    candidates = _Candidates(sorted(responding - leaving), candidacies, remaining)
     # Compare the current electors, topped up to `count`, with a fresh selection. A tie keeps the former.
     count = min(len(candidates.members), max(elector_count(len(candidates.members)), len(remaining)))
     unchanged = candidates.pick(count, remaining.intersection(candidates.members))
@@ -114,7 +114,7 @@ def _choose(
         # An unreachable elector may return, but it stays only if it does not enlarge the quorum. `| 1` rounds
         # up to an odd number.
         count_max = min(len(remaining), max(TOLERANT_MIN, len(chosen) | 1))
-        chosen |= set(sorted(remaining - answering - leaving)[: max(0, count_max - len(chosen))])
+        chosen |= set(sorted(remaining - responding - leaving)[: max(0, count_max - len(chosen))])
     return tuple(sorted(chosen))
 
 
@@ -164,8 +164,8 @@ class _Candidates:
         else:
             # Assume that any `size` members with consecutive names (a third, rounded up) share a rack.
             size = -(-len(self.members) // RACKS)
-            places = (place for place, member in enumerate(self.members) if member in electors)
-            losses = [list(self.members[place : place + size]) for place in places]
+            positions = (position for position, member in enumerate(self.members) if member in electors)
+            losses = [list(self.members[position : position + size]) for position in positions]
         return not all(RULES.electors_suffice(lost, electors) for lost in losses)
 
     def _groups(self, count: int) -> list[list[Peer]]:
@@ -175,7 +175,7 @@ class _Candidates:
             for member in sorted(self.members, key=self._rank):
                 zones.setdefault(self._candidacy_of(member).zone, []).append(member)
             return list(zones.values())
-        bounds = (place * len(self.members) // count for place in range(count + 1))
+        bounds = (position * len(self.members) // count for position in range(count + 1))
         slices = (self.members[start:end] for start, end in pairwise(bounds))
         return [
             sorted(names, key=lambda member: not self._candidacy_of(member).control_plane) for names in slices

@@ -73,7 +73,7 @@ class Housekeeping:
         self._membership = membership
         self._rng = rng
         self._next_check = Retry(settings.member_check_s, settings.member_check_s)
-        self.own_earlier: Peer | None = None
+        self.previous_identity: Peer | None = None
         """This daemon's most recent identity that has left the cluster, according to its own disk."""
         self.replaced: dict[str, Peer] = {}
         """By daemon name: the last identity that has left, as reported by its successor on the same disk."""
@@ -132,11 +132,17 @@ class Housekeeping:
         """Returns whether a decision by the reachable members would choose different electors."""
         state, known = self._acceptor.state, self._candidacies
         current = state.electors - state.fenced
-        chosen = next_electors(current, self._participants(), known.known(now), known.named(now), self.away)
+        chosen = next_electors(
+            current,
+            self._participants(),
+            known.known(now),
+            known.reported_leaving(now),
+            self.overdue_electors,
+        )
         return current != frozenset(chosen)
 
     @property
-    def away(self) -> frozenset[Peer]:
+    def overdue_electors(self) -> frozenset[Peer]:
         """The electors that have been unreachable for so long that they should be replaced."""
         state = self._acceptor.state
         overdue = (
@@ -158,8 +164,8 @@ class Housekeeping:
         """
         state = self._acceptor.state
         self._count_unfinished(state)
-        away = (elector for elector in state.config.electors if not self._attendance.is_present(elector))
-        self._unreachable_checks = {elector: self._unreachable_checks.get(elector, 0) + 1 for elector in away}
+        down = (elector for elector in state.config.electors if not self._attendance.is_present(elector))
+        self._unreachable_checks = {elector: self._unreachable_checks.get(elector, 0) + 1 for elector in down}
         present = self._attendance.present()
         has_majority = state.config.by_majority and RULES.is_majority(state.electors, present)
         # A member on the minority side of a partition must not mark the others when the partition heals.
@@ -187,9 +193,9 @@ class Housekeeping:
     def _has_work_without_absent(self, now: float) -> bool:
         """Returns whether a decision would mark a member, or reclaim addresses without the marked members."""
         config = self._acceptor.state.config
-        return bool(self.to_mark(now)) or (bool(config.closed) and self._attendance.can_free())
+        return bool(self.members_to_mark(now)) or (bool(config.closed) and self._attendance.can_free())
 
-    def to_mark(self, now: float) -> frozenset[Peer]:
+    def members_to_mark(self, now: float) -> frozenset[Peer]:
         """Returns the members that the next decision should mark as absent; none while any runs 0.3.0."""
         state = self._acceptor.state
         overdue = self.absences.overdue.difference(state.config.absent_since)
@@ -250,9 +256,11 @@ class Housekeeping:
         if state.me not in state.electors:
             return False
         known = self._candidacies.known(now)
-        leaving = self._candidacies.named(now).union(member for member in known if known[member].leaving)
+        leaving = self._candidacies.reported_leaving(now).union(
+            member for member in known if known[member].leaving
+        )
         was_leaving, self._saw_leaving_elector = self._saw_leaving_elector, bool(leaving & state.electors)
-        is_overdue = self.away or (was_leaving and self._saw_leaving_elector)
+        is_overdue = self.overdue_electors or (was_leaving and self._saw_leaving_elector)
         can_replace = is_overdue and self._participants() - state.electors
         return bool(can_replace or (first and self._has_asked)) and self.would_change_electors(now)
 
@@ -277,7 +285,7 @@ class Housekeeping:
 
     def unremoved(self, state: AcceptorState) -> frozenset[Peer]:
         """Returns this daemon's earlier identity, as a set, if it has left but has not been removed yet."""
-        earlier = self.own_earlier
+        earlier = self.previous_identity
         if earlier is None or earlier in state.config.former_peers or earlier in self._attendance.owners():
             return frozenset()
         return frozenset((earlier,))

@@ -10,7 +10,7 @@ their addresses to a remaining member, the *heir*. When `Acceptor` applies the d
 in four steps:
 
 1. `gained_ranges` finds the addresses that this daemon has gained.
-2. `inherited` selects the kept allocations within those addresses.
+2. `inherited_allocations` selects the kept allocations within those addresses.
 3. `keep_newest` resolves conflicts with this daemon's own disk.
 4. `inherit` stores the allocations. `Adoption` calls it, in slices if there are many.
 
@@ -53,7 +53,7 @@ def gained_ranges(
     return {ring: union(ranges) for ring, ranges in by_ring(gained).items()}
 
 
-def inherited(
+def inherited_allocations(
     local: LocalState, kept: Sequence[Allocation], gained: Mapping[RingId, Sequence[Range]]
 ) -> dict[int, Allocation]:
     """
@@ -103,7 +103,7 @@ def keep_newest(
 
     Args:
         local: The state of this daemon, after the decision.
-        kept: The result of `inherited`.
+        kept: The result of `inherited_allocations`.
         from_disk: The allocations that this daemon had before the decision without owning their addresses,
             such as those made by an earlier identity.
         owners: The rings before the decision.

@@ -100,7 +100,7 @@ class DecisionMember:
         is_founded = genesis.by_majority and not self.number
         steps = self.acceptor.save(self.acceptor.state.found(), now) if is_founded else []
         earlier = next((record.peer for record in records if isinstance(record, Left)), None)
-        self.admission.replaces = self.proposer.housekeeping.own_earlier = earlier
+        self.admission.replaces = self.proposer.housekeeping.previous_identity = earlier
         self.proposer.housekeeping.start(now)
         if not self.acceptor.state.admitted:
             self.admission.start(now)
@@ -187,7 +187,7 @@ class DecisionMember:
 
     def replace_electors(self, names: Collection[str], now: float) -> list[Step]:
         """Proposes replacing the named daemons as electors, because their hosts are about to be deleted."""
-        steps: list[Step] = [*self.candidacies.name(names, now)]
+        steps: list[Step] = [*self.candidacies.report_leaving(names, now)]
         state, attendance = self.acceptor.state, self.proposer.attendance
         if not (self._readiness.voting and state.admitted) or self.proposer.busy:
             return steps
@@ -249,11 +249,11 @@ class DecisionMember:
             case Promise():
                 if message.candidacy is not None:
                     self.candidacies.hear(header.sender, message.candidacy)
-                return self.proposer.promised(header, message, now)
+                return self.proposer.receive_promise(header, message, now)
             case Accepted():
-                return self.proposer.accepted(header.sender, message, now)
+                return self.proposer.receive_accepted(header.sender, message, now)
             case Declined():
-                return self.proposer.declined(header, message, now)
+                return self.proposer.receive_declined(header, message, now)
             case AdmissionRequest():
                 return self._admit(header, message, now)
             case AdmissionVote():
@@ -267,7 +267,7 @@ class DecisionMember:
 
     def _receive_page_message(self, header: Header, message: PageMessage, now: float) -> list[Step]:
         if isinstance(message, NamePageQuery):
-            return self._lists.pages.answer(header, message, now)
+            return self._lists.pages.respond(header, message, now)
         if isinstance(message, NamePage):
             return self._lists.pages.receive(header.sender, message, now)
         if (message.number, message.ballot) == (self.number + 1, self.acceptor.state.promised):
@@ -278,7 +278,7 @@ class DecisionMember:
         self, header: Header, message: Candidacy | CandidacyQuery, now: float
     ) -> list[Step]:
         if isinstance(message, CandidacyQuery):
-            return [*self.candidacies.answer(header, message, now)]
+            return [*self.candidacies.respond(header, message, now)]
         if self.candidacies.hear(header.sender, message):
             self.proposer.housekeeping.check_soon(now)
         return []
@@ -321,7 +321,7 @@ class DecisionMember:
         self.proposer.housekeeping.restart_count()
         self.proposer.housekeeping.schedule_return(now + 2 * self._settings.donor_timeout_s)
         steps += self.acceptor.save(after, now)
-        promise = replace(self._lists.answer(request, now), candidacy=self.candidacies.own(now))
+        promise = replace(self._lists.build_promise(request, now), candidacy=self.candidacies.own(now))
         return [*steps, SendMessage(header.endpoint, promise)]
 
     def _accept(self, header: Header, request: Accept, now: float) -> list[Step]:
@@ -403,7 +403,7 @@ class DecisionMember:
         if state.may_miss_decisions and not (
             state.admitted and config.has_forgotten_since(state.config.number)
         ):
-            return [*self.acceptor.adopt(config, now), *self.proposer.completed(now)]
+            return [*self.acceptor.adopt(config, now), *self.proposer.after_decision(now)]
         why = f"{header.sender.name} knows a decision that was made without this daemon"
         return [TakeNewIdentity(f"{why}: it was removed, or its disk went back in time")]
 
@@ -411,7 +411,7 @@ class DecisionMember:
         """Resolves a split brain by adopting a member's different configuration with the same number."""
         if RULES.must_stop(self._me, config.former_peers):
             return self._stop(header.sender, (self._me,))
-        return [*self.acceptor.adopt(config, now), *self.proposer.completed(now)]
+        return [*self.acceptor.adopt(config, now), *self.proposer.after_decision(now)]
 
     def _help_lagging_member(self, header: Header, number: int) -> SendMessage:
         """
@@ -432,7 +432,7 @@ class DecisionMember:
         return SendMessage(header.endpoint, ConfigShare(self.acceptor.state.config))
 
     def _complete(self, now: float) -> list[Step]:
-        return [*self.acceptor.complete(now), *self.proposer.completed(now)]
+        return [*self.acceptor.complete(now), *self.proposer.after_decision(now)]
 
     def _stop(self, sender: Peer, removed: Collection[Peer]) -> list[Step]:
         """Takes a new identity if this member is among the `removed` members."""

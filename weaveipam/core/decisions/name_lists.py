@@ -32,7 +32,7 @@ from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.state.name_store import ListReceiver, NameList, NameStore, in_pages
 from weaveipam.core.state.sticky_names import own_names
 
-MERGED_PAGES = 8
+PAGES_PER_STEP = 8
 """The number of pages to merge in one step, which takes about as long as decoding one page."""
 
 
@@ -43,9 +43,9 @@ class _PagedPromise:
     promise: Promise
     names: list[NameRecord] = field(default_factory=list)
     ended: list[NameRecord] = field(default_factory=list)
-    is_whole: bool = False
+    is_complete: bool = False
 
-    def whole(self) -> Promise:
+    def with_records(self) -> Promise:
         """Returns the promise with the fetched records in place of its offer."""
         return replace(self.promise, names=tuple(self.names), ended=tuple(self.ended), offer=0)
 
@@ -98,13 +98,13 @@ class NameLists:
 
     def wake(self, now: float) -> list[Step]:
         """Continues processing the lists. A former elector also deletes a batch of its stored records."""
-        return [*self._local.names.sweep(MERGED_PAGES * self._page_size), *self.pages.wake(now)]
+        return [*self._local.names.sweep(PAGES_PER_STEP * self._page_size), *self.pages.wake(now)]
 
     # As an acceptor
 
-    def answer(self, request: Prepare, now: float) -> Promise:
+    def build_promise(self, request: Prepare, now: float) -> Promise:
         """Returns the `Promise` to send after this member has promised, with its names if requested."""
-        promise, lists, store = self._acceptor.answer(request, now), self._lists, self._local.names
+        promise, lists, store = self._acceptor.build_promise(request, now), self._lists, self._local.names
         if not request.names:
             return promise
         promise = replace(promise, fetches=True)
@@ -155,14 +155,16 @@ class NameLists:
         known = lists.promised.get(member)
         if known is not None and known.promise.offer == promise.offer:
             known.promise = promise
-            return count(member, known.whole(), now) if known.is_whole else lists.pages.remind(member)
+            return (
+                count(member, known.with_records(), now) if known.is_complete else lists.pages.remind(member)
+            )
         new = lists.promised[member] = _PagedPromise(promise)
 
         def take(page: NamePage, now: float) -> list[Step]:
             new.names += map(self._local.names.shared, page.names)
             new.ended += page.ended
-            new.is_whole = page.is_last
-            return count(member, new.whole(), now) if new.is_whole else []
+            new.is_complete = page.is_last
+            return count(member, new.with_records(), now) if new.is_complete else []
 
         lists.pages.fetch(member, promise.offer, take)
         return []
@@ -186,7 +188,7 @@ class NameLists:
             """Merges the lists, chooses the command and stores the list, yielding after each small step."""
             nonlocal proposal
             merged = NameStore()
-            yield from ([] for _ in merged.merge(proposal.listed, MERGED_PAGES * self._page_size))
+            yield from ([] for _ in merged.merge(proposal.listed, PAGES_PER_STEP * self._page_size))
             names = merged.snapshot().names
             proposal = proposal.with_command(acceptor.rings, is_settled=acceptor.is_settled, names=names)
             if len(names) > self._page_size:
@@ -196,7 +198,7 @@ class NameLists:
                 yield from map(intake.add, in_pages(names, self._page_size))
                 yield from intake.finish(self._page_size)
             assert proposal.command is not None, "it was just chosen"
-            yield from ([] for _ in encode_ahead(proposal.command.kept, MERGED_PAGES * self._page_size))
+            yield from ([] for _ in encode_ahead(proposal.command.kept, PAGES_PER_STEP * self._page_size))
 
         lists.is_chosen = True
         lists.pages.work(

@@ -109,7 +109,7 @@ class NamePages:
         """Starts a long task. Each `wake` advances `pieces` once, and the last calls `then` with the time."""
         self._work = pieces, then
 
-    def answer(self, header: Header, query: NamePageQuery, now: float) -> list[Step]:
+    def respond(self, header: Header, query: NamePageQuery, now: float) -> list[Step]:
         """Responds with the requested page, or not at all if the offer no longer exists."""
         page = self._page(header.sender, query, now)
         return [] if page is None else [SendMessage(header.endpoint, page)]

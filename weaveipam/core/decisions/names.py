@@ -72,7 +72,7 @@ def unused_names(
     return merge_spans(found)
 
 
-def first_gaps(unused: Sequence[RingRanges], wanted: Iterable[Place], count: int) -> tuple[RingRanges, ...]:
+def select_gaps(unused: Sequence[RingRanges], wanted: Iterable[Place], count: int) -> tuple[RingRanges, ...]:
     """
     Selects the unused ranges that one decision takes: the `count` largest, and those with `wanted` names.
 
@@ -89,14 +89,14 @@ def first_gaps(unused: Sequence[RingRanges], wanted: Iterable[Place], count: int
     return merge_spans(RingRanges(ring, tuple(ranges)) for ring, ranges in by_ring(chosen).items())
 
 
-def given_to(owner: Peer, spans: Iterable[RingRanges], generation: int) -> Iterator[RingRuns]:
+def assign_ranges(owner: Peer, spans: Iterable[RingRanges], generation: int) -> Iterator[RingRuns]:
     """Yields the statements with which a decision assigns addresses to one member."""
     for span in spans:
         runs = (Run(part.start, part.stop, Token(generation, 0), owner, owner) for part in span.ranges)
         yield RingRuns(span.ring, tuple(runs))
 
 
-def orphaned(
+def orphaned_allocations(
     records: Iterable[NameRecord], rings: Mapping[RingId, Ring], removed: Collection[Peer]
 ) -> tuple[Allocation, ...]:
     """
@@ -155,7 +155,7 @@ def _place_order(allocation: Allocation) -> tuple[str, int, int]:
     return allocation.network, last.family, last.range.start
 
 
-def keepers(
+def assign_heirs(
     kept: Iterable[Allocation],
     members: Sequence[Peer],
     rings: Mapping[RingId, Ring],

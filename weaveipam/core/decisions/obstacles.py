@@ -28,7 +28,7 @@ from weaveipam.core.protocol.wording import REMOVAL_RISK, listed, short_count, u
 from weaveipam.core.rules import RULES
 from weaveipam.core.state.membership_view import MembershipView, display_name, is_present
 
-SPELLED_OUT_MAX = 20
+LISTED_IDENTITIES_MAX = 20
 """
 The maximum number of identities in a suggested command. More failures probably mean a network partition.
 """
@@ -38,12 +38,12 @@ OWNER_AWAY, LEFT_OVER = SILENT_KINDS = ("owner-away", "identity-left-over")
 
 def objection(member: Peer, declined: Declined) -> str:
     """Explains why a member has declined to take part in a ballot."""
-    named = ", ".join(peer.name for peer in declined.fenced)
+    names = ", ".join(peer.name for peer in declined.fenced)
     match declined.why:
         case Objection.HEARD:
             return still_running(declined.fenced)
         case Objection.CLOSED:
-            return f"{member.name} knows that {named} is to be removed too"
+            return f"{member.name} knows that {names} is to be removed too"
         case Objection.BALLOT:
             return f"{member.name} takes part in another ballot"
         case Objection.ROSTER_GREW:
@@ -54,10 +54,10 @@ def objection(member: Peer, declined: Declined) -> str:
 
 def still_running(daemons: Collection[Peer]) -> str:
     """Explains that a removal is delayed because some member has recently heard from these daemons."""
-    named = ", ".join(peer.name for peer in daemons)
+    names = ", ".join(peer.name for peer in daemons)
     if len(daemons) == 1:
-        return f"{named} is still running, or has only just stopped. Stop it before you remove it"
-    return f"{named} are still running, or have only just stopped. Stop them before you remove them"
+        return f"{names} is still running, or has only just stopped. Stop it before you remove it"
+    return f"{names} are still running, or have only just stopped. Stop them before you remove them"
 
 
 def describe_unreachable_owners(
@@ -159,19 +159,19 @@ class RemovalAdvisor:
     on_kubernetes: bool = False
     """Whether the controller removes daemons. Only `weaveipam check` sees the state of their Nodes."""
 
-    def advice(self, about: Collection[Peer]) -> str:
+    def advice(self, identities: Collection[Peer]) -> str:
         """
-        Describes the operator's options for the identities in `about`; empty if they all respond.
+        Describes the operator's options for the identities in `identities`; empty if they all respond.
 
         The text starts in lower case, and ends with the command that removes the identities.
         """
-        closed = set(self.state.config.closed).intersection(about)
-        gone = self.silent.intersection(about)
+        closed = set(self.state.config.closed).intersection(identities)
+        gone = self.silent.intersection(identities)
         if closed and not gone:
             return self._advice_for_closed(closed)
         if not gone:
             return ""
-        if len(gone) == len(self.silent) or len(self.silent) > SPELLED_OUT_MAX:
+        if len(gone) == len(self.silent) or len(self.silent) > LISTED_IDENTITIES_MAX:
             return self._options()
         return f"a removal also needs a response from {self._names(self.silent - gone)}; {self._options()}"
 
@@ -213,7 +213,7 @@ class RemovalAdvisor:
         return [Problem(OWNER_AWAY if owned else LEFT_OVER, detail)]
 
     def _remedy(self, down: Collection[Peer], earlier: Collection[Peer]) -> str:
-        if len(self.silent) > SPELLED_OUT_MAX:
+        if len(self.silent) > LISTED_IDENTITIES_MAX:
             return "check the network, and the unresponsive daemons"
         if not down:
             return f"remove {self._names(earlier)}" if earlier else "wait a moment"
@@ -239,7 +239,7 @@ class RemovalAdvisor:
     def _options(self) -> str:
         """Returns what the operator can do: first check the unresponsive daemons, and then remove them."""
         down = [peer for peer in self.silent if not is_earlier(peer, self.membership)]
-        if len(self.silent) > SPELLED_OUT_MAX:
+        if len(self.silent) > LISTED_IDENTITIES_MAX:
             many = f"{len(self.silent)} members are not responding"
             return f"{many}, so check the network, and run weaveipam check; {self._removal_advice()}"
         if not down:
@@ -251,7 +251,7 @@ class RemovalAdvisor:
 
     def _removal_advice(self) -> str:
         """Returns the condition under which the unresponsive identities may be removed, and the command."""
-        if len(self.silent) > SPELLED_OUT_MAX:
+        if len(self.silent) > LISTED_IDENTITIES_MAX:
             action = "delete only the Nodes" if self.on_kubernetes else "remove only those"
             return f"{action} whose hosts are permanently down. To list them: weaveipam members"
         earlier = {peer for peer in self.silent if is_earlier(peer, self.membership)}
@@ -271,7 +271,7 @@ class RemovalAdvisor:
         return f"only if {gone} permanently down{f' and {drained}' if earlier else ''}, run {command}"
 
     def _names(self, identities: Collection[Peer]) -> str:
-        if len(identities) > SPELLED_OUT_MAX:
+        if len(identities) > LISTED_IDENTITIES_MAX:
             return f"{len(identities)} members"
         return listed([display_name(peer, self.membership) for peer in sorted(identities)])
 

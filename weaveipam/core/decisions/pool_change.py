@@ -156,13 +156,13 @@ def request_for(
     if isinstance(change, ChangeNetwork):
         return _network_request_for(change, config, index)
     current = config.pool(change.name)
-    # `beside` has the additional pools that the same decision creates.
-    beside = tuple(pool for pool in change.beside if pool != config.pool(pool.name))
-    if is_identical([current], [change.wanted]) and not beside:
+    # `additional` has the additional pools that the same decision creates.
+    additional = tuple(pool for pool in change.beside if pool != config.pool(pool.name))
+    if is_identical([current], [change.wanted]) and not additional:
         return None
     if current != change.base:
         return Refusal(Reason.CONFLICT, _conflict_message(change, current))
-    put = tuple(with_keeps_families(pool, None) for pool in beside)
+    put = tuple(with_keeps_families(pool, None) for pool in additional)
     if change.wanted is not None:
         put = (with_keeps_families(change.wanted, current), *put)
     missing = sorted(pool.network for pool in put if not config.has_network(pool.network))

@@ -112,7 +112,7 @@ class Progress:
             awaited |= self._attendance.absent()
         return tuple(display_name(peer, self._membership) for peer in sorted(awaited))
 
-    def why_late(self, proposal: Proposal | None, now: float, request: DecisionRequest) -> str:
+    def explain_timeout(self, proposal: Proposal | None, now: float, request: DecisionRequest) -> str:
         """Explains why a client's change was not decided before its deadline."""
         owners = self._attendance.awaited_owners([request], now)
         why = self._why_waiting(proposal, owners, self._attendance.missing_electors())

@@ -14,7 +14,7 @@ Three things interrupt that sequence:
 
 - Phase 1 can have several rounds in one ballot, because promises reveal more addresses or names to ask about.
 - An objection leads to backing off, or immediately to a new ballot if more members must be fenced.
-- A decision by any proposer ends the ballot; see `completed`.
+- A decision by any proposer ends the ballot; see `after_decision`.
 
 A majority of the electors is a quorum, but the promises of the other members let a decision take more
 addresses. So the proposer waits for them during a short grace period. It starts no ballot for a change that
@@ -218,7 +218,7 @@ class Proposer:
     def _reply_to_changes(self, now: float) -> list[Step]:
         """Replies to the clients whose change is in effect, has become impossible, or has timed out."""
         config, first = self._acceptor.state.config, self.changes.first
-        explain = partial(self.progress.why_late, self.proposal, now)
+        explain = partial(self.progress.explain_timeout, self.proposal, now)
         replies = self.changes.remove_finished(config, explain, now, besides=self._accepted_change)
         return [*replies, *self._withdraw(first, now)]
 
@@ -285,9 +285,9 @@ class Proposer:
         # Every ballot also does the housekeeping that is due, which saves a decision.
         request = replace(
             request,
-            away=self.housekeeping.away,
-            marks=self.housekeeping.to_mark(now),
-            retired=request.retired | self._candidacies.named(now),
+            overdue_electors=self.housekeeping.overdue_electors,
+            marks=self.housekeeping.members_to_mark(now),
+            retired=request.retired | self._candidacies.reported_leaving(now),
             name_space=self._acceptor.pools.name_space(),
             lists_names=self._acceptor.needs_name_list,
             may_have_records=True,
@@ -299,11 +299,11 @@ class Proposer:
         )
         survivors = [self._membership.get(name) for name in sorted(request.survivors or ())]
         proposal = proposal.with_survivors(member.peer for member in survivors if member is not None)
-        self.proposal = proposal.with_candidacies(self._candidacies.known(now)).withholding_later()
+        self.proposal = proposal.with_candidacies(self._candidacies.known(now)).with_withholding_postponed()
         self._wants_other_electors = bool(state.config.closed) and self.housekeeping.would_change_electors(
             now
         )
-        self._backoff.ask(now)
+        self._backoff.note_start(now)
         return self._send_prepare(now)
 
     def _send_prepare(self, now: float) -> list[Step]:
@@ -326,7 +326,7 @@ class Proposer:
         self._retry.start(now)
         self._grace_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
         steps: list[Step] = [*self._acceptor.save(state, now)]
-        own = self._lists.answer(request, now)
+        own = self._lists.build_promise(request, now)
         if own.offer:
             steps += self._send_requests(self.proposal.awaited)
             return [*steps, *self._lists.collect(self._acceptor.me, own, self._count_promise, now)]
@@ -373,12 +373,12 @@ class Proposer:
         found = (as_identity(member, self._membership) for member in sorted(members))
         return [member for member in found if member is not None]
 
-    def promised(self, header: Header, promise: Promise, now: float) -> list[Step]:
+    def receive_promise(self, header: Header, promise: Promise, now: float) -> list[Step]:
         """Handles a member's `Promise`."""
         if self.proposal is None:
             return []
         if promise.ballot == self.proposal.ballot:
-            self._backoff.hear(now)
+            self._backoff.note_response(now)
         return self._lists.collect(header.sender, promise, self._count_promise, now)
 
     def _count_promise(self, member: Peer, promise: Promise, now: float) -> list[Step]:
@@ -409,7 +409,9 @@ class Proposer:
             return False
         request = proposal.request
         changes_marks = request.marks or request.ends_absences or state.me in state.config.absent_since
-        is_needed = request.changes_pools or request.away or request.names_of or state.freezes_names
+        is_needed = (
+            request.changes_pools or request.overdue_electors or request.names_of or state.freezes_names
+        )
         is_needed = is_needed or changes_marks
         return not (is_needed or self._has_ready_change(now) or self._wants_other_electors)
 
@@ -472,7 +474,7 @@ class Proposer:
         detail = f"{in_use(self.proposal.uses)}; release them, or wait with --drain"
         return self._refuse_change(Refusal(Reason.IN_USE, detail), now)
 
-    def accepted(self, sender: Peer, accepted: Accepted, now: float) -> list[Step]:
+    def receive_accepted(self, sender: Peer, accepted: Accepted, now: float) -> list[Step]:
         """Handles a member's `Accepted`, and completes the decision if enough members have accepted."""
         proposal = self.proposal
         if proposal is None or (accepted.number, accepted.ballot) != (proposal.number, proposal.ballot):
@@ -489,12 +491,12 @@ class Proposer:
             return self._back_off_and_retry(now)
         if self._lists.is_awaited(proposal) and now < self._lists.pages.progressing_until:
             return []  # completing now would leave an elector without the name records
-        steps = [*self._acceptor.complete(now), *self.completed(now)]
+        steps = [*self._acceptor.complete(now), *self.after_decision(now)]
         decided = Decided(self._acceptor.state.config.number, proposal.ballot)
         others = self._addressable(proposal.quorum - {self._acceptor.me})
         return [*steps, *(SendMessage(member.endpoint, decided) for member in others)]
 
-    def completed(self, now: float) -> list[Step]:
+    def after_decision(self, now: float) -> list[Step]:
         """Replies to clients and schedules the next request. Call it after a decision by any proposer."""
         state = self._acceptor.state
         removed, former = state.config.removed_peers, state.config.former_peers
@@ -507,11 +509,11 @@ class Proposer:
         self.progress.objections.clear()
         steps = self._reply_to_changes(now)
         if self.request is not None and self.request.removes <= former and not state.fenced:
-            left = self.request.removes - removed
+            unreclaimed = self.request.removes - removed
             # If a ballot has already failed to reclaim the addresses without the unreachable members, another
             # ballot would fail too.
-            if left and (has_closed or not self.attendance.absent()) and self._can_reclaim(now):
-                self.request = DecisionRequest(removes=left, forced=self.request.forced)
+            if unreclaimed and (has_closed or not self.attendance.absent()) and self._can_reclaim(now):
+                self.request = DecisionRequest(removes=unreclaimed, forced=self.request.forced)
             else:
                 self.request = None
         if self.request is not None or self.changes:
@@ -523,12 +525,12 @@ class Proposer:
 
     # Objections
 
-    def declined(self, header: Header, declined: Declined, now: float) -> list[Step]:
+    def receive_declined(self, header: Header, declined: Declined, now: float) -> list[Step]:
         """Handles an objection by waiting, reporting a missed decision, or starting a new ballot."""
         proposal = self.proposal
         if proposal is None or (declined.number, declined.ballot) != (proposal.number, proposal.ballot):
             return []
-        self._backoff.hear(now)
+        self._backoff.note_response(now)
         self.progress.objections[header.sender] = objection(header.sender, declined)
         match declined.why:
             case Objection.DECIDED | Objection.HEARD:
@@ -574,14 +576,14 @@ class Proposer:
     @property
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
-        late_at = self.changes.late_at(self._accepted_change) if self.changes else math.inf
+        deadline = self.changes.next_deadline(self._accepted_change) if self.changes else math.inf
         housekeeping_at = min(self.housekeeping.wake_at, self.housekeeping.absences.return_at)
-        return min(self._retry.at, self._grace_until, self._recheck_at, housekeeping_at, late_at)
+        return min(self._retry.at, self._grace_until, self._recheck_at, housekeeping_at, deadline)
 
     def wake(self, now: float) -> list[Step]:
         """Runs the timers that are due: change deadlines, retransmissions and the housekeeping check."""
         steps: list[Step] = []
-        if self.changes.late_at(self._accepted_change) <= now:
+        if self.changes.next_deadline(self._accepted_change) <= now:
             steps += self._reply_to_changes(now)
         if self._grace_until <= now:
             self._grace_until = math.inf
@@ -634,9 +636,9 @@ class Proposer:
             if not all(map(self.attendance.is_present, electors)):
                 return self._start_ballot(now)  # only electors that have promised can replace them
         self._retry.again(now)
-        waiting = self._addressable(proposal.quorum - {me}) if is_progressing else []
+        members = self._addressable(proposal.quorum - {me}) if is_progressing else []
         listings = [
-            SendMessage(member.endpoint, Listing(proposal.number, proposal.ballot)) for member in waiting
+            SendMessage(member.endpoint, Listing(proposal.number, proposal.ballot)) for member in members
         ]
         return [*listings, *self._send_requests(proposal.awaited), *self._advance_ballot(now)]
 

@@ -32,7 +32,7 @@ class UnanimousProposal(Proposal):
     votes_failed: bool = False
     """Whether it is certain that none of the earlier votes became a decision."""
 
-    def withholding_later(self) -> Proposal:
+    def with_withholding_postponed(self) -> Proposal:
         """Returns the ballot unchanged, because under these rules a higher ballot also ends withholding."""
         return self
 

@@ -195,7 +195,7 @@ class Formation:
                 steps.append(SendMessage(endpoint, inquiry))
         return [*steps, *self._vote()]
 
-    def answer(
+    def respond(
         self, asker: Header, inquiry: Inquiry, genesis: ClusterGenesis | None, *, in_use: bool
     ) -> list[Persist | Report | SendMessage]:
         """Responds to the inquiry of a daemon that belongs to no cluster."""
@@ -262,11 +262,11 @@ class Formation:
 
     def compare_init(self, header: Header, message: Inquiry | InquiryReply) -> list[Report]:
         """Logs a warning about the first daemon whose bootstrap options conflict with this daemon's."""
-        theirs, ours = Init(message.seeds, message.consensus), self._options.init
-        if self._has_reported_options or theirs == ours or NOT_TO_FORM in {theirs, ours}:
+        remote, own = Init(message.seeds, message.consensus), self._options.init
+        if self._has_reported_options or remote == own or NOT_TO_FORM in {remote, own}:
             return []
         self._has_reported_options = True
-        return [Report.warning("seeds-differ", peer=str(header.sender), theirs=str(theirs), ours=str(ours))]
+        return [Report.warning("seeds-differ", peer=str(header.sender), theirs=str(remote), ours=str(own))]
 
     def _record_daemon(self, header: Header, init: Init) -> list[Report]:
         needed = header.sender.name in self._options.init.seeds
@@ -328,7 +328,11 @@ class Formation:
                 "weaveipam status there, since it may be down or cut off; if its host is permanently down, "
                 "stop all, remove their data directories, and start them again"
             )
-        return "" if self._election.vote is not None else self._others.still_asking(self._inquiry_endpoints)
+        return (
+            ""
+            if self._election.vote is not None
+            else self._others.describe_pending_inquiry(self._inquiry_endpoints)
+        )
 
     def check_name(self, reply: InquiryReply, now: float) -> str:
         """Updates and returns `refused`, which explains a name conflict that prevents joining the cluster."""
@@ -387,7 +391,7 @@ class Formation:
         return (
             self.refused
             or self._wait_reason
-            or self._bootstrap_status() + self._others.silence(self.endpoints())
+            or self._bootstrap_status() + self._others.describe_unresponsive(self.endpoints())
         )
 
     def _bootstrap_status(self) -> str:
@@ -414,7 +418,7 @@ class Formation:
         """Announces a new cluster to all waiting daemons, which inquire again if the message is lost."""
         return [self.reply(other.header, genesis, in_use=False) for other in self._others.others.values()]
 
-    def heard_seeds(self, genesis: ClusterGenesis) -> list[Header]:
+    def seed_headers(self, genesis: ClusterGenesis) -> list[Header]:
         """Returns the packet headers of the founding members from which this daemon has heard."""
         return [
             other.header for other in self._others.others.values() if other.header.sender in genesis.seeds

@@ -12,7 +12,7 @@ from weaveipam.core.protocol.values import Endpoint
 
 REPORT_INTERVAL_S = 60.0
 """The minimum number of seconds between two reports."""
-LISTED_S = 60.0
+EXPIRY_S = 60.0
 """Seconds for which a cluster is listed after its last packet. Packets usually arrive every few seconds."""
 CLUSTERS_MAX = 8
 """
@@ -72,6 +72,6 @@ class OtherClusters:
     def _recent_clusters(self, now: float) -> dict[bytes, tuple[float, str]]:
         """Forgets the clusters that have stopped sending packets, and returns the rest."""
         self._clusters = {
-            cluster: heard for cluster, heard in self._clusters.items() if now < heard[0] + LISTED_S
+            cluster: heard for cluster, heard in self._clusters.items() if now < heard[0] + EXPIRY_S
         }
         return self._clusters

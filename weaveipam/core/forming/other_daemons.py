@@ -92,7 +92,7 @@ class OtherDaemons:
                 return f"{name} knows an earlier identity of this daemon ({other.earlier})"
         return ""
 
-    def still_asking(self, endpoints: Iterable[Endpoint]) -> str:
+    def describe_pending_inquiry(self, endpoints: Iterable[Endpoint]) -> str:
         """
         Returns a message about the first endpoint that is still worth waiting for, or "" if there is none.
 
@@ -104,7 +104,7 @@ class OtherDaemons:
                 return f"{endpoint} is still being asked for a cluster"
         return ""
 
-    def silence(self, endpoints: Sequence[Endpoint]) -> str:
+    def describe_unresponsive(self, endpoints: Sequence[Endpoint]) -> str:
         """Returns a message suffix with advice on unresponsive endpoints, or "" if any daemon responded."""
         silent = [
             str(endpoint)

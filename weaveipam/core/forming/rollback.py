@@ -231,7 +231,7 @@ class RollbackWitness:
         )
 
     @property
-    def partly_known(self) -> bool:
+    def has_any_response(self) -> bool:
         """Whether any member has responded, even if it is not a witness."""
         return bool(self._confirmed_marks)
 

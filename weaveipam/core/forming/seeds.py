@@ -75,4 +75,4 @@ class Seeds:
                 f"{lost}, which may have formed a cluster: if there is one, start this daemon with --init "
                 "observe; otherwise stop all seeds, remove their data directories, and start them again"
             )
-        return self._others.still_asking(join_others) if len(self._init.seeds) == 1 else ""
+        return self._others.describe_pending_inquiry(join_others) if len(self._init.seeds) == 1 else ""

@@ -74,7 +74,7 @@ class DuplicateIdentity:
         """Why this process is not serving: a description of the last duplicate, with advice."""
         self._blocked_until: dict[Peer, float] = {}
         """For each member that has reported a duplicate, the time at which its report expires."""
-        self.unsure = False
+        self.may_be_duplicate = False
         """
         Whether a reported duplicate has this daemon's identity or a newer one.
 
@@ -100,8 +100,8 @@ class DuplicateIdentity:
     def holder_of(self, name: str, endpoint: Endpoint) -> Member | None:
         """Returns the live or suspect member that has `name` at another endpoint, or None."""
         member = self._members.get(name)
-        is_for_other_node = member is not None and member.present and member.endpoint != endpoint
-        return member if is_for_other_node else None
+        is_elsewhere = member is not None and member.present and member.endpoint != endpoint
+        return member if is_elsewhere else None
 
     def refuse(self, header: Header, holder: Member, process: int, *, serves: bool) -> list[SendMessage]:
         """Rejects a process whose name `holder` is using, and checks whether `holder` is still running."""
@@ -129,12 +129,12 @@ class DuplicateIdentity:
 
         It is infinity if the daemon must wait until a member lets it in.
         """
-        return math.inf if self.unsure else max(self._blocked_until.values(), default=-math.inf)
+        return math.inf if self.may_be_duplicate else max(self._blocked_until.values(), default=-math.inf)
 
     def note_admission(self, header: Header) -> None:
         """Records that a member has replied to a `Sync` or `WitnessRequest`, and so knows no duplicate."""
         self._blocked_until.pop(header.sender, None)
-        self.unsure = False
+        self.may_be_duplicate = False
 
     def receive(
         self, header: Header, message: PresenceQuery | PresenceReply | DuplicateNotice, now: float
@@ -177,7 +177,7 @@ class DuplicateIdentity:
             detail = f"{notice.identity} has the same name. Give it another --name"
             return self._report("name-in-use", notice.endpoint, detail, now) if notice.proved else []
         self._blocked_until[header.sender] = now + HOLD_S
-        self.unsure = self.unsure or notice.identity >= me
+        self.may_be_duplicate = self.may_be_duplicate or notice.identity >= me
         if notice.identity == me:
             self.why = (
                 f"members see this daemon at {notice.endpoint}, and admit it here once nothing answers there."

@@ -236,7 +236,7 @@ class Gossip:
         match message:
             case Ping():
                 self.members.note_hints(header.sender, message.hints)
-                response = self._probe.answer(header, message, digest)
+                response = self._probe.respond(header, message, digest)
                 summary = self.profiles.summary(header)
                 return [
                     response,
@@ -246,11 +246,11 @@ class Gossip:
             case Ack():
                 subject = message.subject or header.sender
                 self.members.note_hints(subject, message.hints)
-                return [*self._probe.acked(replace(message, subject=subject), now)]
+                return [*self._probe.receive_ack(replace(message, subject=subject), now)]
             case PingRequest():
                 return [*self._probe.relay(header, message, digest, now)]
             case Nack():
-                self._probe.nacked(header.sender, message)
+                self._probe.receive_nack(header.sender, message)
                 return []
             case Rumour():
                 return [*self.receive_rumour(header, message, now)]
@@ -450,7 +450,7 @@ class Gossip:
             if rumour.state is MemberState.SUSPECT:
                 self._probe.worsen()
             elif rumour.state is MemberState.DEAD:
-                self._probe.returned(now)
+                self._probe.note_reconnection(now)
         else:
             if change.after.witnessed and not (bulk and change.before is None):
                 self._rumours.add(rumour)

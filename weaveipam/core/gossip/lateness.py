@@ -17,18 +17,18 @@ ON_TIME_S = 0.02
 """The delay up to which a timer counts as on time. A commit or a batch of packets can take this long."""
 LATE_MAX_S = 1.0
 """The cap on each measurement, which keeps all derived intervals bounded."""
-RISE = 0.5
+RISE_WEIGHT = 0.5
 """The weight of a measurement that is above the moving average."""
-FALL = 0.15
+FALL_WEIGHT = 0.15
 """The weight of a measurement that is below the moving average."""
 
-ROUND_TRIP_TIMES = 8
+ROUND_TRIP_FACTOR = 8
 """
 The factor between the lateness and the longest expected delay of a reply.
 
 A timer waits for half a batch on average, whereas a message waits for one and a half batches at each end.
 """
-PAUSE_TIMES = 4
+PAUSE_FACTOR = 4
 """The factor between the lateness and the extra pause between two bursts of gossip."""
 
 
@@ -51,12 +51,12 @@ class Lateness:
     @property
     def round_trip_s(self) -> float:
         """Seconds to add to the timeout of a request, assuming that other members are equally late."""
-        return ROUND_TRIP_TIMES * self.seconds
+        return ROUND_TRIP_FACTOR * self.seconds
 
     @property
     def pause_s(self) -> float:
         """Seconds to add to the pause between two bursts of gossip."""
-        return PAUSE_TIMES * self.seconds
+        return PAUSE_FACTOR * self.seconds
 
     def measure(self, due: float, now: float) -> None:
         """
@@ -74,7 +74,9 @@ class Lateness:
             return
         late_s = min(max(0.0, now - due - ON_TIME_S), LATE_MAX_S)
         counted_s, self._last_s = min(late_s, self._last_s), late_s
-        self.seconds += (RISE if counted_s > self.seconds else FALL) * (counted_s - self.seconds)
+        self.seconds += (RISE_WEIGHT if counted_s > self.seconds else FALL_WEIGHT) * (
+            counted_s - self.seconds
+        )
         # Round a negligible average to 0, because it would otherwise decay forever.
         if self.seconds < ON_TIME_S / 4:
             self.seconds = 0.0

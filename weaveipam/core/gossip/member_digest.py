@@ -25,7 +25,7 @@ from weaveipam.core.protocol.values import Endpoint, MemberState
 PLACES = 1024
 """The number of hash buckets. With 5,000 members, each bucket has about five."""
 
-AUDITED = 64
+PLACES_PER_AUDIT = 64
 """How many places each call of `audit` checks. It must be a divisor of `PLACES`."""
 
 Digests: TypeAlias = Callable[[Peer, Endpoint, int], tuple[int, int]]
@@ -78,20 +78,20 @@ class MemberDigest:
 
     def audit(self) -> list[str]:
         """
-        Checks the next `AUDITED` places for memory corruption, and returns the names of corrupt members.
+        Checks the next few places for memory corruption, and returns the names of corrupt members.
 
         The digests of those members are removed. The sums are recomputed too, so a flipped bit in a sum is
         repaired once all places have been checked.
         """
         corrupt = []
-        for place in range(self._next_audit_place, self._next_audit_place + AUDITED):
+        for place in range(self._next_audit_place, self._next_audit_place + PLACES_PER_AUDIT):
             names = self._names[place]
             altered = [name for name in names if not self.holds(self._members.get(name), name)]
             for name in altered:
                 del names[name]
             self._totals[place] = sum(names.values()) % (1 << 64)
             corrupt += altered
-        self._next_audit_place = (self._next_audit_place + AUDITED) % PLACES
+        self._next_audit_place = (self._next_audit_place + PLACES_PER_AUDIT) % PLACES
         self.fingerprint = self.total(0, PLACES)
         return corrupt
 

@@ -40,7 +40,7 @@ class PacketSecurity(Seal):
     def __init__(self, ring: KeyRing, session: bytes) -> None:
         super().__init__(ring, session)
         self._notice_at = -math.inf
-        self.told = ""
+        self.last_notice = ""
         """A description of the last notice from a peer, or empty if there was none. It may be forged."""
         self._next_warning_at: dict[str, float] = {}
         """For each event, when the next warning may be logged."""
@@ -52,7 +52,7 @@ class PacketSecurity(Seal):
         """Whether all packets must be encrypted, in both directions."""
         return all(key.secret for key in self.ring.keys)
 
-    def refused(self, error: PeerError, source: Endpoint, now: float) -> tuple[Effect, ...]:
+    def reject(self, error: PeerError, source: Endpoint, now: float) -> tuple[Effect, ...]:
         """
         Returns the effects for a packet that could not be decrypted or decoded.
 
@@ -62,7 +62,7 @@ class PacketSecurity(Seal):
         event = error.event if isinstance(error, UnopenedError) else "bad-packet"
         report = Report(self._level(event, now), event, (("source", str(source)), ("why", str(error))))
         if event == "refused-by-peer":
-            self.told = f"{source}: {error}"
+            self.last_notice = f"{source}: {error}"
         elif event not in _KEY_MISMATCH_EVENTS:
             return report, HangUp(source)
         effects = report, Notify(OtherKeyMet()), HangUp(source)

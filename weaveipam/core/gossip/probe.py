@@ -63,7 +63,7 @@ HEALING_PROBES_MAX = 32
 DEAD_PINGERS = 20
 """Roughly how many members ping each dead member per `dead_probe_rounds`, whatever the cluster size."""
 
-RESPITE_ROUNDS = 4
+GRACE_ROUNDS = 4
 """
 For how many rounds a member's missing acks are ignored after it has refuted a suspicion.
 
@@ -73,10 +73,10 @@ The pings and rumours of one suspicion keep a slow member busy, and would otherw
 NO_PROBE = -1
 """A placeholder that is lower than any real probe number."""
 
-MISSED_WEIGHT = 0.1
+MISS_RATE_WEIGHT = 0.1
 """The weight of the latest ping in the moving average of missed acks, which spans about ten rounds."""
 
-MISSED_LOSSY = 0.19
+LOSSY_MISS_RATE = 0.19
 """The fraction of pings that get no ack if the network loses one packet in ten: 1 - 0.9 * 0.9."""
 
 
@@ -237,7 +237,7 @@ class FailureDetector:
 
     def verdicts(self, now: float) -> list[Rumour]:
         """Returns rumours that declare members suspect or dead because their deadlines have passed."""
-        due = self.suspicions.due(now, ill=self._health > 0 or self.lateness.seconds > 0)
+        due = self.suspicions.due(now, unhealthy=self._health > 0 or self.lateness.seconds > 0)
         rumours = [
             Rumour(member.peer, member.endpoint, MemberState.DEAD, member.refutation)
             for member in (*map(self._members.get, due), *self._present_members(self.bulk.finish_round(now)))
@@ -268,7 +268,7 @@ class FailureDetector:
         self._extra_pings.clear()
         return [*sends, *self._overdue_nacks(now)]
 
-    def answer(self, header: Header, ping: Ping, digest: Digest) -> SendMessage:
+    def respond(self, header: Header, ping: Ping, digest: Digest) -> SendMessage:
         """Returns the ack for a ping, or this daemon's own rumour if the ping is for another identity."""
         me = self._members.me
         if ping.target == me.peer:
@@ -282,7 +282,7 @@ class FailureDetector:
         """
         Pings a member on behalf of the sender.
 
-        Later, `acked` relays the ack, or `pings` sends a nack if no ack has arrived.
+        Later, `receive_ack` relays the ack, or `pings` sends a nack if no ack has arrived.
         """
         number = self._next_number()
         self._relays[number] = (request.probe, header.endpoint)
@@ -294,7 +294,7 @@ class FailureDetector:
             steps.append(Report.debug("relay-dropped"))
         return steps
 
-    def acked(self, ack: Ack, now: float) -> list[SendMessage]:
+    def receive_ack(self, ack: Ack, now: float) -> list[SendMessage]:
         """
         Records that the subject of an ack is alive, and relays the ack if another daemon asked for it.
 
@@ -306,7 +306,7 @@ class FailureDetector:
         is_current_probe = pending is not None and (ack.probe, ack.subject) == (pending.probe, pending.target)
         if pending is not None and is_current_probe:
             # An infinite `ask_at` means that the ack has missed the timeout, and helpers were asked.
-            self._miss_rate += MISSED_WEIGHT * ((pending.ask_at == math.inf) - self._miss_rate)
+            self._miss_rate += MISS_RATE_WEIGHT * ((pending.ask_at == math.inf) - self._miss_rate)
             self._pending = None
         # The default makes this false for a member that this daemon has not accused.
         is_from_accused = ack.probe > self._accused.get(ack.subject.name, ack.probe)
@@ -323,15 +323,15 @@ class FailureDetector:
     @property
     def lossy(self) -> bool:
         """Whether so many acks are missing that the network appears to lose more than 10% of packets."""
-        return self._miss_rate > MISSED_LOSSY
+        return self._miss_rate > LOSSY_MISS_RATE
 
-    def returned(self, now: float) -> None:
+    def note_reconnection(self, now: float) -> None:
         """Schedules pings to accused and dead members, after this daemon learns that it was isolated."""
         for name in self._accused:
             self.ping_soon(name, now)
         self._note_healing(now)
 
-    def nacked(self, sender: Peer, nack: Nack) -> None:
+    def receive_nack(self, sender: Peer, nack: Nack) -> None:
         """Records that a helper is alive, although it has not received an ack."""
         if self._pending is not None and self._pending.probe == nack.probe:
             self._pending.silent.pop(sender, None)
@@ -349,7 +349,7 @@ class FailureDetector:
         member = self._members.get(pending.target.name)
         if now < min(pending.ask_at, pending.fail_at) or member is None or not member.refutation:
             return False
-        respite_s = RESPITE_ROUNDS * self._settings.probe_interval_s
+        respite_s = GRACE_ROUNDS * self._settings.probe_interval_s
         return member.state is MemberState.ALIVE and now < member.since + respite_s
 
     def _fail_probe(self, pending: _PendingProbe, now: float) -> list[Rumour]:

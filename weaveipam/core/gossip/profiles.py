@@ -35,7 +35,7 @@ from weaveipam.core.protocol.messages.profiles import (
 
 PARTS = 64
 """The number of hash buckets in the profile table. With 5,000 members, each has about 25 kB."""
-NOTICES = 8
+OWN_FAN_OUT = 8
 """How many members are notified directly when this daemon's profile changes."""
 PUSHES_MAX = 16
 """The most profiles of other members to forward per probe interval. Beyond that, pulling is cheaper."""
@@ -144,7 +144,7 @@ class Profiles:
     def _replace(self, peer: Peer, content: bytes) -> list[SendMessage]:
         profile = Profile(peer, self._known(peer).version + 1, content)
         self._store(profile)
-        return self._push(profile, NOTICES)
+        return self._push(profile, OWN_FAN_OUT)
 
     def _push(self, profile: Profile, count: int) -> list[SendMessage]:
         news = ProfileNews(profile)

@@ -96,7 +96,7 @@ def sync(tables: Iterable[tuple[Name, SharedTable]]) -> tuple[TableDigest, ...]:
     return tuple(digests)
 
 
-def answer(digest: TableDigest, table: SharedTable, rng: Random | None = None) -> list[TableDigest | Share]:
+def respond(digest: TableDigest, table: SharedTable, rng: Random | None = None) -> list[TableDigest | Share]:
     """
     Returns the reply to a digest: shares or finer digests for the parts in which the table differs.
 

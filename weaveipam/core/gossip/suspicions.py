@@ -99,13 +99,13 @@ class Suspicions:
         """Ends the suspicion against a member, if there is one."""
         self._active.pop(name, None)
 
-    def due(self, now: float, *, ill: bool) -> list[str]:
+    def due(self, now: float, *, unhealthy: bool) -> list[str]:
         """
         Removes and returns the suspects whose timeout has expired, in the order of their deadlines.
 
         Args:
             now: The current time, in seconds on the monotonic clock.
-            ill: Whether this daemon is unhealthy, and may have missed refutations. If so, suspects get the
+            unhealthy: Whether this daemon is slow, and may have missed refutations. If so, suspects get the
                 maximum timeout, and are checked again after a round.
         """
         names = []
@@ -113,7 +113,7 @@ class Suspicions:
             _, name = heappop(self._deadlines)
             suspicion = self._active[name]
             max_s = self._settings.suspicion_s(suspicion.members_count, 0)
-            if ill and now < suspicion.since + max_s:
+            if unhealthy and now < suspicion.since + max_s:
                 suspicion.deadline = now + self._settings.probe_interval_s
                 self._schedule(name, suspicion.deadline)
                 continue

@@ -66,7 +66,7 @@ class Versions:
         if len(self._dialects) > KNOWN_MAX:
             del self._dialects[next(iter(self._dialects))]
 
-    def not_understood(self, header: Header, now: float) -> tuple[bool, list[Report]]:
+    def handle_unsupported(self, header: Header, now: float) -> tuple[bool, list[Report]]:
         """
         Handles a packet with an unsupported version. Returns whether to reply, and the reports to log.
 

@@ -35,7 +35,7 @@ from weaveipam.core.requests.address_manager import AddressManager
 
 REPLY_MARGIN = 4096
 """How many statements and fingerprints one packet may trigger in reply, beyond twice the tables' size."""
-RINGS_IN_TURN = 32
+RINGS_PER_ROTATION = 32
 """The number of unchanged rings that a comparison includes, in rotation, while other rings are changing."""
 DECISION_WEIGHT = 0x9E3779B97F4A7C15
 """The weight of each decision in the fingerprint. It is odd, so different decision counts never collide."""
@@ -100,7 +100,7 @@ class AntiEntropy:
         if not changed:
             return sorted(rings.all())
         first = self._rotation_start if self._rotation_start < len(rings.all()) else 0
-        self._rotation_start = first + RINGS_IN_TURN
+        self._rotation_start = first + RINGS_PER_ROTATION
         return sorted({*changed, *islice(rings.all(), first, self._rotation_start)})
 
     def ask(self, *partners: Endpoint) -> list[SendMessage]:
@@ -112,11 +112,11 @@ class AntiEntropy:
         sync = Sync(duplicates.process, outlines, self._decisions.number, duplicates.serving)
         return [SendMessage(partner, sync, stream=True) for partner in partners]
 
-    def answers(self, message: Synced) -> bool:
+    def is_for_this_process(self, message: Synced) -> bool:
         """Returns whether a `Synced` replies to a `Sync` from this process, not from before a restart."""
         return message.asked == self._gossip.duplicates.process
 
-    def next_packet(self) -> None:
+    def reset_reply_limit(self) -> None:
         """Resets the limit on replies. Call it before handling the messages of each packet."""
         self._reply_size, self._statements = 0, None
 
@@ -139,7 +139,7 @@ class AntiEntropy:
                 if self._is_over_limit():
                     return []
                 rng = self._rng if message.ring is None else None  # rumours also spread the membership table
-                responses = reconcile.answer(message, self._table(message.ring), rng)
+                responses = reconcile.respond(message, self._table(message.ring), rng)
                 return [self._reply(header, response) for response in responses]
             case Sync():
                 # Send decisions first, because without them the sender may reject the ring statements that

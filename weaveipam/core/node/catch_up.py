@@ -39,12 +39,12 @@ from weaveipam.core.rules import RULES
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity, is_present
 
-UNREACHED = 1 << 62
+MAX_DECISION = 1 << 62
 """A decision number that no cluster ever reaches."""
-PATIENCE_S = 2.0
+QUORUM_TIMEOUT_S = 2.0
 """Seconds to wait for a quorum that appears to be reachable, in addition to two round trips."""
 
-_FINAL = frozenset((Reason.NOT_READY, Reason.OVERLOADED, Reason.IN_USE, Reason.NOT_OWNER))
+_FINAL_REASONS = frozenset((Reason.NOT_READY, Reason.OVERLOADED, Reason.IN_USE, Reason.NOT_OWNER))
 """The reasons for rejecting an allocation that do not depend on the pool configuration."""
 _BEHIND = Refusal(
     Reason.NOT_READY, "this daemon has not received the last changes of pools yet. Try again in a moment."
@@ -73,7 +73,7 @@ class _HeldRequest:
     """Whether the request is a change that was tried before this daemon could take part in decisions."""
     question: int = 0
     """The number of the first question sent after the request arrived, or 0 if none has been sent yet."""
-    patient_until: float = math.inf
+    timeout_at: float = math.inf
     """When to stop waiting for replies to that question, in seconds on the monotonic clock."""
     accepted: dict[Peer, int] = field(default_factory=dict)
     """The number of the last decision that each elector had accepted when it replied."""
@@ -125,7 +125,7 @@ class CatchUp:
 
     # Clients
 
-    def answer(self, request_id: int, request: RetryableRequest, now: float) -> list[Step]:
+    def handle(self, request_id: int, request: RetryableRequest, now: float) -> list[Step]:
         """Handles a request. The returned steps omit its `Reply` if that has to wait."""
         steps = self._attempt(request_id, request, now)
         last = steps[-1] if steps else None
@@ -136,7 +136,7 @@ class CatchUp:
             return steps  # the fast path, which most requests take
         return self._review(request_id, _HeldRequest(request, now + request.wait_s), steps)
 
-    def takes(self, reply: Reply) -> bool:
+    def hold_reply(self, reply: Reply) -> bool:
         """Returns whether a delayed `Reply` must wait for the electors. If so, do not send it."""
         held = self._watched.pop(reply.request_id, None)
         if held is None:
@@ -201,7 +201,9 @@ class CatchUp:
         """Holds a response back if a missed decision could change it, and returns whether it was held."""
         readiness = self._local.readiness
         if isinstance(held.request, Allocate) and (
-            not isinstance(response, Refusal) or response.reason in _FINAL or why_malformed(held.request)
+            not isinstance(response, Refusal)
+            or response.reason in _FINAL_REASONS
+            or why_malformed(held.request)
         ):
             return False
         held.needs_vote = isinstance(held.request, Change) and not readiness.voting
@@ -234,7 +236,7 @@ class CatchUp:
         questions = [message.query for message in messages if isinstance(message, PresenceReply)]
         question = max((number for number in questions if number <= self._question), default=0)
         numbers = (message.number for message in messages if isinstance(message, Decided))
-        decided = max((number for number in numbers if number < UNREACHED), default=0)
+        decided = max((number for number in numbers if number < MAX_DECISION), default=0)
         sums = (message.number + message.voted for message in messages if isinstance(message, ConfigSum))
         accepted = max((decided, *sums))
         config = self._acceptor.state.config
@@ -261,9 +263,9 @@ class CatchUp:
         if new or (self._held and self._repeat_at <= now):
             self._question += 1
             self._repeat_at = now + self._local.settings.repeat_s + round_trip_s
-            patient_until = now + self._patience_s() + 2 * round_trip_s
+            timeout_at = now + self._quorum_timeout_s() + 2 * round_trip_s
             for held in new:
-                held.question, held.patient_until = self._question, patient_until
+                held.question, held.timeout_at = self._question, timeout_at
             steps += self._query_electors()
         self._due_at = (
             min(self._repeat_at, *map(self._wait_ends_at, self._held.values())) if self._held else math.inf
@@ -291,24 +293,24 @@ class CatchUp:
         certain to help.
         """
         if held.is_success:
-            return max(held.deadline, held.patient_until)
+            return max(held.deadline, held.timeout_at)
         helps = held.needs_vote or held.decided > self._acceptor.state.config.number
-        return held.deadline if helps else min(held.deadline, held.patient_until)
+        return held.deadline if helps else min(held.deadline, held.timeout_at)
 
-    def _patience_s(self) -> float:
+    def _quorum_timeout_s(self) -> float:
         """Returns how many seconds to wait for the electors, which is longer if a quorum seems reachable."""
         state, settings = self._acceptor.state, self._local.settings
         present = [peer for peer in state.electors if peer == state.me or is_present(peer, self._membership)]
         is_expected = RULES.is_majority(state.electors, present)
-        return max(PATIENCE_S, settings.donor_timeout_s) if is_expected else settings.donor_timeout_s
+        return max(QUORUM_TIMEOUT_S, settings.donor_timeout_s) if is_expected else settings.donor_timeout_s
 
     def _query_electors(self) -> list[Step]:
         """Queries the electors that are ahead or have not replied. Replies make this member catch up."""
         config, steps = self._acceptor.state.config, list[Step]()
         for elector in (peer for peer in config.electors if peer != self._local.me):
             member = as_identity(elector, self._membership)
-            known = [held.accepted.get(elector, UNREACHED) for held in self._held.values()]
+            known = [held.accepted.get(elector, MAX_DECISION) for held in self._held.values()]
             if member is not None and max(known) > config.number:
-                steps.append(SendMessage(member.endpoint, Decided(UNREACHED)))
+                steps.append(SendMessage(member.endpoint, Decided(MAX_DECISION)))
                 steps.append(SendMessage(member.endpoint, PresenceQuery(self._question)))
         return steps

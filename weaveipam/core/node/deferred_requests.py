@@ -31,7 +31,7 @@ class DeferredRequests:
     def __bool__(self) -> bool:
         return bool(self._requests)
 
-    def defers(self, request_id: int, request: Request) -> bool:
+    def defer(self, request_id: int, request: Request) -> bool:
         """Queues a request if it has to wait, and returns whether it was queued."""
         if not (self._adoption.is_pending or self._requests) or self._is_independent(request):
             return False

@@ -88,7 +88,7 @@ class Joiner:
             match message:
                 case Inquiry():
                     in_use = self._is_name_in_use(header)
-                    steps += self._formation.answer(header, message, self.genesis, in_use=in_use)
+                    steps += self._formation.respond(header, message, self.genesis, in_use=in_use)
                 case InquiryReply() if self.genesis is None and message.asker == self._me:
                     steps += self._receive_reply(header, message, now)
                 case _:
@@ -122,7 +122,7 @@ class Joiner:
         if self._me in genesis.seeds:
             self._startup.resume_membership(now, others=True)
             return steps
-        return [*steps, *self._startup.ask_for_all(header.endpoint)]
+        return [*steps, *self._startup.request_initial_sync(header.endpoint)]
 
     def _enter(self, genesis: ClusterGenesis, now: float) -> list[Step]:
         """Persists the genesis and starts all components, after forming or when joining a cluster."""
@@ -137,7 +137,7 @@ class Joiner:
         names = ",".join(seed.name for seed in genesis.seeds)
         steps.append(Report.info("cluster-joined", cluster=self.cluster_id.hex(), seeds=names))
         # Introduce the other seeds to gossip, or their addresses would appear unreachable at first.
-        for header in self._formation.heard_seeds(genesis):
+        for header in self._formation.seed_headers(genesis):
             steps += self._anti_entropy.follow(self._gossip.receive_header(header, now))
         return steps
 
@@ -145,6 +145,6 @@ class Joiner:
         self.genesis = genesis
         self.cluster_id = codec.cluster_id(genesis)
         self._gossip.duplicates.serving = False
-        self._packets.introduce(self.cluster_id)
+        self._packets.set_cluster_id(self.cluster_id)
         self._gossip.bind(codec.digest_key(genesis))
         self._formation.stop(genesis)

@@ -47,10 +47,10 @@ class LossWatch:
         losses = self._local.lost_names.take_new()
         before, self._config = self._config, self._decisions.acceptor.state.config
         if before is not None and before is not self._config:
-            losses += self._of_removals(before, self._config, now)
+            losses += self._removal_losses(before, self._config, now)
         return [Notify(loss) for loss in losses]
 
-    def ask_release(self, header: Header, now: float) -> list[SendMessage]:
+    def query_candidacy(self, header: Header, now: float) -> list[SendMessage]:
         """
         Returns a query for the sender's `Candidacy`, if needed, to send with the ack to its ping.
 
@@ -67,7 +67,7 @@ class LossWatch:
             return [SendMessage(header.endpoint, CandidacyQuery())]
         return []
 
-    def _of_removals(self, before: ClusterConfig, after: ClusterConfig, now: float) -> list[Loss]:
+    def _removal_losses(self, before: ClusterConfig, after: ClusterConfig, now: float) -> list[Loss]:
         """Returns a loss for each member removed between two configurations whose records may be lost."""
         gone = after.former_peers - before.former_peers
         # Only electors report, because an operator must acknowledge the finding on each node that has it.

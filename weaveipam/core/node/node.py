@@ -228,9 +228,9 @@ class Node:
         node._local.allocations.transitions = []  # loading an allocation is not an event in its history
         return node
 
-    def _advise(self, about: Collection[Peer]) -> str:
+    def _advise(self, identities: Collection[Peer]) -> str:
         """Forwards to `Queries`, which is created after the components that ask for advice."""
-        return self._queries.advice(about)
+        return self._queries.advice(identities)
 
     # The four inputs
 
@@ -239,9 +239,9 @@ class Node:
         try:
             header, messages, key = self._packets.read(packet)
         except codec.VersionError as error:
-            return self._packets.not_understood(error.header, now)
+            return self._packets.handle_unsupported(error.header, now)
         except PeerError as error:
-            return self._security.refused(error, source, now)
+            return self._security.reject(error, source, now)
         if header.sender == self.me:
             return self._finish(self._receive_from_own_identity(header, messages, now), now)
         if not self._joiner.is_same_cluster(header):
@@ -253,7 +253,7 @@ class Node:
         if self._gossip.members.get(header.sender.name) is not None:  # None if the membership table is full
             self._security.heard(header.sender.name, key)
         steps += self._decisions.heard(header, now)
-        self._anti_entropy.next_packet()
+        self._anti_entropy.reset_reply_limit()
         for message in messages:
             # Dropping messages during an adoption is harmless, because it is brief and members retransmit
             # them.
@@ -270,11 +270,11 @@ class Node:
     def _dispatch_request(  # noqa: C901, PLR0912 - a case for each kind of request
         self, request_id: int, request: Request, now: float
     ) -> list[Step]:
-        if self._deferred.defers(request_id, request):
+        if self._deferred.defer(request_id, request):
             return []
         match request:
             case Allocate() | ChangePool() | ChangeNetwork() | GetPools():
-                steps = self._catch_up.answer(request_id, request, now)
+                steps = self._catch_up.handle(request_id, request, now)
             case Release() | Collect() if self._follower.recovered:
                 detail = "the recovered allocations are loaded when the daemon has joined. Try again."
                 steps = [Reply(request_id, Refusal(Reason.NOT_READY, detail))]
@@ -304,11 +304,11 @@ class Node:
                 steps = self._remove(request_id, request, now)
             case ReplaceElectors():
                 steps = self._decisions.replace_electors(request.names, now)
-                steps.append(Reply(request_id, self._queries.answer(GetDecisionProgress(), now)))
+                steps.append(Reply(request_id, self._queries.respond(GetDecisionProgress(), now)))
             case _ if isinstance(request, Setting):
                 steps = self._reconfigure(request_id, request, now)
             case _:
-                steps = [Reply(request_id, self._queries.answer(request, now))]
+                steps = [Reply(request_id, self._queries.respond(request, now))]
         return steps
 
     def cancel(self, request_id: int, now: float) -> tuple[Effect, ...]:
@@ -403,7 +403,7 @@ class Node:
         steps = self._anti_entropy.follow(self._gossip.receive(header, probe, self._digest(), now))
         if isinstance(probe, Ping):  # these messages travel in the same packet as the ack
             steps += [*self._splits.compare(header, now), *self._decisions.candidacies.repeat(header)]
-            steps += self._losses.ask_release(header, now)
+            steps += self._losses.query_candidacy(header, now)
         return steps
 
     def _receive_from_own_identity(
@@ -428,7 +428,7 @@ class Node:
         if isinstance(request, Release):
             return [*self._catch_up.release(request), *self._manager.release_here(request_id, request, now)]
         steps = self._local.inspections.request(request.inspection) if isinstance(request, GetReport) else []
-        response = self._queries.answer(request, now)
+        response = self._queries.respond(request, now)
         if isinstance(response, MemberReport):
             response = replace(response, options=self._common_options)
         return [*steps, Reply(request_id, response)]
@@ -438,7 +438,7 @@ class Node:
         if isinstance(request, Allocate):
             return self._manager.allocate(request_id, request, now)
         if isinstance(request, GetPools):
-            return [Reply(request_id, self._queries.answer(request, now))]
+            return [Reply(request_id, self._queries.respond(request, now))]
         if not self._local.readiness.voting:
             return [Reply(request_id, self._queries.not_ready(now))]
         return self._with_consequences(self._decisions.proposer.change(request_id, request, now), now)
@@ -450,7 +450,7 @@ class Node:
         if isinstance(request, SetKeyring):
             names = (member.name for member in self._gossip.members.identities())
             steps += self._security.change(request.ring, names)
-            return [*steps, Reply(request_id, self._queries.answer(GetKeyring(), now))]
+            return [*steps, Reply(request_id, self._queries.respond(GetKeyring(), now))]
         if isinstance(request, SetEndpoint):
             self._formation.set_endpoint(request.endpoint)
             self._packets.move(request.endpoint)
@@ -466,7 +466,7 @@ class Node:
         else:
             self._formation.reconfigure(request, now)
             steps += self._joiner.try_to_form(now)
-        return [*steps, Reply(request_id, self._queries.answer(GetStatus(), now))]
+        return [*steps, Reply(request_id, self._queries.respond(GetStatus(), now))]
 
     def _remove(self, request_id: int, request: RemovePeers, now: float) -> list[Step]:
         removed = self._queries.identities_to_remove(request, now)
@@ -479,7 +479,7 @@ class Node:
         steps: list[Step] = []
         if removed:  # otherwise they are already removed, and the client is only polling for progress
             steps = self._decisions.proposer.remove(removed, survivors, now, forced=request.forced)
-        return [*steps, Reply(request_id, self._queries.answer(GetDecisionProgress(request.names), now))]
+        return [*steps, Reply(request_id, self._queries.respond(GetDecisionProgress(request.names), now))]
 
     # Timers
 
@@ -582,7 +582,7 @@ class Node:
                         return [*effects, *self._catch_up.end(), *self._identity.end(step)]
                     case FinishLeave():
                         effects.append(self._identity.leave())
-                    case Reply() if not self._catch_up.takes(step):
+                    case Reply() if not self._catch_up.hold_reply(step):
                         effects.append(step)
                     case Report() | Notify() | ReadHistory():
                         effects.append(step)

@@ -61,9 +61,9 @@ class Packets:
         """The incremental encoders in progress, by target and number of messages."""
         self._ballot_cache: deque[tuple[Dialect, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
         """The most recently encoded ballot messages, each with its dialect and its bytes."""
-        self.introduce(UNFORMED)
+        self.set_cluster_id(UNFORMED)
 
-    def introduce(self, cluster_id: bytes) -> None:
+    def set_cluster_id(self, cluster_id: bytes) -> None:
         """Sets the cluster ID in the header of all subsequent packets."""
         self._cluster_id = cluster_id
         header = Header(cluster_id, self._me, self._endpoint, self._wire.own.version)
@@ -75,14 +75,14 @@ class Packets:
     def move(self, endpoint: Endpoint) -> None:
         """Sets the endpoint in the header of all subsequent packets."""
         self._endpoint = endpoint
-        self.introduce(self._cluster_id)
+        self.set_cluster_id(self._cluster_id)
 
     def read(self, packet: bytes) -> tuple[Header, tuple[Message, ...], Key]:
         """
         Decrypts and decodes a packet, and returns its header, its messages and the key that encrypted it.
 
         Raises:
-            VersionError: This release does not support the packet's version. Call `not_understood`.
+            VersionError: This release does not support the packet's version. Call `handle_unsupported`.
             PeerError: The bytes are not a valid packet. The exception contains a short reason.
         """
         content, key = self._security.open(packet)
@@ -93,9 +93,9 @@ class Packets:
             self._versions.heard(header)
         return header, messages, key
 
-    def not_understood(self, header: Header, now: float) -> tuple[Report | Send, ...]:
+    def handle_unsupported(self, header: Header, now: float) -> tuple[Report | Send, ...]:
         """Returns the reports and the reply, if any, for a packet with an unsupported version."""
-        answered, reports = self._versions.not_understood(header, now)
+        answered, reports = self._versions.handle_unsupported(header, now)
         return (*reports, *(self.sends(header.endpoint, ()) if answered else ()))
 
     def check_release(self, header: Header, message: Message, now: float) -> list[Report]:
@@ -170,7 +170,7 @@ class Packets:
         dialect, entries = self._versions.dialect(target), []
         for count, message in enumerate(messages, 1):
             if isinstance(message, ConfigShare):
-                entries.append((yield from dialect.encode_slowly(message, ENCODE_BATCH)))
+                entries.append((yield from dialect.encode_incrementally(message, ENCODE_BATCH)))
             else:
                 entries.append(dialect.encode_message(message))
             if count % ENCODE_BATCH == 0 or len(entries[-1]) > BULK_BYTES:

@@ -60,7 +60,7 @@ from weaveipam.core.state.audit import audit, unreachable_owners
 from weaveipam.core.state.membership_view import display_name, reachable, with_advice
 from weaveipam.core.transfer.conflicts import all_conflicts, conflict_problems
 
-SENTENCES_MAX = 100
+CONFLICTS_MAX = 100
 """The most address conflicts that a status describes. `GetConflicts` returns all of them."""
 
 
@@ -109,7 +109,7 @@ class Queries:
         """The ID of this node's cluster, or empty while the node belongs to none."""
         return b"" if self._joiner.genesis is None else self._joiner.cluster_id
 
-    def answer(self, query: Query, now: float) -> Response:  # noqa: C901, PLR0912 - a case for each query
+    def respond(self, query: Query, now: float) -> Response:  # noqa: C901, PLR0912 - a case for each query
         """Returns the response to a query, based on the current state of the node."""
         match query:
             case GetKeyring():
@@ -184,9 +184,9 @@ class Queries:
             "not restored"
         )
 
-    def advice(self, about: Collection[Peer]) -> str:
-        """Returns advice for an operator about unresponsive members, or "" if all in `about` respond."""
-        return self._advisor(about).advice(about) if about else ""
+    def advice(self, subjects: Collection[Peer]) -> str:
+        """Returns advice for an operator about unresponsive members, or "" if all in `subjects` respond."""
+        return self._advisor(subjects).advice(subjects) if subjects else ""
 
     def _advisor(self, more: Collection[Peer] = ()) -> RemovalAdvisor:
         """Returns an advisor for all unresponsive identities, including those in `more`."""
@@ -296,15 +296,15 @@ class Queries:
         """Adds the unresponsive members, and advice about those that the decision waits for."""
         state, advisor = self._decisions.acceptor.state, self._advisor()
         awaited = set(view.awaited)
-        about = {peer for peer in advisor.silent if display_name(peer, self._gossip.members) in awaited}
+        subjects = {peer for peer in advisor.silent if display_name(peer, self._gossip.members) in awaited}
         needs_survivors = view.detail and not RULES.electors_suffice(
             state.fenced | self._removal_targets, state.electors
         )
-        if is_removal and (about or needs_survivors):
-            about |= self._removal_targets & advisor.silent
+        if is_removal and (subjects or needs_survivors):
+            subjects |= self._removal_targets & advisor.silent
         stalled = self._decisions.why_stalled(now)
         absent, closed = tuple(sorted(advisor.silent)), state.config.closed
-        return replace(view, absent=absent, closed=closed, advice=advisor.advice(about), stalled=stalled)
+        return replace(view, absent=absent, closed=closed, advice=advisor.advice(subjects), stalled=stalled)
 
     def _still_running(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:
         """
@@ -400,7 +400,7 @@ class Queries:
             pending=len(self._manager.waiting),
             outgoing=len(self._manager.donor.grants),
             conflicts=(
-                *[conflict_problem.detail for conflict_problem in conflict_problems(found)][:SENTENCES_MAX],
+                *[conflict_problem.detail for conflict_problem in conflict_problems(found)][:CONFLICTS_MAX],
                 *self._formation.other_clusters.conflicts(now),
             ),
             version=__version__,
@@ -431,7 +431,7 @@ class Queries:
     def _state(self, now: float) -> tuple[str, str]:
         """Returns the daemon's state as shown in its status, and the reason if it is not ready."""
         if not self._cluster_id:
-            rejections = f"; {self._security.told}" if self._security.told else ""
+            rejections = f"; {self._security.last_notice}" if self._security.last_notice else ""
             forming = self._formation.may_form
             return ("forming" if forming else "joining"), self._formation.why() + rejections
         if self._manager.leaver.leaving:

@@ -64,11 +64,11 @@ from weaveipam.core.state.name_store import Place
 
 REPEAT_S = 0.25
 """Seconds until an unacknowledged request is retransmitted. The interval doubles each time."""
-SEEK_S = 0.05
+NAME_CHECK_S = 0.05
 """Seconds between checks whether a decision has taken names from a silent owner."""
 RELEASES_MAX = 1024
 """How many replies to releases, and to batches of claims, are cached in case of a retransmission."""
-HERE = -1
+LOCAL_REQUEST_ID = -1
 """The request ID under which this daemon serves its own share of a forwarded request. No client has it."""
 
 LocalHandler: TypeAlias = Callable[[int, QuickRequest, float], list[Step]]
@@ -89,7 +89,7 @@ class _Inquiry:
     """The members that have been queried and have not replied yet, by request number."""
     asked: set[Peer] = field(default_factory=set)
     retry: Retry = field(default_factory=lambda: Retry(REPEAT_S))
-    seek_at: float = math.inf
+    name_check_at: float = math.inf
     """For a lookup of names, when to check their silent owners next."""
     awaits_decision: bool = False
     """Whether a decision may still take names from a silent owner."""
@@ -107,7 +107,7 @@ class RemoteRequests:
         names: Determines whether the names of a silent member are in use.
         releases: Delays the responses to releases of sticky names.
         rng: The source of request numbers.
-        answer_here: Serves a request as if a local client had sent it.
+        serve_locally: Serves a request as if a local client had sent it.
     """
 
     def __init__(
@@ -117,14 +117,14 @@ class RemoteRequests:
         names: NameClaims,
         releases: NameReleases,
         rng: Random,
-        answer_here: LocalHandler,
+        serve_locally: LocalHandler,
     ) -> None:
         self._members = members
         self._local = local
         self._names = names
         self._releases = releases
         self._rng = rng
-        self._answer_here = answer_here
+        self._serve_locally = serve_locally
         self._inquiries: dict[int, _Inquiry] = {}
         """The inquiries in progress, by the client's request ID."""
         self._released: OrderedDict[tuple[Peer, int], RemoteResponse] = OrderedDict()
@@ -147,9 +147,9 @@ class RemoteRequests:
         self._inquiries[request_id] = inquiry
         steps = self._send(inquiry, targets, now)
         if inquiry.follows and _names_in(inquiry.request) is not None:
-            inquiry.seek_at = now + REPEAT_S
+            inquiry.name_check_at = now + REPEAT_S
             if not all(map(self._is_present, inquiry.open.values())):
-                steps += self._seek_names(inquiry, now)
+                steps += self._check_name_owners(inquiry, now)
         return [*steps, *self._finish(inquiry, now)]
 
     def _receive(self, sender: Peer, response: RemoteResponse, now: float) -> list[Step]:
@@ -176,15 +176,16 @@ class RemoteRequests:
         if not self._inquiries:
             return math.inf
         return min(
-            min(inquiry.deadline, inquiry.retry.at, inquiry.seek_at) for inquiry in self._inquiries.values()
+            min(inquiry.deadline, inquiry.retry.at, inquiry.name_check_at)
+            for inquiry in self._inquiries.values()
         )
 
     def wake(self, now: float) -> list[Step]:
         """Retransmits unacknowledged requests, and responds to the clients whose deadline has passed."""
         steps: list[Step] = []
         for inquiry in list(self._inquiries.values()):
-            if inquiry.seek_at <= now < inquiry.deadline:
-                steps += self._seek_names(inquiry, now)
+            if inquiry.name_check_at <= now < inquiry.deadline:
+                steps += self._check_name_owners(inquiry, now)
             if inquiry.retry.at <= now < inquiry.deadline:
                 inquiry.retry.again(now)
                 for number, peer in inquiry.open.items():
@@ -294,18 +295,22 @@ class RemoteRequests:
         known = {*self._members.identities(), *self._local.rings.owners}
         return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
 
-    def _seek_names(self, inquiry: _Inquiry, now: float) -> list[Step]:
+    def _check_name_owners(self, inquiry: _Inquiry, now: float) -> list[Step]:
         """Asks for a decision that takes unused names from silent owners, and then queries the new owners."""
         steps: list[Step] = []
         owners = self._relevant_members(inquiry.request)
         if inquiry.awaits_decision and set(owners) != inquiry.owners:
             inquiry.responses, inquiry.open, inquiry.asked = [], {}, set()
             steps += self._send(inquiry, owners, now)
-        sought = [self._names.seek(place, now) for place in self._doubtful_names(inquiry)]
-        inquiry.owners, inquiry.awaits_decision, inquiry.seek_at = set(owners), any(sought), now + SEEK_S
+        sought = [self._names.seek(place, now) for place in self._names_at_silent_owners(inquiry)]
+        inquiry.owners, inquiry.awaits_decision, inquiry.name_check_at = (
+            set(owners),
+            any(sought),
+            now + NAME_CHECK_S,
+        )
         return steps
 
-    def _doubtful_names(self, inquiry: _Inquiry) -> list[Place]:
+    def _names_at_silent_owners(self, inquiry: _Inquiry) -> list[Place]:
         """
         Returns one name address for each silent owner that may hold unused names in the requested range.
 
@@ -414,11 +419,13 @@ class RemoteRequests:
 
     def _perform_locally(self, request: QuickRequest, now: float) -> tuple[list[Step], MemberReply]:
         """Performs a request on this daemon, and returns its steps without the `Reply`, and the response."""
-        steps = self._answer_here(HERE, request, now)
+        steps = self._serve_locally(LOCAL_REQUEST_ID, request, now)
         response = next(
-            step.response for step in steps if isinstance(step, Reply) and step.request_id == HERE
+            step.response for step in steps if isinstance(step, Reply) and step.request_id == LOCAL_REQUEST_ID
         )
-        others = [step for step in steps if not (isinstance(step, Reply) and step.request_id == HERE)]
+        others = [
+            step for step in steps if not (isinstance(step, Reply) and step.request_id == LOCAL_REQUEST_ID)
+        ]
         match response:
             case Allocations() | Released() | MemberReport() | RecordPage():
                 return others, response

@@ -33,7 +33,7 @@ from weaveipam.core.state.membership_view import MembershipView
 
 HISTORY_MAX = 32
 """How many recent configuration digests a member keeps in memory, and sends with its configuration."""
-SHOWN_S = 3600.0
+REPORT_DURATION_S = 3600.0
 """Seconds for which `check` reports a split."""
 
 
@@ -54,8 +54,8 @@ class Splits:
         self._reported: tuple[int, int] | None = None
         """The decision number and digest of the losing configuration in the last reported split."""
         self._detail = ""
-        """The description of the last split, which `check` reports until `_shown_until`."""
-        self._shown_until = -math.inf
+        """The description of the last split, which `check` reports until `_report_until`."""
+        self._report_until = -math.inf
 
     @property
     def digest(self) -> int:
@@ -68,8 +68,8 @@ class Splits:
         return self._history[config.number]
 
     def problems(self, now: float) -> list[Problem]:
-        """Returns the last split as a problem, for `SHOWN_S` seconds after it was detected."""
-        return [Problem("decisions-split", self._detail)] if now < self._shown_until else []
+        """Returns the last split as a problem, for `REPORT_DURATION_S` seconds after it was detected."""
+        return [Problem("decisions-split", self._detail)] if now < self._report_until else []
 
     # Sending
 
@@ -93,7 +93,7 @@ class Splits:
 
     def compare(self, header: Header, now: float) -> list[SendMessage]:
         """Returns the `summary` to send with the ack to a ping: periodically, and always after a split."""
-        if self._shown_until <= now < self._compare_at:
+        if self._report_until <= now < self._compare_at:
             return []
         self._compare_at = now + self._local.settings.member_check_s / 2
         return self.summary(header)
@@ -167,7 +167,7 @@ class Splits:
         """Reports a split once per `loser`, which is the number and digest of the abandoned configuration."""
         if loser == self._reported:
             return []
-        self._reported, self._shown_until = loser, now + SHOWN_S
+        self._reported, self._report_until = loser, now + REPORT_DURATION_S
         self._detail = (
             f"{header.sender.name} and {self._local.me.name} had different results of decision {loser[0]}, "
             f"because the disk of an elector was restored. {outcome}. "

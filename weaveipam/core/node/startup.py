@@ -45,7 +45,7 @@ SYNC_PEERS = 3
 """The number of members that are sent a `Sync` in each attempt."""
 PROBED_MAX = 512
 """The number of members that are probed with a small datagram per attempt, while no `Sync` gets a reply."""
-WITNESS_S = 10.0
+WITNESS_TIMEOUT_S = 10.0
 """Seconds to wait for a witness that knows this node's last mark, while other members are responding."""
 REJOIN_S = 5.0
 """Seconds between attempts to reach configured or previously known members that are not seen alive."""
@@ -79,7 +79,7 @@ class Startup:
         """The timer for the next `Sync`. It backs off, because a long reply may still be in transit."""
         self._saw_no_member = False
         """Whether no member was known to be alive at the previous `Sync` attempt."""
-        self._unprobed: list[Endpoint] = []
+        self._probe_queue: list[Endpoint] = []
         """The endpoints to probe next. When the list is empty, it is refilled with all known endpoints."""
         self._synced_at = math.inf
         """When the first complete reply to a `Sync` arrived, or `math.inf` if none has."""
@@ -104,7 +104,7 @@ class Startup:
         self._sync.soon(now)
         self.alone_at = now + (self._settings.sync_wait_s if others else self._settings.listen_s)
 
-    def ask_for_all(self, member: Endpoint) -> Sequence[Step]:
+    def request_initial_sync(self, member: Endpoint) -> Sequence[Step]:
         """Sends a `Sync` to a member of the cluster that this node has just joined."""
         self._has_joined = True
         return self._anti_entropy.ask(member)
@@ -150,7 +150,7 @@ class Startup:
             case TableDigest() | Sync() | RingShare() | MemberShare():
                 return self._anti_entropy.receive(header, message, now, is_newcomer=self._has_joined)
             case Synced():
-                synced = self._anti_entropy.answers(message) and not self._manager.serving
+                synced = self._anti_entropy.is_for_this_process(message) and not self._manager.serving
                 return self._receive_synced(header, now) if synced else ()
             case WitnessRequest():
                 return self._receive_mark(header, message) if duplicates.holder(header) is None else ()
@@ -187,9 +187,9 @@ class Startup:
             return []
         if self._manager.serving or self._synced_at == math.inf:
             return []
-        patience_s = self._settings.donor_timeout_s if rollback.confirmed else WITNESS_S
-        late = self._synced_at + patience_s <= now
-        known = (rollback.confirmed and rollback.known) or (late and rollback.partly_known)
+        timeout_s = self._settings.donor_timeout_s if rollback.confirmed else WITNESS_TIMEOUT_S
+        late = self._synced_at + timeout_s <= now
+        known = (rollback.confirmed and rollback.known) or (late and rollback.has_any_response)
         return self.serve(now) if known else []
 
     def _serve_alone(self, now: float) -> list[Step]:
@@ -234,10 +234,10 @@ class Startup:
             self._sync.slow_down()
         elif self._saw_no_member:
             # Most known members may be gone. Probe them all, and sync next time with those that reply.
-            self._unprobed = self._unprobed or self._rng.sample(known, len(known))
+            self._probe_queue = self._probe_queue or self._rng.sample(known, len(known))
             messages += [
-                SendMessage(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._unprobed[:PROBED_MAX]
+                SendMessage(endpoint, PresenceQuery(ANY_QUERY)) for endpoint in self._probe_queue[:PROBED_MAX]
             ]
-            del self._unprobed[:PROBED_MAX]
+            del self._probe_queue[:PROBED_MAX]
         self._saw_no_member = not alive
         return [*messages]

@@ -299,7 +299,7 @@ class Dialect:
             return self._encode_shared(message)
         return self._encode(message)
 
-    def encode_slowly(self, message: voting.ConfigShare, count: int) -> Generator[None, None, bytes]:
+    def encode_incrementally(self, message: voting.ConfigShare, count: int) -> Generator[None, None, bytes]:
         """Encodes a `ConfigShare` like `encode_message`, but yields after every `count` pools."""
         tag, pools, config = self._tags[type(message)], list[Any](), message.config
         for start in range(0, len(config.pools), count):

@@ -258,7 +258,7 @@ def _runs(where: str) -> Codec:
         ):
             raise ValueError(f"{where} is not runs")
         try:
-            peer_list, integers = runs.flattened(value)
+            peer_list, integers = runs.flatten(value)
         except ValueError as error:
             raise ValueError(f"{where}: {error}") from error
         if not _ONLY_INTEGERS.issuperset(map(type, integers)):
@@ -274,7 +274,7 @@ def _runs(where: str) -> Codec:
             raise ValueError(f"{where} is not peers and integers")
         wide = not _ONLY_INTEGERS.issuperset(map(type, raw[1]))
         integers = [integer.decode(number) for number in raw[1]] if wide else raw[1]
-        return runs.restored(peers.decode(raw[0]), integers)
+        return runs.unflatten(peers.decode(raw[0]), integers)
 
     return Codec(encode, decode)
 

@@ -30,7 +30,7 @@ _run = lru_cache(_SHARED_MAX)(Run)
 _token = lru_cache(_SHARED_MAX)(Token)
 
 
-def flattened(runs: Sequence[Run]) -> tuple[tuple[Peer, ...], list[int]]:
+def flatten(runs: Sequence[Run]) -> tuple[tuple[Peer, ...], list[int]]:
     """
     Encodes runs as the peers that they refer to, and a flat list with `INTEGERS` integers per run.
 
@@ -71,9 +71,9 @@ def check(peers_count: int, integers: Sequence[int]) -> None:
         raise ValueError("a run beyond all addresses")
 
 
-def restored(peers: Sequence[Peer], integers: Sequence[int]) -> tuple[Run, ...]:
+def unflatten(peers: Sequence[Peer], integers: Sequence[int]) -> tuple[Run, ...]:
     """
-    Decodes the result of `flattened` into sorted, disjoint, non-empty runs.
+    Decodes the result of `flatten` into sorted, disjoint, non-empty runs.
 
     Raises:
         ValueError: The integers are malformed.

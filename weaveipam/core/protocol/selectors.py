@@ -194,16 +194,18 @@ class _Parser:
         key = self.word("a label's key" if absent else "a label's key, or '!' and one", key_problem)
         if absent or self.peek() in ("", ","):
             return Requirement(key, Operator.ABSENT if absent else Operator.EXISTS)
-        return self.compared(key)
+        return self.comparison(key)
 
-    def compared(self, key: str) -> Requirement:
+    def comparison(self, key: str) -> Requirement:
         """Parses the operator and the values that follow a requirement's key."""
         sign = self.peek()
         if sign not in _BINARY:
-            raise self.found("'=', '==', '!=', '>', '<', 'in' or 'notin', or ',' before the next requirement")
+            raise self.unexpected(
+                "'=', '==', '!=', '>', '<', 'in' or 'notin', or ',' before the next requirement"
+            )
         self.take()
         at = self.index
-        values = self.members() if sign in ("in", "notin") else [self.value(sign)]
+        values = self.value_set() if sign in ("in", "notin") else [self.value(sign)]
         operator = _BINARY[sign]
         if operator in _NUMERIC_OPERATORS:
             number = _parse_integer(values[0])
@@ -218,7 +220,7 @@ class _Parser:
             return self.word(f"an integer behind {sign!r}")
         return "" if self.peek() in ("", ",") else self.word(f"a value behind {sign!r}")
 
-    def members(self) -> list[str]:
+    def value_set(self) -> list[str]:
         """Parses a set of values in parentheses. A missing entry is the empty value."""
         self.expect("(", "'(' and values")
         found: list[str] = []
@@ -231,14 +233,14 @@ class _Parser:
 
     def word(self, expected: str, problem_of: Callable[[str], str | None] = value_problem) -> str:
         if self.peek() in _SYMBOLS:
-            raise self.found(expected)
+            raise self.unexpected(expected)
         if problem := problem_of(self.peek()):
             raise self.error(problem)
         return self.take()
 
     def expect(self, token: str, expected: str) -> None:
         if self.peek() != token:
-            raise self.found(expected)
+            raise self.unexpected(expected)
         self.take()
 
     def peek(self) -> str:
@@ -248,7 +250,7 @@ class _Parser:
         self.index += 1
         return self.tokens[self.index - 1][1]
 
-    def found(self, expected: str) -> ValueError:
+    def unexpected(self, expected: str) -> ValueError:
         """Returns the error for an unexpected next token."""
         return self.error(f"found {repr(self.peek()) if self.peek() else 'the end'}, expected {expected}")
 

@@ -119,6 +119,7 @@ class DaemonAllocations:
         self._changed: set[str] = set()
         """Keys that were allocated or released since the last `refresh` began."""
         self._unavailable: dict[str, UnavailableAddresses] = {}
+        """The addresses that the daemons have recently been unable to allocate, by network."""
         self._unneeded_networks: set[str] = set()
         """Networks that the controller no longer needs, but has not been able to delete yet."""
         self._source_pools: set[str] = set()
@@ -363,9 +364,10 @@ class DaemonAllocations:
 
     async def _set_ranges(self, pool: str, network: str, ranges: AddressSet) -> None:
         """
-        Sets the ranges of one of the controller's pools.
+        Sets the ranges of one of the controller's pools, and deletes the pool if there are none.
 
-        It does not shrink while that would drop a used address.
+        The pool grows first, and then shrinks in a separate change, so that an address that is still in use
+        blocks only the removal.
         """
         before = self._pools.tables.get(pool)
         old = _ranges(before) if before else {}

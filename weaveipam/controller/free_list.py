@@ -103,8 +103,8 @@ class FreeList:
                 spans belongs to the first.
             block: The number of addresses that each holder gets, a power of two.
             kept: Reserved addresses. `next` never returns them, but they can be held.
-            rng: If given, `next` picks a random address from the first span that has a free one. Otherwise
-                it picks the lowest.
+            rng: If given, `next` picks a random address from the first span that has a free one. Otherwise it
+                picks the lowest.
         """
         self._block = block
         self._rng = rng
@@ -113,6 +113,7 @@ class FreeList:
         self._unaligned_count = 0
         """The number of held ranges that are not exactly one aligned block."""
         self._spans: list[tuple[Span, Space]] = []
+        """Each span, with the allocator that tracks its free addresses."""
         self.total = 0
         """The pool's capacity in blocks, including the reserved addresses."""
         used: dict[Family, tuple[Range, ...]] = {}
@@ -211,6 +212,7 @@ class FreeList:
 
     def _round_outwards(self, addresses: Range) -> Range:
         """Returns a range rounded outwards to block boundaries."""
+        # `-(-a // b)` divides and rounds up.
         return Range(
             addresses.start - addresses.start % self._block, -(-addresses.stop // self._block) * self._block
         )

@@ -1,9 +1,9 @@
 """
 Releases the addresses of deleted IPAMClaims.
 
-The daemons keep a claim's addresses under a sticky name, so that they outlive the pods that use the claim.
-Besides watching for deletions, this controller periodically compares all claims with all sticky names, so it
-also finds claims that were deleted while no controller was running.
+The daemons keep a claim's addresses under a *sticky name*, which ties them to the claim so that they outlive
+the pods that use it. Besides watching for deletions, this controller periodically compares all claims with
+all sticky names, so it also finds claims that were deleted while no controller was running.
 """
 
 from __future__ import annotations
@@ -69,6 +69,7 @@ async def _release(manager: Manager, namespace: str, name: str) -> Result:
     for allocation in listing.allocations:
         if allocation.name != sticky:
             continue
+        # A name has the key from `kept_key` only while no pod uses its addresses.
         if allocation.key != kept_key(sticky):
             return Result(USED_S)
         with suppress(IncompleteError):  # the next resync retries

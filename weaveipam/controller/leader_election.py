@@ -61,6 +61,7 @@ class LeaseRules:
         self.holder = ""
         """The identity of the leader, as far as this candidate knows. Empty if there is none."""
         self._seen: Any = None
+        """The Lease's resource version and spec at the last attempt. `_seen_at` is when they last changed."""
         self._seen_at = 0.0
 
     def spec(self, lease: Object, now: float, wall: datetime) -> Object | None:

@@ -56,7 +56,7 @@ class Log:
             self._report(Report.warning("daemon-failed", detail=str(error)))
 
     def manager_failed(self, group: str, error: Exception) -> None:
-        """Logs that the external address manager of a service group rejected a request or did not respond."""
+        """Logs that the external IPAM of a ServiceGroup rejected a request or did not respond."""
         if self._is_new(f"{group} {error}"):
             self._report(Report.warning("manager-failed", group=group, detail=str(error)))
 

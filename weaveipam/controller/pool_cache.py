@@ -69,6 +69,7 @@ class PoolCache:
         self.tables: dict[str, Table] = {}
         """The table of each pool, by name. A table remains the same object until its pool changes."""
         self._draining: dict[tuple[str, Origin], AddressSet] = {}
+        """The addresses that are being removed from each pool, by pool name and origin of the change."""
         self._holds: dict[str, tuple[str, AddressSet]] = {}
         """The network and the addresses held for a restore, for each pool that has any."""
         self._daemon = daemon
@@ -85,6 +86,7 @@ class PoolCache:
         Writes do not take it, because one that waits for a node would delay all others.
         """
         self._position = ALL_POOLS
+        """The position in the daemon's sequence of pool changes from which the next refresh continues."""
         self._fetched: dict[str, Table] = {}
         """The tables as last fetched from the daemon. Unlike `tables`, this does not reflect local writes."""
         self._unconfirmed: set[str] = set()
@@ -168,9 +170,9 @@ class PoolCache:
 
     async def refresh(self) -> None:
         """
-        Fetches the latest changes.
+        Fetches the latest pool changes, and notifies the subscribers.
 
-        They are ignored while the daemon is not ready and may know too little.
+        The response is ignored if the daemon is not ready, because its pools may be incomplete.
         """
         async with self._refresh_lock:
             self._written_during_refresh.clear()

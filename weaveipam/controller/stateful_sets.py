@@ -1,8 +1,9 @@
 """
 Releases the sticky addresses that are tied to a StatefulSet when it is deleted or scaled down.
 
-Each such allocation has a label with the name of its pod. The controller compares these labels with the
-existing StatefulSets, so it also catches up on changes that happened while no controller was running.
+The daemons keep such addresses under a *sticky name*, so that a recreated pod gets them back. Each allocation
+has a label with the name of its pod. The controller compares these labels with the existing StatefulSets, so
+it also catches up on changes that happened while no controller was running.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ The minimum interval between two comparisons, in seconds.
 While pods are terminating, the interval grows with the time since a StatefulSet last changed.
 """
 _POD = re.compile(r"([a-z0-9-]+)/([a-z0-9][a-z0-9.-]*)-([0-9]{1,10})")
+"""The format of that label: `NAMESPACE/STATEFULSET-ORDINAL`."""
 
 
 class _StatefulPod(NamedTuple):
@@ -63,7 +65,7 @@ async def _setup(controller: Controller) -> None:
         for allocation in listing.allocations:
             pod = _pod_of(allocation)
             if pod is not None and not pod.holds(sets.objects.get(pod.stateful_set)):
-                # Only an allocation with a KEPT key is idle. Otherwise its pod is still terminating.
+                # The key starts with KEPT once no pod uses the addresses. Until then, the pod is terminating.
                 is_done &= allocation.key.startswith(KEPT) and await _release(manager, allocation, pod)
         return None if is_done else Result(min(max(PAUSE_S, manager.clock.now() - changed_at), RESYNC_S))
 
@@ -93,7 +95,7 @@ async def _release(manager: Manager, allocation: Allocation, pod: _StatefulPod) 
     if released is not None:
         message = f"it has no pod {name}-{pod.ordinal} any more, and others can get {ranges_of(released)}"
         manager.log.found(Event("Released", message, is_warning=False), f"StatefulSet {namespace}/{name}")
-    return released is not None  # None means that the name has just moved
+    return released is not None  # None means that the name has just moved to another daemon
 
 
 def _pod_of(allocation: Allocation) -> _StatefulPod | None:

@@ -112,6 +112,7 @@ class Informer:
         for item in changes.deleted:
             self._drop(key_of(item), _version(item), item)
         if changes.version:
+            # A complete list has arrived, so the cached objects that it lacks have been deleted.
             is_restored = int(changes.version) < self._version  # the API server was restored from a backup
             missing = self.objects.keys() - set(map(key_of, changes.items))
             if is_restored:

@@ -12,6 +12,7 @@ from weaveipam.kube.client import Client, ForbiddenError, Kind, NotFoundError, O
 
 DEFINITIONS = Kind("customresourcedefinitions", "apiextensions.k8s.io")
 MESSAGE_CHARACTERS_MAX = 32_768
+"""The length to which the message of a condition is truncated, which is the API server's limit."""
 _IDENTITY = ("namespace", "name", "uid", "resourceVersion", "creationTimestamp", "deletionTimestamp")
 
 

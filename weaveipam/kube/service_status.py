@@ -32,6 +32,7 @@ ANNOTATION = "weaveipam.io/announce-as"
 ANNOUNCERS = "weaveipam.io/AnnounceFrom"
 """The condition whose message lists the `Announcers`, if the addresses may not be announced everywhere."""
 _UNPROXIED = ("service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless")
+"""The labels that make kube-proxy ignore a Service."""
 
 Mode: TypeAlias = Literal["local", "remote", "auto", "none"]
 

@@ -34,8 +34,9 @@ from weaveipam.kube.client import (
 from weaveipam.system.clock import Backoff
 
 FIRST_S = 0.5
+"""The initial delay before a watch is restarted, in seconds."""
 LONGEST_S = 30.0
-"""The first and the longest delay before a watch is restarted, in seconds."""
+"""The maximum delay before a watch is restarted, in seconds."""
 
 WATCH_S = 600
 """

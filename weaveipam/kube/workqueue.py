@@ -20,8 +20,9 @@ from weaveipam.kube.client import ConflictError, ExistsError
 from weaveipam.system.clock import Backoff, Clock, Timer
 
 FIRST_RETRY_S = 0.5
+"""The initial delay before a failed call is retried, in seconds."""
 LONGEST_RETRY_S = 120.0
-"""The first and the longest delay before a failed call is retried, in seconds."""
+"""The default for the maximum delay before a failed call is retried, in seconds."""
 
 K = TypeVar("K", bound=Hashable)
 
@@ -123,11 +124,13 @@ class WorkQueue(Generic[K]):
         self._busy: dict[K, set[Topic]] = {}
         """The keys that are being reconciled, each with the topics that were woken since its call started."""
         self._timers: dict[K, tuple[float, Timer]] = {}
+        """For each key with a timer, the time at which it fires and the timer itself."""
         self._backoffs: dict[K, Backoff] = {}
         self._waiting: dict[Topic, OrderedDict[K, int]] = {}
         """For each topic, maps the waiting keys to the number of the call that began the wait, in order."""
         self._numbers = count()
         self._topics: dict[K, Collection[Topic]] = {}
+        """The topics that each key is waiting for."""
 
     @property
     def is_idle(self) -> bool:

@@ -3,7 +3,7 @@ Reconciles IPAddress objects, each of which records the address that a claim has
 
 These *address objects* are the source of truth. The reconciler marks their addresses as used in `ClaimPools`,
 and ensures that the daemons have a matching allocation for each. It also creates and deletes the objects on
-behalf of the claim reconciler.
+behalf of the claim reconciler. There is one reconciler for each claim API, or *contract* (see `contract`).
 """
 
 from __future__ import annotations

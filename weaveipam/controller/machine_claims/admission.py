@@ -2,7 +2,8 @@
 Validates changes to pool objects and claims for the admission webhook.
 
 Validation only needs the API server, so every replica can perform it, not just the leader. When a pool's
-settings change or the pool is deleted, its address objects are listed. Other changes need no API requests.
+settings change or the pool is deleted, the IPAddress objects that refer to it are listed. Other changes need
+no API requests. See `contract` for the formats that abstract over Cluster API and Metal3.
 """
 
 from __future__ import annotations

@@ -183,6 +183,7 @@ class PrefixPool(_ClusterApiPool):
             _, excluded = _parse_ranges("excludedPrefixes", spec["excludedPrefixes"], Family.V6)
             # A block is never allocated if even one of its addresses is excluded.
             size = 1 << (Family.V6.bits - length)
+            # Round each excluded range outwards to block boundaries.
             unusable = [
                 Range(addresses.start - addresses.start % size, -(-addresses.stop // size) * size)
                 for addresses in excluded

@@ -109,9 +109,9 @@ class Counts(NamedTuple):
     """How many of those objects have an address outside the pool."""
     holders: Callable[[], Mapping[str, str]]
     """
-    Returns all used addresses by claim name, sorted.
+    A function that returns all used addresses by claim name, sorted.
 
-    It is lazy because its cost grows with their number.
+    It is called only when needed, because its cost grows with the number of addresses.
     """
     shared: int = 0
     """The number of the pool's addresses that are in use only through other, overlapping pools."""
@@ -190,7 +190,7 @@ class PoolFormat(ABC):
     """
     Whether claims get blocks instead of single addresses.
 
-    The address object's prefix is the block size.
+    If so, the `prefix` of an address object is the prefix length of its block.
     """
     force_delete_annotation: str = ""
     """

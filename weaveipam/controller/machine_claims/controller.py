@@ -56,7 +56,12 @@ async def _find_installed_kinds(client: Client) -> dict[Kind, Kind]:
 
 
 class MachineClaims:
-    """Creates and connects the reconcilers for the installed kinds of claims, addresses and pools."""
+    """
+    Creates and connects the reconcilers for the installed kinds of claims, addresses and pools.
+
+    There is one claim reconciler and one address reconciler for each claim API (see `contract`), and one pool
+    reconciler for each pool kind.
+    """
 
     def __init__(
         self, controller: Controller, kinds: Mapping[Kind, Kind], separation: address_spaces.Separation

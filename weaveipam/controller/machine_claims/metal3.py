@@ -71,9 +71,10 @@ class Metal3Claims(ClaimFormat):
 
     def pool_of(self, item: Object) -> PoolKey:
         """
-        Returns the pool in the object's own namespace.
+        Returns the pool that an IPClaim or IPAddress refers to.
 
-        Like Metal3, it ignores the reference's namespace.
+        As in Metal3, the pool is always in the object's own namespace, even if the reference specifies
+        another.
         """
         return PoolKey(GROUP, POOLS.name, item["metadata"]["namespace"], _referenced_name(item, "pool"))
 
@@ -126,7 +127,7 @@ class Metal3Pool(PoolFormat):
         """
         Parses an IPPool, skipping invalid ranges.
 
-        Raises ValueError if it has errors and no usable range.
+        Raises ValueError if the pool has errors and no usable range.
         """
         spec = item["spec"]
         spans, problems, notes = _parse_spans(spec)
@@ -287,6 +288,7 @@ def _parse_range(entry: Mapping[str, Any], length: int) -> tuple[Family, Range]:
         raise _EmptyRangeError(text) if "end" in values else ValueError(text)
     if any(other is not family for other, _ in values.values()):
         raise ValueError("start, end and subnet must all be IPv4 or all IPv6 addresses")
+    # By default, a range starts after the address in `subnet`, and ends with the subnet's last address.
     start = values["start"][1] if "start" in values else first + 1
     end = values["end"][1] if "end" in values else net.stop - 1
     if start not in net:

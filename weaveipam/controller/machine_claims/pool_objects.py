@@ -2,7 +2,8 @@
 Reconciles pool objects, such as InClusterIPPools and Metal3's IPPools.
 
 The reconciler adds a pool's addresses to the daemons' pools, writes its usage to its status, and keeps it
-with a finalizer while it is in use.
+with a finalizer while it is in use. A pool's parsed spec is called its *offer* (`contract.Offer`), and
+`address_spaces` explains in which network its addresses are allocated.
 """
 
 from __future__ import annotations

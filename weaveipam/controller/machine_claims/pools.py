@@ -1,8 +1,9 @@
 """
 The in-memory state of all pool objects: their used and free addresses, and the claims that wait for one.
 
-Pools in the same address space may overlap. Such pools are called *neighbours*, and an address that is used
-in one of them is also held in the free lists of the others.
+Pools in the same address space (see `address_spaces`) may overlap. Such pools are called *neighbours*, and an
+address that is used in one of them is also held in the free lists of the others. An *address object* is the
+IPAddress resource that records a claim's address.
 
 A new leader rebuilds this state from the Kubernetes objects. This module performs no I/O.
 """
@@ -48,6 +49,7 @@ class ClaimPool:
         self.network = DEFAULT_NETWORK
         """The daemons' network for the pool's address space."""
         self.offer = Offer(spans=())
+        """The pool's current settings, as parsed from its spec."""
         self.pending_offer: Offer | None = None
         """The pool's new settings, while their addresses are being added to the daemons."""
         self.error = ""
@@ -351,6 +353,7 @@ class ClaimPools:
         if (pool.network, ip) in self._preferred.values():
             return False  # the claim that prefers this address is about to take it
         competing = (pool, *(other for other in pool.neighbours if other.offers(ip)))
+        # Older claims can take no more addresses from a pool than it has free.
         return (
             sum(min(other.waiting.before(age, other.taking), other.free_list.free) for other in competing)
             < pool.free_list.free

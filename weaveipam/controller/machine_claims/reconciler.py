@@ -1,8 +1,9 @@
 """
-Reconciles a claim from its creation until its address is released. The steps are the same for all contracts.
+Reconciles a machine's IP claim, from its creation until its address is released.
 
-To serve a claim, the reconciler adds a finalizer, allocates an address from the daemon, creates the address
-object, and finally writes the claim's status. A deletion undoes these steps. Each step is idempotent and
+The steps are the same for Cluster API and Metal3, whose differences `contract` hides. To serve a claim, the
+reconciler adds a finalizer, allocates an address from the daemon, creates the *address object* (an
+IPAddress), and finally writes the claim's status. A deletion undoes these steps. Each step is idempotent and
 starts from the current state of the objects, so another leader can take over after any of them.
 """
 
@@ -304,9 +305,10 @@ class ClaimReconciler:
         self, claimant: Claimant, pool: ClaimPool, wanted: AddressRange | None
     ) -> AddressRange | None:
         """
-        Returns the address from an earlier attempt that did not create its object.
+        Returns the address that an earlier attempt allocated without creating the address object, if any.
 
-        Releases it if unsuitable.
+        If that address is no longer free in the pool, or is not the wanted one, it is released and the result
+        is None.
         """
         key = key_for(*claimant)
         if held := self._allocations.first(key):

@@ -43,7 +43,7 @@ def requested(form: ClaimFormat, claim: Object) -> AddressRange | None:
     """
     Returns the address that a claim requests, or None if any will do.
 
-    Raises ValueError if it is invalid.
+    Raises ValueError if the requested address is invalid.
     """
     text = form.requested(claim)
     try:

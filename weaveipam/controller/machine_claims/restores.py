@@ -48,9 +48,9 @@ class Restores:
 
     def needs_annotation(self, claim: Object, ip: AddressRange) -> bool:
         """
-        Returns whether to annotate a claim.
+        Returns whether a claim's address still has to be written to its annotation.
 
-        This is done only once, to avoid fighting another controller.
+        Each address is written only once, to avoid fighting a controller that removes the annotation.
         """
         annotations = claim["metadata"].get("annotations") or {}
         return annotations.get(ASSIGNED) != str(ip) and self._annotated.get(key_of(claim)) != ip

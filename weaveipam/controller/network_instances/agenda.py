@@ -3,7 +3,8 @@ Tracks which IPPrefixes and IPClaims of a network instance need work, and define
 
 The objects of an instance depend on each other, so they are reconciled one at a time. An object is *due* if
 it must be reconciled, and *waiting* if its claim was rejected and is retried after a relevant change. Its
-*holding* is the prefix or address that it currently has.
+*holding* is the prefix or address that it currently has. A *static* claim requests a specific prefix or
+address, whereas a *dynamic* claim accepts any free one.
 
 This module performs no I/O.
 """
@@ -25,7 +26,7 @@ ObjectRef: TypeAlias = tuple[Kind, Key]
 """A reference to an IPPrefix or an IPClaim."""
 
 QUIET_S, QUIET_MAX_S = 1.0, 5.0
-"""The seconds without new objects before a claim may take free space, and the longest wait for that."""
+"""Seconds without new objects before a claim may take free space, and the longest wait for such a pause."""
 NEED_SPACE = (Reason.EXHAUSTED, Reason.TAKEN, Reason.REFERRED, Reason.NESTING)
 """The rejection reasons that can be resolved when another claim releases something."""
 
@@ -113,7 +114,12 @@ class SortKey(NamedTuple):
     """The position of an object in the order in which an instance's objects are served."""
 
     stage: tuple[int, int] = (0, 0)
-    """The major sort key. Waiting objects get the space that a stage frees or creates before the next one."""
+    """
+    The major sort key: the object's group (see `sort_key`), and the type of its claim.
+
+    If the objects of one stage free or create space, waiting objects are retried before the next stage
+    begins.
+    """
     rank: int = 0
     """The order within a stage, such as the prefix length."""
     age: tuple[str, int, str] = ("", 0, "")
@@ -136,6 +142,8 @@ def sort_key(item: Object | None, claim: Claim | None) -> SortKey:
         group = 2
     else:
         group = 3
+    # Within a group, the stages are: prefixes that are known in advance (0), static addresses (1), other
+    # prefixes (2) and dynamic addresses (3).
     known = claim.static or (claim.hint if group < 3 else None)  # noqa: PLR2004 - the last group
     if claim.is_prefix and known is not None:
         return SortKey((group, 0), known.network.prefixlen, age(item))
@@ -157,5 +165,5 @@ def takes_free_space(claim: Claim | None) -> bool:
 
 
 def shape(claim: Claim) -> Hashable:
-    """Returns whether a dynamic claim may take aggregate space, where no prefix can be created later."""
+    """Returns a key that is equal for claims which compete for the same free space."""
     return claim.kind, claim.family, claim.length, claim.index, claim.selector, claim.static

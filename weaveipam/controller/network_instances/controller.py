@@ -2,9 +2,9 @@
 Reconciles NetworkInstances, IPPrefixes and IPClaims by applying them to the daemons through the planner.
 
 Each key in the work queue is a network instance, even if no NetworkInstance object exists for it. A changed
-IPPrefix or IPClaim is added to the `Agenda` of its instance, whose objects are served one at a time. The
-planner (`weaveipam.integrations.nephio`) chooses the addresses, and the controller writes them to each
-status.
+IPPrefix or IPClaim is added to the `Agenda` of its instance, whose objects are served one at a time. `agenda`
+defines the terms *due*, *waiting* and *holding*. The planner (`weaveipam.integrations.nephio`) chooses the
+addresses, and the controller writes them to each status.
 """
 
 from __future__ import annotations

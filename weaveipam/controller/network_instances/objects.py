@@ -2,7 +2,8 @@
 Reads and builds the metadata and status of NetworkInstances, IPPrefixes and IPClaims.
 
 The `Synced` condition reports whether the daemons responded, and `Ready` reports whether the object got what
-it requests.
+it requests. Each IPPrefix and IPClaim corresponds to a *claim* in the planner
+(`weaveipam.integrations.nephio`), which allocates its prefix or address from the daemons.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """
 Converts IPPrefixes and IPClaims into claims for the planner, and writes the results back to the objects.
 
-A successful claim results in a `Holding`, which is the prefix or address that the object now has.
+The planner (`weaveipam.integrations.nephio`) allocates from the daemons. A successful claim results in a
+`Holding`, which is the prefix or address that the object now has.
 """
 
 from __future__ import annotations

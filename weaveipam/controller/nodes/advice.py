@@ -5,7 +5,8 @@ The advice depends on the daemon's Node. If its kubelet is running, the daemon n
 operator must check the host, and then either restart it or confirm that it is down. The suggested commands
 work as printed on any machine with `kubectl`.
 
-This module performs no I/O.
+A daemon's *identity* has the form `NAME#INCARNATION`. `removal` explains bindings and the grace period, and
+`survivors` explains what a removal needs after quorum loss. This module performs no I/O.
 """
 
 from __future__ import annotations

@@ -2,8 +2,9 @@
 The node controller, which removes the daemons of deleted Nodes and daemons that have lost their disk.
 
 It reads the Nodes from the API server and the members from the local daemon. `removal` turns them into a
-plan, and the cluster of daemons makes the final decision. While the API server or the daemon is unreachable,
-the controller does nothing. If all Nodes were deleted, it allows a new cluster to form (see `cluster_end`).
+plan, using the *bindings* that record on which Node each daemon runs, and the cluster of daemons makes the
+final decision. While the API server or the daemon is unreachable, the controller does nothing. If all Nodes
+were deleted, it allows a new cluster to form (see `cluster_end`).
 
 A plan covers all Nodes, so there is no work queue. Watches only record that something has changed, and the
 next periodic check handles all changes together.
@@ -78,6 +79,7 @@ class NodeController:
         self._has_changes = True
         """Whether a Node has changed, or the daemon has reported an event, since the last check began."""
         self._steady_until = 0.0
+        """The time until which checks are skipped, unless `_has_changes` is true."""
         self._responded_at = self._clock.now()
         """When the daemon last responded as a member, or its cluster last appeared to have ended."""
         self._unknown: set[str] = set()
@@ -143,6 +145,7 @@ class NodeController:
         stored = await bindings.write(self._client, stored, updated)
         if plan.leaving:
             await self._daemon.replace_electors(plan.leaving)
+        # The daemon reports an identity as `fenced` once its removal is in progress.
         pods = await self._find_old_pods(set(plan.earlier).difference(identities(progress["fenced"])))
         names = sorted({*plan.remove, *plan.earlier}.difference(pods, self._unknown))
         survivors = (

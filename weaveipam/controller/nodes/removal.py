@@ -49,6 +49,7 @@ STRAYS_MAX = 1
 """The maximum number of running daemons without a Node object before the API server is distrusted."""
 
 _INCARNATION_RANDOM_BITS = 20
+"""The number of random bits in an incarnation. The bits above them are a Unix time in milliseconds."""
 
 
 class NodeInfo(NamedTuple):
@@ -195,6 +196,7 @@ class RemovalPlanner:
         self._replaced_since = _start_times(self._replaced_since, earlier, now)
         unreachable = _unreachable_identities(members, {*absent, *bound_unreachable})
         self._down_since = _start_times(self._down_since, unreachable, now)
+        # Check that this API server has the Nodes of the running daemons.
         strays = [member for member in inside if member.is_reachable and not _has_node(member, by_uid, bound)]
         self._stray_since = _start_times(self._stray_since, [member.identity for member in strays], now)
         if _too_many_strays(strays, reachable):
@@ -341,6 +343,8 @@ def _update_bindings(
         node = by_name.get(member.name)
         if member.state != "alive" or node is None or bound.get(member.identity) in by_uid:
             continue
+        # A daemon that was created after the Node object must run on that Node. See SETTLED_S for older
+        # daemons.
         is_younger = member.created_at_s >= node.created_s - CLOCKS_DIFFER_S
         if is_younger or wall_s >= node.created_s + SETTLED_S:
             bound[member.identity] = node.uid

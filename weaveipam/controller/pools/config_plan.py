@@ -36,9 +36,9 @@ class Drain(NamedTuple):
     """The addresses that are reserved only because they are draining."""
     former: Sequence[Table] = ()
     """
-    Earlier configurations with these ranges, oldest first.
+    Earlier configurations that contained the draining ranges, oldest first.
 
-    They are the merge base if a range is restored.
+    They are the merge base if a user adds such a range back.
     """
 
     def plus(self, other: Drain) -> Drain:
@@ -92,6 +92,7 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
         # A pool that a user has deleted is only recreated if its configuration has changed.
         created = {} if wanted == applied else _build_table(new)
         return Plan(created, created, {}, Drain(), [*new.ranges] if created else [])
+    # Find the ranges to remove. Their addresses must drain, unless a remaining or new range covers them.
     dropped = without(address_set(old.ranges), address_set(new.ranges))
     resized = [text for text in present.ranges if _overlaps(text, dropped)]
     for former in map(_split_table, reversed(drain.former)):

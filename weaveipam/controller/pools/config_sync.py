@@ -127,9 +127,9 @@ class ConfigSync:
         self, item: Object, state: ConfigState, wanted: Mapping[str, Table]
     ) -> dict[str, Condition]:
         """
-        Changes the pools, and returns their conditions.
+        Applies the wanted configuration to the pools, and returns the conditions of unfinished changes.
 
-        If it raises ConfigError, it has changed nothing.
+        All plans are validated first, and ConfigError is raised before any pool is changed if one is invalid.
         """
         differing = {
             name for name in {*wanted, *state.applied} if wanted.get(name) != state.applied.get(name)

@@ -2,7 +2,8 @@
 Maintains one WeavePool object for each pool in the cluster.
 
 This module handles the life cycle: it creates the object for a pool that has none, and deletes a pool or an
-object when its counterpart is deleted. `sync` keeps the settings of each pair equal.
+object when its counterpart is deleted. `sync` keeps the settings of each pair equal, and `deletion` explains
+what happens if a deleted pool is still in use.
 """
 
 from __future__ import annotations
@@ -138,7 +139,11 @@ class PoolController:
             self._queue.add_all(self._index.of(pool))
 
     def _enqueue_if_missing(self, pool: str) -> None:
-        """Enqueues the creation of a pool's WeavePool if it has none. Internal pools for names get none."""
+        """
+        Enqueues the creation of a pool's WeavePool if it has none.
+
+        The internal pools in which the daemons track sticky names get no WeavePool.
+        """
         table = self._pools.tables.get(pool)
         if table is not None and not self._index.of(pool) and not are_names(ranges_of(table)):
             key = ("", object_name(pool, is_taken=("", object_name(pool)) in self._objects.objects))

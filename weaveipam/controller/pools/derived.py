@@ -2,7 +2,8 @@
 Edits the ranges of derived pools, whose source of truth is the NetworkAttachmentDefinitions (NADs).
 
 The controller in `secondary_networks` decides which addresses such a pool gains and loses, and uses these
-functions to compute the pool's new table. This module performs no I/O.
+functions to compute the pool's new ranges. A *table* is a dictionary with a pool's settings, and each *entry*
+in its `ranges` describes one range. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ addresses again.
 """
 _LINK_SETTINGS = ("gateway", "dns", "routes", "vlan")
 _ADDRESS_LISTS = ("exclude", "reserve")
+"""The keys of a range entry whose values are lists of addresses."""
 
 
 def is_derived(table: Table) -> bool:
@@ -45,7 +47,12 @@ def is_derived(table: Table) -> bool:
 
 
 def may_shrink(table: Table) -> bool:
-    """Returns whether the controller may remove addresses that no NAD needs. `table` must be the daemon's."""
+    """
+    Returns whether the controller may remove the addresses that no NAD needs from a pool.
+
+    `table` must come from the daemon, which omits default settings. A table that was built from a WeavePool
+    includes them, and they would count as restrictions.
+    """
     return (
         is_derived(table)
         and table.keys() <= _UNRESTRICTIVE_SETTINGS
@@ -57,8 +64,8 @@ def kept_out(table: Table, shared: AddressSet) -> AddressSet:
     """
     Returns the addresses that an operator has excluded, reserved or preallocated, and the pool's gateways.
 
-    `shared` contains the addresses of WeaveReservations. They do not count as reserved here, because
-    WeaveReservations outlive pools.
+    `reservations` contains the addresses of WeaveReservations. They do not count as reserved here, because a
+    WeaveReservation still applies if its addresses leave the pool and are added again.
     """
     entries = range_tables(table["ranges"])
     excluded, reserved = (
@@ -85,9 +92,10 @@ def has_link_settings(table: Table) -> bool:
 
 def widened(table: Table, added: AddressSet, shared: AddressSet) -> list[Table]:
     """
-    Returns a pool's `ranges` extended by `added`. New addresses that are in `shared` are reserved.
+    Returns a pool's `ranges` extended by the addresses in `added`.
 
-    New ranges inherit the settings of an existing range on the same link.
+    New addresses are reserved if they are in `reservations`, the addresses of WeaveReservations. A new range
+    inherits the settings of an existing range in the same subnet.
     """
     entries = [*_explicit_entries(table)] if table["ranges"] else []
     gateways = address_set(entry["gateway"] for entry in entries if entry.get("gateway"))
@@ -97,7 +105,8 @@ def widened(table: Table, added: AddressSet, shared: AddressSet) -> list[Table]:
             new: AddressSet = {family: (part,)}
             settings = next((found for link, found in links if not without(new, link)), {})
             lists = {"exclude": texts_of(common(new, gateways)), "reserve": texts_of(common(new, shared))}
-            # Part of a subnet can look like a CIDR, but its first and last addresses are usable.
+            # Part of a subnet can look like a CIDR, but its first and last addresses are usable. Disabling
+            # `set_aside` keeps the daemons from excluding them as network and broadcast addresses.
             entries.append({**settings, "range": format_range(family, part), "set_aside": False, **lists})
     return _coalesce(entries)
 
@@ -147,6 +156,7 @@ def _explicit_entries(table: Table) -> Iterator[Table]:
 
 
 def _lists_within(entry: Table, addresses: AddressSet) -> Table:
+    """Returns the `exclude` and `reserve` lists of a range entry, restricted to the given addresses."""
     return {
         key: texts_of(common(address_set(entry[key]), addresses)) for key in _ADDRESS_LISTS if key in entry
     }

@@ -1,9 +1,9 @@
 """
-Plans the edit of a WeavePool with `config_plan`, so that a removed range drains in the same way.
+Plans the edit of a WeavePool, so that a removed range drains as it does after a configuration change.
 
-A draining range stays in the pool until it is unused, although the spec no longer contains it.
-`status.draining` lists these ranges, to distinguish them from ranges that were added through the CLI. This
-module performs no I/O.
+A *draining* range stays in the pool until it is unused, although the spec no longer contains it.
+`config_plan` computes the steps. `status.draining` lists these ranges, to distinguish them from ranges that
+were added through the CLI. This module performs no I/O.
 """
 
 from __future__ import annotations

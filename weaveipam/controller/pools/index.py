@@ -18,6 +18,7 @@ class PoolIndex:
         self._ranks: dict[str, dict[Key, tuple[bool, str, str]]] = {}
         """For each pool, the keys of its WeavePools and their sort keys. The lowest takes precedence."""
         self._pools: dict[Key, str] = {}
+        """The name of the pool that each WeavePool describes."""
 
     def note(self, key: Key, item: Object | None) -> str:
         """

@@ -46,6 +46,7 @@ class Reservations:
         self._manager = controller.manager
         self._changed = changed
         self._deleted: dict[Key, Object] = {}
+        """The last state of each deleted reservation, until its deletion has been processed."""
         self._wanted: dict[Key, NetworkRanges] = {}
         """The addresses of each valid reservation."""
         self._generations: dict[Key, tuple[str, int] | None] = {}
@@ -53,6 +54,7 @@ class Reservations:
         self._overlaps: dict[Key, list[tuple[str, str]]] = {}
         """For each reservation, its overlaps with pools, as sorted pairs of pool name and range."""
         self._pools: dict[str, NetworkRanges] = {}
+        """The network and addresses of each pool, by pool name."""
         self._objects = controller.informer(Source(RESERVATIONS))
         controller.report_unserved(self._objects)
         self._queue = controller.queue(self._reconcile, workers=4)
@@ -192,7 +194,8 @@ def overlaps(
         for family, ranges in wanted.addresses.items()
         for addresses in ranges
     ]
-    # Sweep over the ranges in address order. A pool's owner is its name, and a reservation's is a tuple.
+    # Sweep over the ranges in address order, and keep those that reach the current address in `open_spans`.
+    # An `owner` is either a pool's name (a string) or a reservation's key (a tuple).
     spans.sort(key=lambda span: (span[0], span[1], span[2].start))
     found: list[tuple[str, Key, str]] = []
     open_spans: list[tuple[str, Family, Range, str | Key]] = []

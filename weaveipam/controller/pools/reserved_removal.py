@@ -1,8 +1,9 @@
 """
 Prepares draining addresses for removal from their pool.
 
-Reserving a range stops new allocations from it, and pods release their addresses as they end. The addresses
-that nodes allocate for their own use would stay indefinitely, so they are released here.
+A range *drains* before it is removed: it is reserved, which stops new allocations, and pods release their
+addresses as they terminate. The addresses that nodes allocate for their own use would stay indefinitely, so
+they are released here.
 """
 
 from __future__ import annotations

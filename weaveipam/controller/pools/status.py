@@ -8,8 +8,11 @@ from typing import Any
 from weaveipam.core.protocol.wording import listed, short_count
 
 COUNTS = ("size", "used", "free", "cooling", "unreachable")
+"""The counts that the status reports exactly, for each IP family."""
 SHOWN = ("size", "free")
+"""The counts that the status also reports in abbreviated form, in addition to `used`."""
 RANGES_SHOWN = 2
+"""The number of ranges that `short_ranges` lists."""
 
 
 def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:

@@ -366,7 +366,7 @@ def draining(plan: Plan, obstacle: str) -> Condition:
     """
     Returns the condition for a WeavePool with draining ranges.
 
-    `obstacle` says what they are waiting for.
+    `obstacle` describes what prevents their removal.
     """
     message = (
         f"the pool is draining {listed(texts_of(plan.leaving))}. These addresses are no longer allocated, "

@@ -14,7 +14,7 @@ class PoolCounts:
     """
     Caches the usage counts of each pool.
 
-    `changed` is called with the names of pools whose counts changed.
+    After each refresh, `changed` is called with the names of the pools whose counts have changed.
     """
 
     def __init__(self, daemon: InternalClient, changed: Callable[[Collection[str]], None]) -> None:

@@ -1,7 +1,8 @@
 """
-Provides the cluster access that the NAD reconciler and the surplus collector share.
+Provides the cluster access that the tasks in `controller` and `surplus` share.
 
-Both tasks compare NetworkAttachmentDefinitions (NADs) with the pools and edit the pools' ranges, so they use
+One task adds the addresses that NetworkAttachmentDefinitions (NADs) need to pools, and the other removes
+those that are no longer needed. Both compare the NADs with the pools and edit the pools' ranges, so they use
 the same informers and the same lock.
 """
 
@@ -34,7 +35,7 @@ class ClusterAccess:
         self._reservations = controller.informer(Source(RESERVATIONS))
 
     async def read_layout(self, nads: Iterable[Nad]) -> Layout:
-        """Returns the layout for the current pools. Raises `DaemonError` if the daemon is not ready."""
+        """Returns a snapshot of the pools and NADs. Raises `DaemonError` if the daemon is not ready."""
         await self.manager.daemon.require_ready()
         await self.manager.pools.refresh()
         networks = {network["name"] for network in await self.manager.daemon.networks()}

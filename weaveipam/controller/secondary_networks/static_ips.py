@@ -66,6 +66,8 @@ def static_ips_of(pod: Object) -> list[StaticIp]:
 def advise_pool(layout: Layout, nad: Nad, requested: Sequence[StaticIp]) -> Event | None:
     """Returns an event with the WeavePool to create, or None if existing pools seem to serve the NAD."""
     network = layout.network_of(nad)
+    # `hints` are the addresses whose subnets the suggested pool should cover: the requested addresses that
+    # are in no pool, or the NAD's gateways if no pod requests any.
     hints = [ip for ip in requested if not layout.pools_in(network, {ip.family: (_single(ip),)})]
     problem = f"no pool contains {listed(sorted(set(map(str, hints))))}"
     if requested and not hints:

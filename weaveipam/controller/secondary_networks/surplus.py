@@ -109,7 +109,7 @@ class SurplusCollector:
         return surplus
 
     def _keep_one_address(self, pool: Table, surplus: AddressSet) -> AddressSet:
-        """Removes one usable address from the surplus if the pool must stay, because it cannot be empty."""
+        """Returns the surplus, minus one usable address if the pool must stay and would have none left."""
         # An imported pool must stay, because its label records which whereabouts entries were released.
         must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
         usable = assignable_in(pool)

@@ -1,9 +1,10 @@
 """
-Tracks which Services use each address, and keeps the free lists of all groups and pools up to date.
+Tracks which Services use each address, and keeps the free lists of all ServiceGroups and pools up to date.
 
 A Service *uses* an address that is in its status or that has been *offered* to it. An offer reserves the
-address between the moment when the controller chooses it and the write to the status. The table also mirrors
-the allocations in the daemons, so that it can report those that no Service uses.
+address between the moment when the controller chooses it and the write to the status. Services with the same
+*sharing key* can use one address together. The table also mirrors the allocations in the daemons, so that it
+can report those that no Service uses. Changes wake the Services that wait for them (see `topics`).
 
 This module performs no I/O.
 """

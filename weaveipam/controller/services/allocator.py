@@ -196,6 +196,8 @@ class ServiceAllocator:
         """
         blocked, awaited = self.table.blocked, self._services.topics
         is_needed = any(topic.name == "free" for topic in awaited)
+        # Every blocked address costs a request when it is tried again. So retry them soon only if a Service
+        # is waiting for an address, and wait longer if there are many.
         is_needed = is_needed or any(topics.address(ip) in awaited for ip in blocked)
         pause_s = max(RETRY_S, BLOCKED_S * len(blocked)) if is_needed else RESYNC_S
         if self._manager.clock.now() >= self._blocked_at + pause_s:

@@ -2,8 +2,9 @@
 Decides which addresses a Service should have.
 
 `decide` takes a Service and the `ClusterState`, and returns a `ServicePlan` for the reconciler to apply.
-Addresses come from a *source*, which is a ServiceGroup or a pool. If a group has a `manager` (an external
-IPAM such as NetBox), the plan contains a request to that IPAM instead of a new address.
+Addresses come from a *source*, which is a pool or a PureLB ServiceGroup (a *group*). If a group has a
+*manager*, which is an external IPAM such as NetBox, the plan contains a request to that IPAM instead of a new
+address. `shared_addresses` explains sharing keys, and `address_table` explains offers.
 
 This module performs no I/O and modifies no state.
 """
@@ -475,6 +476,7 @@ class _Decision:
         return False
 
     def _may_return_to(self, ip: AddressRange, source: AddressSource) -> bool:
+        """Returns whether the Service may get back an address that it had before it was restored."""
         service, subrange = self._service, source.subrange_of(ip)
         if subrange is None or subrange.free_list.is_kept(ip) or self._table.is_kept_out(ip):
             return False

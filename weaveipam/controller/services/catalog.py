@@ -39,7 +39,7 @@ class WaitError(Exception):
 
     def __init__(self, reason: str, message: str, *wait_for: Topic, is_warning: bool = True) -> None:
         """
-        The Service is retried whenever it changes, or a group or pool changes.
+        Creates the error. The Service is retried whenever it changes, or a group or pool changes.
 
         Args:
             reason: The reason for the Service's condition.

@@ -1,9 +1,9 @@
 """
 Allocates and releases the addresses of ServiceGroups that are backed by an external IPAM.
 
-The IPAM is NetBox or a gRPC server, and the code calls it the group's *manager*. It gets one request at a
-time. Other Services wait in the work queue in the meantime, so an IPAM that hangs occupies at most one
-worker. Releases are collected in a backlog and sent in the background.
+The IPAM is NetBox or a gRPC server. It gets one request at a time. Other Services wait in the work queue in
+the meantime, so an IPAM that hangs occupies at most one worker. Releases are collected in a backlog and sent
+in the background.
 """
 
 from __future__ import annotations
@@ -77,6 +77,7 @@ class ExternalGroup:
         self._table = table
         self._is_deleted = False
         self._request_lock = asyncio.Lock()
+        # These topics are woken when a request ends, and when the IPAM becomes unavailable.
         self._idle, self._failing = Topic("idle", name, in_turn=True), Topic("failing", name)
         self._retry_at = self._resync_at = self._usage_update_at = 0.0
         self._run_tasks_soon = controller.every(CHANGED_S, self._run_tasks, at_start=True)
@@ -194,6 +195,7 @@ class ExternalGroup:
         """Schedules the release of addresses that leaked, for example while no controller was running."""
         async with self._exclusive_client() as manager:
             for name, texts in (await manager.holders()).items():
+                # `name` is NAMESPACE/NAME.
                 key = name.partition("/")[::2]
                 if extra := set(parse_ips(texts)) - set(self._addresses_of(key)):
                     self.release_later(key, extra)

@@ -1,4 +1,9 @@
-"""Creates the clients for external IPAMs (NetBox and gRPC servers), and reads the NetBox API tokens."""
+"""
+Creates the clients for external IPAMs (NetBox and gRPC servers), and reads the NetBox API tokens.
+
+A PureLB ServiceGroup can get its addresses from an external IPAM instead of listing ranges. `external` uses
+these clients to allocate and release the addresses of such a ServiceGroup.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +18,16 @@ from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
 
 SECRETS = Kind("secrets")
 SECRET, SECRET_KEY = "netbox-client", "user-token"
+"""The name of the Secret that contains a NetBox API token, and the token's key in that Secret."""
 VARIABLE = "NETBOX_USER_TOKEN"
+"""The environment variable with the token to use if the controller's own namespace has no such Secret."""
 
 
 class ManagerClients:
     """A cache with one client for each external IPAM."""
 
     def __init__(self, client: Client, namespace: str) -> None:
-        """`namespace` is the namespace in which the controller runs."""
+        """Creates an empty cache. `namespace` is the namespace in which the controller runs."""
         self._client = client
         self._namespace = namespace
         self._managers: dict[NetBoxTenant | GrpcPool, Manager] = {}
@@ -69,9 +76,10 @@ class ManagerClients:
 
     async def _read_token(self, namespace: str) -> str:
         """
-        Returns the NetBox API token for the groups in a namespace.
+        Returns the NetBox API token for the ServiceGroups in a namespace.
 
-        A group specifies the URL to which the token is sent, so it must not get another namespace's token.
+        A ServiceGroup specifies the URL to which the token is sent, so it must never get the token of another
+        namespace.
         """
         token = ""
         with suppress(NotFoundError):

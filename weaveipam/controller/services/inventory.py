@@ -1,4 +1,9 @@
-"""Watches groups, pools, namespaces and Nodes, and maintains the `ClusterState` that `assignment` uses."""
+"""
+Maintains the `ClusterState` from which `assignment` chooses the addresses of Services.
+
+It watches PureLB's ServiceGroups (*groups*), the cluster's pools, the namespaces and the Nodes. Each usable
+group or pool becomes a *source* of addresses in the `Catalog`.
+"""
 
 from __future__ import annotations
 

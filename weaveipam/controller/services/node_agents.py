@@ -30,6 +30,7 @@ def announcers_of(agents: Iterable[Object]) -> tuple[Announcers, ...]:
             continue
         if spec.get("local") is not None:
             found.append(Announcers(str(selector), _interfaces(spec["local"])))
+    # If no entry has a selector or interfaces, nothing is restricted.
     return tuple(sorted(found, key=lambda entry: not entry.selector)) if any(map(any, found)) else ()
 
 
@@ -43,6 +44,7 @@ def _interfaces(local: Object) -> tuple[str, ...]:
     pattern = local.get("localInterface") or local.get("localint") or "default"
     if pattern == "default":
         return ()
+    # The flag for case-insensitive matching must stay at the start of the pattern.
     flags = re.match(r"(\(\?i\))?", pattern)
     assert flags is not None
     whole = f"{flags[0]}.*(?:{pattern[flags.end() :]}).*"

@@ -23,8 +23,9 @@ from weaveipam.kube.service_status import FOREIGN_STATUS
 
 REASON = "TwoControllers"
 FIRST_S = 2.0
+"""The initial backoff between two writes of the addresses, in seconds."""
 LONGEST_S = 300.0
-"""The initial and the maximum backoff between two writes of the addresses, in seconds."""
+"""The maximum backoff between two writes of the addresses, in seconds."""
 CALM_S = 600.0
 """Seconds for which our addresses must stay in the status before the other controller counts as gone."""
 SHOWN_MAX = 3

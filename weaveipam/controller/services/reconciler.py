@@ -10,7 +10,8 @@ keep that safe:
   which the next leader offers again or releases, and never an address in use that looks free.
 - Each patch carries the Service's resourceVersion, so a plan for an outdated Service is never written.
 
-A *manager* here is an external IPAM (NetBox or a gRPC server) that supplies the addresses of a group.
+A *group* is a PureLB ServiceGroup, and its *manager*, if it has one, is the external IPAM (NetBox or a gRPC
+server) that supplies its addresses.
 """
 
 from __future__ import annotations
@@ -418,7 +419,11 @@ class ServiceReconciler:
         return await self._patch(service, {"metadata": change})
 
     def _may_repair(self, service: Service) -> bool:
-        """Spends one rewrite of removed metadata. The budget ends a fight with an operator that strips it."""
+        """
+        Returns whether removed metadata may be restored once more, and counts the repair if so.
+
+        The limit ends a fight with a Kubernetes operator that keeps removing our metadata.
+        """
         return self._repairs.spend(service.key, self._clock.now())
 
     async def _warn_of_sharing_conflicts(self, service: Service, plan: ServicePlan) -> None:

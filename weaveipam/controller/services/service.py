@@ -125,7 +125,7 @@ class Service:
     __slots__ = ("about", "addresses", "annotations", "is_replaced", "item", "key", "spec")
 
     def __init__(self, item: Object) -> None:
-        """`item` must be a result of `reduced`."""
+        """Wraps a Service object, which must be a result of `reduced`."""
         self.item = item
         self.key: Key = key_of(item)
         self.about: Object = item["metadata"]
@@ -208,7 +208,11 @@ class Service:
 
     @property
     def any_family(self) -> tuple[Family, Family]:
-        """The order in which to try IP families if `families` is empty: the cluster IP's, or IPv6, first."""
+        """
+        The order in which to try IP families if `families` is empty.
+
+        The family of the cluster IP comes first, or IPv6 if the Service has no cluster IP.
+        """
         return (Family.V4, Family.V6) if "." in self.spec.get("clusterIP", "") else (Family.V6, Family.V4)
 
     @property

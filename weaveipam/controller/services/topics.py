@@ -1,8 +1,8 @@
 """
-The work queue topics that a Service can wait for.
+The work queue topics (events) that a Service can wait for.
 
 A Service that cannot be served now does not poll. Its reconciliation returns the topics that could change the
-outcome, and the queue reconciles it again when one of them is woken.
+outcome, and the queue reconciles it again when one of them is woken. A *source* is a ServiceGroup or a pool.
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from weaveipam.daemon.kubernetes.pod_cache import Found, PodCache
 from weaveipam.errors import ConfigError
 from weaveipam.kube.client import PODS, ApiError, ForbiddenError
 from weaveipam.kube.events import Event, write_event
-from weaveipam.kube.watch import FIRST_S, LONGEST_S
+from weaveipam.kube.watch import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 from weaveipam.system.clock import Backoff
 
 WAITING_MAX = 1024
@@ -77,7 +77,7 @@ class LatePods:
     async def run(self) -> None:
         """Processes the queued warnings in order until cancelled, retrying with backoff."""
         while True:
-            pod, backoff = await self._waiting.get(), Backoff(FIRST_S, LONGEST_S)
+            pod, backoff = await self._waiting.get(), Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
             while not await self._process(pod):  # noqa: ASYNC110  # only a request detects the recovery
                 await asyncio.sleep(backoff.next_s())
 

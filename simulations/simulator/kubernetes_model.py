@@ -17,7 +17,7 @@ from simulations.simulator.machine import Machine
 from simulations.simulator.nodepool import members_of
 from simulations.simulator.timeline import Timeline
 from weaveipam.controller.nodes.bindings import NodesConfigMap
-from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, unbound
+from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, find_unbound
 from weaveipam.controller.nodes.removal import NodeInfo, RemovalPlanner
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.requests.status import Forming, GetForming
@@ -167,7 +167,7 @@ class Controller:
         members, now = members_of(machine), self._timeline.now
         plan = self._removal_planner.plan(members, self._server.nodes, config_map.bindings, now, now)
         updated = NodesConfigMap(
-            node.cluster_id, plan.bindings, unbound=unbound(members, plan.bindings, config_map.unbound)
+            node.cluster_id, plan.bindings, unbound=find_unbound(members, plan.bindings, config_map.unbound)
         )
         if updated != config_map:
             self._server.ask(lambda: self._server.note(updated), lambda _result: None)

@@ -11,7 +11,7 @@ import yaml
 
 from weaveipam.config import pools, ranges
 from weaveipam.controller.pools.spec import camel
-from weaveipam.controller.pools.status import COUNTS, SHOWN
+from weaveipam.controller.pools.status import ABBREVIATED_COUNTS, COUNTS
 
 FILE = Path(__file__).resolve().parents[2] / "deploy" / "kubernetes" / "objects.yaml"
 
@@ -52,7 +52,7 @@ def test_a_pool_object_has_all_counts() -> None:
     status = schemas()["WeavePool"]["properties"]["status"]["properties"]
 
     assert set(COUNTS) == status["ipv4"]["properties"].keys() == status["ipv6"]["properties"].keys()
-    assert set(SHOWN) <= status.keys()
+    assert set(ABBREVIATED_COUNTS) <= status.keys()
 
 
 @pytest.mark.parametrize("part", ["spec", "status"])

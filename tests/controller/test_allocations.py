@@ -145,7 +145,7 @@ async def test_allocations_while_a_daemon_is_away(pair: list[Daemon], allocation
     began = time.monotonic()
     with pytest.raises(UnavailableError, match="owned by a"):
         await leader.allocate(KEYS[1], AddressRange.of("10.1.0.2"))
-    assert not without(address_set(["10.1.0.0/26"]), leader.away().ranges)
+    assert not without(address_set(["10.1.0.0/26"]), leader.unavailable().ranges)
     for _ in range(2):
         await leader.allocate(KEYS[0], AddressRange.of("10.1.0.200"))
     assert time.monotonic() - began < RESPONSE_TIMEOUT_S, "nothing has waited for the daemon"
@@ -193,7 +193,7 @@ async def test_held_addresses_are_avoided_and_keep_their_pool(
 
     with pytest.raises(UnavailableError, match="held"):
         await allocations.allocate(KEYS[0], AddressRange.of("10.1.0.1"))
-    assert address_set(["10.1.0.0/30"]) == allocations.away().ranges
+    assert address_set(["10.1.0.0/30"]) == allocations.unavailable().ranges
     wanted.clear()
     await allocations.sync_pools()
     assert "claims" in ranges(daemon)

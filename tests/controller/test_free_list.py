@@ -65,7 +65,7 @@ def test_kept_addresses_are_never_next() -> None:
     assert (3, 2, True, False) == (
         free_list.total,
         free_list.free,
-        free_list.is_kept(one(1)),
+        free_list.is_reserved(one(1)),
         free_list.is_held(one(1)),
     )
     free_list.hold(one(1))

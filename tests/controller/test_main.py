@@ -22,7 +22,7 @@ from support.network_plans import instance
 from weaveipam.controller import main
 from weaveipam.controller.network_instances.objects import INSTANCES
 from weaveipam.controller.nodes import controller as nodes
-from weaveipam.controller.pool_cache import EVENT_S
+from weaveipam.controller.pool_cache import LONG_POLL_S
 from weaveipam.kube.access import from_kubeconfig
 from weaveipam.kube.client import NODES, Client
 from weaveipam.kube.objects import condition_of
@@ -97,7 +97,7 @@ async def test_an_idle_controller_sends_few_requests(clients: tuple[Client, Clie
             await wait(run, 30)
             requests.clear()
             await wait(run, IDLE_S)
-            waiting = IDLE_S / EVENT_S  # the daemon ends these by its own clock
+            waiting = IDLE_S / LONG_POLL_S  # the daemon ends these by its own clock
 
             assert (len(requests) + waiting) * 60 / IDLE_S < 40, requests
 
@@ -112,7 +112,7 @@ async def test_a_steady_cluster_is_checked_at_once_after_news(
         await wait(run, 10)
         taint = {"key": "ToBeDeletedByClusterAutoscaler", "effect": "NoSchedule"}
         await admin.patch(NODES, "n1", {"spec": {"taints": [taint]}})
-        await run.advance(nodes.SOON_S)
+        await run.advance(nodes.FAST_CHECK_S)
         assert "/v1/electors/replace" in requests
 
         await admin.patch(NODES, "n1", {"spec": {"taints": None}})

@@ -41,7 +41,7 @@ async def test_objects_are_reconciled_until_it_works(api_server: ApiServer) -> N
                 raise KeyError("a mistake") if tries == 1 else RetryError
             if item:
                 await maps.write_finalizer(
-                    item, FINALIZER, is_there="deletionTimestamp" not in item["metadata"]
+                    item, FINALIZER, present="deletionTimestamp" not in item["metadata"]
                 )
             return DONE
 

@@ -42,7 +42,7 @@ RESPONSE_TIMEOUT_S = 8.0
 """Seconds to wait for the members to respond."""
 UNAVAILABLE_RETRY_S = 5.0
 """Seconds before the addresses of an unreachable daemon are tried again."""
-KEY_S = 0.5
+KEY_LOOKUP_TIMEOUT_S = 0.5
 """Seconds to wait for the daemon that may hold a key, before the key is allocated locally instead."""
 
 
@@ -54,7 +54,7 @@ class UnavailableError(RefusedError):
     """
     The address is held for a restore, or its owner is unreachable.
 
-    `DaemonAllocations.away` returns all addresses that are known to be unavailable.
+    `DaemonAllocations.unavailable` returns all addresses that are known to be unavailable.
     """
 
 
@@ -113,7 +113,7 @@ class DaemonAllocations:
         self._daemon, self._pools, self._clock = manager.daemon, manager.pools, manager.clock
         self._name = name
         self._wanted = wanted
-        self._keys_name_addresses = one_address_per_key
+        self._one_address_per_key = one_address_per_key
         self._is_complete = False
         """Whether `by_key` includes all allocations made by earlier leaders."""
         self._changed: set[str] = set()
@@ -134,10 +134,10 @@ class DaemonAllocations:
         """Returns whether a key has exactly one allocation, which is for the given address."""
         return [held.is_at(ip, network) for held in self._allocations_of(key)] == [True]
 
-    def away(self, network: str = DEFAULT_NETWORK) -> UnavailableAddresses:
+    def unavailable(self, network: str = DEFAULT_NETWORK) -> UnavailableAddresses:
         """Returns the addresses of a network that were recently found to be unavailable."""
-        away = self._unavailable.get(network)
-        return away if away and self._clock.now() < away.until else UnavailableAddresses({})
+        entry = self._unavailable.get(network)
+        return entry if entry and self._clock.now() < entry.until else UnavailableAddresses({})
 
     async def refresh(self) -> bool:
         """Reloads all of the controller's allocations. Returns whether every member responded."""
@@ -196,7 +196,7 @@ class DaemonAllocations:
                 await self._pools.refresh()
                 self._mark_unavailable([str(ip), *texts_of(self._pools.held(network))], network, error.detail)
                 raise UnavailableError(reason, error.detail) from None
-            elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._keys_name_addresses):
+            elif reason == Reason.NOT_OWNER or (reason == Reason.NOT_READY and self._one_address_per_key):
                 # NOT_READY means here that the owner is down, but gossip has not detected that yet.
                 self._mark_unavailable(await self._ranges_of_owner(ip, network), network, error.detail)
                 raise UnavailableError(reason, error.detail) from None
@@ -221,10 +221,10 @@ class DaemonAllocations:
         claim = partial(
             self._daemon.claim, key, addresses, network=network, labels=labels, name=name, durable=True
         )
-        if self._keys_name_addresses:
-            return await claim(wait=KEY_S)
+        if self._one_address_per_key:
+            return await claim(wait=KEY_LOOKUP_TIMEOUT_S)
         with suppress(NotReadyError):
-            return await claim(cluster_key=True, wait=KEY_S)
+            return await claim(cluster_key=True, wait=KEY_LOOKUP_TIMEOUT_S)
         # The daemon that may hold the key is unreachable, so allocate under a local key. The address is still
         # unique, even though the key may not be.
         return await claim()
@@ -236,8 +236,8 @@ class DaemonAllocations:
         return [str(ip), *owned]
 
     def _mark_unavailable(self, texts: Iterable[str], network: str, why: str) -> None:
-        """Marks ranges as unavailable, so that `away` returns them."""
-        current = self.away(network)
+        """Marks ranges as unavailable, so that `unavailable` returns them."""
+        current = self.unavailable(network)
         ranges = address_set([*texts, *texts_of(current.ranges)])
         self._unavailable[network] = UnavailableAddresses(
             ranges, why, current.until or self._clock.now() + UNAVAILABLE_RETRY_S

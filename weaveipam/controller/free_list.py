@@ -165,7 +165,7 @@ class FreeList:
         """Returns whether exactly this address or block is held."""
         return self._holders[ip] > 0
 
-    def is_kept(self, ip: AddressRange) -> bool:
+    def is_reserved(self, ip: AddressRange) -> bool:
         """Returns whether an address is reserved, so that `next` never returns it."""
         return bool(meeting(self._reserved[ip.family], ip.addresses))
 

@@ -24,7 +24,7 @@ from weaveipam.kube.workqueue import DONE, Result
 
 RESYNC_S = 300.0
 """Seconds between two comparisons of all claims with all sticky names."""
-USED_S = 10.0
+IN_USE_RETRY_S = 10.0
 """Seconds between two checks of whether a pod still uses the addresses of a deleted claim."""
 
 
@@ -71,7 +71,7 @@ async def _release(manager: Manager, namespace: str, name: str) -> Result:
             continue
         # A name has the key from `kept_key` only while no pod uses its addresses.
         if allocation.key != kept_key(sticky):
-            return Result(USED_S)
+            return Result(IN_USE_RETRY_S)
         with suppress(IncompleteError):  # the next resync retries
             await manager.daemon.release(allocation)
         addresses = ranges_of(allocation)

@@ -32,11 +32,11 @@ from weaveipam.kube.objects import Condition
 from weaveipam.kube.workqueue import Result, WorkQueue, paced
 from weaveipam.system.clock import Clock
 
-AGREE_S = 8.0
+CONSENSUS_TIMEOUT_S = 8.0
 """Seconds to wait for the members to agree to a change. After that, it is rejected and can be retried."""
 UNREACHABLE_TIMEOUT_S = 2.0
 """A shorter timeout for a change that may need a node that is down, so that other work is delayed less."""
-EVENT_S = 60.0
+LONG_POLL_S = 60.0
 """The timeout of one long poll for an event, in seconds."""
 MIN_INTERVAL_S = 0.2
 """The minimum interval between two long polls, and between two refreshes, in seconds."""
@@ -155,7 +155,7 @@ class PoolCache:
             None,
         )  # after a failure, a different daemon may respond
         try:
-            self._last_event_id = await self._daemon.last_event(before, EVENT_S)
+            self._last_event_id = await self._daemon.last_event(before, LONG_POLL_S)
         except DaemonError:
             if before is not None:
                 self._notify(())
@@ -222,7 +222,9 @@ class PoolCache:
         before = self.tables.get(name)
         if before is not None:
             wait_s = (
-                self._removal_timeout_s(name) if without(usable_in(before), usable_in(table)) else AGREE_S
+                self._removal_timeout_s(name)
+                if without(usable_in(before), usable_in(table))
+                else CONSENSUS_TIMEOUT_S
             )
             self._cache_write_result(name, await self._daemon.replace_pool(name, table, wait=wait_s))
             return
@@ -231,12 +233,16 @@ class PoolCache:
     async def create(self, table: Table) -> None:
         """Creates a pool and its network. The daemon rejects this if a different pool has the same name."""
         if table["network"] != DEFAULT_NETWORK:
-            await self._daemon.create_network(table["network"], wait=AGREE_S)
-        self._cache_write_result(table["name"], await self._daemon.create_pool(wait=AGREE_S, **table))
+            await self._daemon.create_network(table["network"], wait=CONSENSUS_TIMEOUT_S)
+        self._cache_write_result(
+            table["name"], await self._daemon.create_pool(wait=CONSENSUS_TIMEOUT_S, **table)
+        )
 
     async def patch(self, name: str, change: Document) -> None:
         """Changes only the given settings of a pool, so that concurrent changes to others are preserved."""
-        self._cache_write_result(name, await self._daemon.update_pool(name, wait=AGREE_S, **change))
+        self._cache_write_result(
+            name, await self._daemon.update_pool(name, wait=CONSENSUS_TIMEOUT_S, **change)
+        )
 
     async def delete(self, name: str) -> None:
         """Deletes a pool. The daemon rejects this while any of its addresses are in use."""
@@ -245,7 +251,7 @@ class PoolCache:
 
     def _removal_timeout_s(self, name: str) -> float:
         """Returns the timeout for a change that removes addresses from a pool, and so needs their owners."""
-        return UNREACHABLE_TIMEOUT_S if name in self._unreachable else AGREE_S
+        return UNREACHABLE_TIMEOUT_S if name in self._unreachable else CONSENSUS_TIMEOUT_S
 
     def _cache_write_result(self, name: str, pool: Pool | None) -> None:
         """Caches the result of a write, which a concurrent refresh may already have seen."""
@@ -285,7 +291,7 @@ def user_of(allocation: Allocation) -> str:
     return f"{addresses} by {user} on {allocation.node}"
 
 
-def change_waits(why: str) -> Condition:
+def pending_change_condition(why: str) -> Condition:
     """Returns the condition for a pool that still works, but whose change is waiting for members."""
     message = f"the pool keeps its earlier settings. The change is pending: {why}"
     return Condition("Ready", is_true=True, reason="ChangeWaits", message=message)

@@ -329,7 +329,7 @@ class Client:
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: object = None
     ) -> Object:
         """Sends a request and returns the decoded response. Honours `Retry-After` until the timeout."""
-        asked = f"{method} {self.access.server}{path}"
+        description = f"{method} {self.access.server}{path}"
         busy: ApiError | None = None
         await self.access.log_in()
         try:
@@ -339,7 +339,7 @@ class Client:
                         if response.ok:
                             document: Object = await response.json()
                             return document
-                        error = await refused(asked, response)
+                        error = await error_from_response(description, response)
                         wait_s = response.headers.get("Retry-After", "")
                     if not wait_s.isdecimal() or isinstance(error, GoneError):
                         raise error
@@ -347,13 +347,15 @@ class Client:
                     busy = error
                     await asyncio.sleep(max(1, int(wait_s)))
         except TimeoutError:
-            raise busy or ApiUnreachableError(f"{asked}: no response within {self._timeout_s:g} s") from None
+            raise busy or ApiUnreachableError(
+                f"{description}: no response within {self._timeout_s:g} s"
+            ) from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            raise unreachable(asked, error) from None
+            raise error_from_exception(description, error) from None
 
 
-async def refused(asked: str, response: aiohttp.ClientResponse) -> ApiError:
-    """Converts an HTTP error response to an `ApiError`. `asked` describes the request."""
+async def error_from_response(description: str, response: aiohttp.ClientResponse) -> ApiError:
+    """Converts an HTTP error response to an `ApiError`. `description` describes the request."""
     text = await response.text(errors="replace")
     try:
         document = json.loads(text)
@@ -361,14 +363,16 @@ async def refused(asked: str, response: aiohttp.ClientResponse) -> ApiError:
         document = None
     if not isinstance(document, dict):  # the response came from a proxy, or from a server that is starting
         document = {"message": " ".join(text.split())[:200]}
-    return refusal(asked, response.status, str(document.get("reason", "")), str(document.get("message", "")))
+    return error_from_status(
+        description, response.status, str(document.get("reason", "")), str(document.get("message", ""))
+    )
 
 
-def unreachable(asked: str, error: Exception) -> ApiUnreachableError:
-    """Converts a connection error to an `ApiUnreachableError`. `asked` describes the request."""
+def error_from_exception(description: str, error: Exception) -> ApiUnreachableError:
+    """Converts a connection error to an `ApiUnreachableError`. `description` describes the request."""
     # aiohttp's message includes the repr of its TLS context, which means nothing to an operator.
     why = re.sub(r" ssl:<[^>]*>", "", str(error)) or type(error).__name__
-    return ApiUnreachableError(f"{asked}: {why}")
+    return ApiUnreachableError(f"{description}: {why}")
 
 
 class ApiError(WeaveipamError):
@@ -413,12 +417,12 @@ _BY_STATUS = {
 }
 
 
-def refusal(asked: str, status: int, reason: str, message: str) -> ApiError:
+def error_from_status(description: str, status: int, reason: str, message: str) -> ApiError:
     """
     Returns the matching `ApiError` for an error status.
 
     Args:
-        asked: A description of the request, such as `GET https://192.0.2.1:6443/api/v1/nodes`.
+        description: A description of the request, such as `GET https://192.0.2.1:6443/api/v1/nodes`.
         status: The HTTP status code.
         reason: The `reason` in the server's `Status` object, which may be empty.
         message: The `message` in the server's `Status` object, which may be empty.
@@ -427,4 +431,4 @@ def refusal(asked: str, status: int, reason: str, message: str) -> ApiError:
     kind = ExistsError if reason == "AlreadyExists" else _BY_STATUS.get(status, ApiError)
     if "Too large resource version" in message:  # the server's cache lags, or it was restored from a backup
         kind = GoneError
-    return kind(f"{asked} was refused ({status}): {message or reason or 'no reason was given'}")
+    return kind(f"{description} was refused ({status}): {message or reason or 'no reason was given'}")

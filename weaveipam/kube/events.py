@@ -28,27 +28,27 @@ class Event(NamedTuple):
 
 
 async def write_event(
-    client: Client, kind: Kind, about: Object, event: Event, *, component: str, host: str
+    client: Client, kind: Kind, metadata: Object, event: Event, *, component: str, host: str
 ) -> None:
     """
     Writes an Event about an object. Repeating an event updates its timestamp and increments its count.
 
-    `about` is the object's metadata. `component` and `host` identify the process that reports the event.
+    `metadata` is the object's metadata. `component` and `host` identify the process that reports the event.
 
     Raises:
         ApiError: a request failed.
         ConfigError: the client's credentials are unavailable.
     """
     timestamp = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-    digest = hashlib.sha256("\0".join((about["uid"], event.reason, event.message)).encode()).hexdigest()
-    name = f"{about['name'][:230]}.{digest[:16]}"  # names have at most 253 characters
-    namespace, message = about.get("namespace") or CLUSTER_NAMESPACE, event.message[:MESSAGE_MAX]
+    digest = hashlib.sha256("\0".join((metadata["uid"], event.reason, event.message)).encode()).hexdigest()
+    name = f"{metadata['name'][:230]}.{digest[:16]}"  # names have at most 253 characters
+    namespace, message = metadata.get("namespace") or CLUSTER_NAMESPACE, event.message[:MESSAGE_MAX]
     new = {
         "metadata": {"name": name, "namespace": namespace},
         "involvedObject": {
             "apiVersion": kind.api_version,
             "kind": kind.name,
-            **{key: about[key] for key in ("name", "uid", "namespace") if about.get(key)},
+            **{key: metadata[key] for key in ("name", "uid", "namespace") if metadata.get(key)},
         },
         "type": "Warning" if event.is_warning else "Normal",
         "reason": event.reason,

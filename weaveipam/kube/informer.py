@@ -171,12 +171,12 @@ class Informer:
         change = difference(item["metadata"], {**item["metadata"], **metadata})
         return await self.patch(item, {"metadata": change}) if change else item
 
-    async def write_finalizer(self, item: Object, name: str, *, is_there: bool) -> Object:
+    async def write_finalizer(self, item: Object, name: str, *, present: bool) -> Object:
         """Adds or removes a finalizer if necessary. The result and errors are as for `patch`."""
         current: Sequence[str] = item["metadata"].get("finalizers") or ()
-        if (name in current) is is_there:
+        if (name in current) is present:
             return item
-        wanted = [*current, name] if is_there else [other for other in current if other != name]
+        wanted = [*current, name] if present else [other for other in current if other != name]
         return await self.patch(item, {"metadata": {"finalizers": wanted}})
 
     def wrote(self, item: Object) -> Object:

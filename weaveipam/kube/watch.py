@@ -27,15 +27,15 @@ from weaveipam.kube.client import (
     Keep,
     Kind,
     Object,
-    refusal,
-    refused,
-    unreachable,
+    error_from_exception,
+    error_from_response,
+    error_from_status,
 )
 from weaveipam.system.clock import Backoff
 
-FIRST_S = 0.5
+INITIAL_BACKOFF_S = 0.5
 """The initial delay before a watch is restarted, in seconds."""
-LONGEST_S = 30.0
+MAX_BACKOFF_S = 30.0
 """The maximum delay before a watch is restarted, in seconds."""
 
 WATCH_S = 600
@@ -112,7 +112,7 @@ async def follow(  # noqa: PLR0913 - most are keywords with defaults
             already yielded, unless the server was restored from a backup.
         version: If `may_lag` is true, the oldest resource version that is acceptable for the first list.
     """
-    backoff = Backoff(FIRST_S, LONGEST_S)
+    backoff = Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S)
     is_listed = False
     while True:
         since = time.monotonic()
@@ -144,7 +144,7 @@ async def _changes(
     client: Client, path: str, query: Mapping[str, str], bookmark_s: float = BOOKMARK_S
 ) -> AsyncGenerator[tuple[str, Object], None]:
     """Yields the type and object of each event of one watch request. Raises `ApiError` if it fails."""
-    asked = f"watching {client.access.server}{path}"
+    description = f"watching {client.access.server}{path}"
     duration_s = int(WATCH_S * random.uniform(0.5, 1))
     query = {**query, "watch": "1", "allowWatchBookmarks": "true", "timeoutSeconds": str(duration_s)}
     timeout = aiohttp.ClientTimeout(total=None, sock_connect=10, sock_read=duration_s + 10)
@@ -154,32 +154,32 @@ async def _changes(
             response = await client.request("GET", path, query, timeout=timeout)
         async with response:
             if not response.ok:
-                raise await refused(asked, response)
-            rest, silent_s = b"", None
-            while chunk := await _next_chunk(response, silent_s):
+                raise await error_from_response(description, response)
+            rest, idle_timeout_s = b"", None
+            while chunk := await _next_chunk(response, idle_timeout_s):
                 *lines, rest = (rest + chunk).split(b"\n")
                 for line in lines:
                     event = json.loads(line)
                     if event["type"] == "ERROR":
                         status = event["object"]
-                        raise refusal(
-                            asked,
+                        raise error_from_status(
+                            description,
                             status.get("code", 500),
                             status.get("reason", ""),
                             status.get("message", ""),
                         )
                     version = event["object"]["metadata"]["resourceVersion"]
                     if event["type"] == "BOOKMARK" and version != query["resourceVersion"]:
-                        silent_s = bookmark_s
+                        idle_timeout_s = bookmark_s
                     yield event["type"], event["object"]
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        raise unreachable(asked, error) from None
+        raise error_from_exception(description, error) from None
 
 
-async def _next_chunk(response: aiohttp.ClientResponse, silent_s: float | None) -> bytes:
-    """Returns the next chunk of a response, or `b""` at its end or after `silent_s` seconds without data."""
+async def _next_chunk(response: aiohttp.ClientResponse, idle_timeout_s: float | None) -> bytes:
+    """Returns the next chunk of a response, or `b""` at its end or after `idle_timeout_s` without data."""
     try:
-        async with asyncio.timeout(silent_s) as limit:
+        async with asyncio.timeout(idle_timeout_s) as limit:
             return await response.content.readany()
     except TimeoutError:
         if not limit.expired():

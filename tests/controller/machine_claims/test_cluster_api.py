@@ -152,8 +152,8 @@ def test_claims(version: str) -> None:
     assert ("n", "c") == form.claim_of(address)
     assert "old" == form.cluster_of(claim)
     assert "new" == form.cluster_of({**claim, "spec": {**claim["spec"], "clusterName": "new"}})
-    failed = form.failed(claim, ClaimFailure(ClaimProblem.EXHAUSTED, "full"))
-    served = form.served({**claim, "status": failed}, address)
+    failed = form.failed_status(claim, ClaimFailure(ClaimProblem.EXHAUSTED, "full"))
+    served = form.assigned_status({**claim, "status": failed}, address)
     assert {"name": "a"} == served["addressRef"]
     assert ("PoolExhausted", "Allocated") == tuple(
         status["conditions"][0]["reason"] for status in (failed, served)

@@ -231,10 +231,10 @@ def test_a_claim_shows_its_address_or_the_reason() -> None:
     """A served claim has no error, not even an empty one."""
     address = {"metadata": {"namespace": "metal", "name": "test-10-0-0-1"}}
 
-    assert {"address": {"name": "test-10-0-0-1", "namespace": "metal"}} == Metal3Claims().served(
+    assert {"address": {"name": "test-10-0-0-1", "namespace": "metal"}} == Metal3Claims().assigned_status(
         claim(), address
     )
-    assert {"errorMessage": "Exhausted IP Pools: all in use"} == Metal3Claims().failed(
+    assert {"errorMessage": "Exhausted IP Pools: all in use"} == Metal3Claims().failed_status(
         claim(), ClaimFailure(ClaimProblem.EXHAUSTED, "all in use")
     )
     assert "10.0.0.9" == Metal3Claims().requested(claim(annotations={"ipAddress": "10.0.0.9"}))

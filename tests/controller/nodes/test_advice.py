@@ -28,7 +28,9 @@ def advice(plan: RemovalPlan, *, electors: str = "a#1 b#1 c#1", removed: str = "
     return Advice(plan, members, {"needs_survivors": False, "awaited": [], **lists, **view}, "kube-system")
 
 
-B_AWAY = RemovalPlan(bindings={"b#1": "u", "d#1": "v"}, remove=("d#1",), silent=("b#1", "d#1"), away=("b#1",))
+B_AWAY = RemovalPlan(
+    bindings={"b#1": "u", "d#1": "v"}, remove=("d#1",), unreachable=("b#1", "d#1"), on_idle_nodes=("b#1",)
+)
 
 
 def test_a_node_that_is_away_has_each_way_out() -> None:
@@ -40,9 +42,9 @@ def test_a_node_that_is_away_has_each_way_out() -> None:
     told = advice(B_AWAY, awaited=["b"])
     (waits,) = told.progress(["d#1"])
 
-    assert ("RemovalWaits", ["b"]) == (waits.reason, list(told.away()))
+    assert ("RemovalWaits", ["b"]) == (waits.reason, list(told.unreachable_node_events()))
     assert "the addresses of d#1 are freed when" in waits.message
-    for event in (waits, told.away()["b"]):
+    for event in (waits, told.unreachable_node_events()["b"]):
         assert event.message.index("check the console of b") < event.message.index("start it")
         assert "`kubectl delete node b`" in event.message
         assert TAINT in event.message
@@ -52,7 +54,7 @@ def test_a_node_that_runs_is_neither_started_nor_deleted() -> None:
     """The advice for a running node is not to start or delete it, because only its daemon needs help."""
     told = advice(replace(B_AWAY, running=frozenset("b")), awaited=["b"])
 
-    for event in (*told.progress(["d#1"]), told.away()["b"]):
+    for event in (*told.progress(["d#1"]), told.unreachable_node_events()["b"]):
         assert "spec.nodeName=b`" in event.message
         assert not any(
             words in event.message for words in ("start it", "delete node", "taint", "peer remove")
@@ -65,7 +67,7 @@ def test_a_node_that_is_gone_is_neither_deleted_nor_tainted() -> None:
 
     A daemon outside the cluster may still be bound to its former Node.
     """
-    (event,) = advice(replace(B_AWAY, away=(), outside=("b#1",)), awaited=["b"]).progress(["d#1"])
+    (event,) = advice(replace(B_AWAY, on_idle_nodes=(), outside=("b#1",)), awaited=["b"]).progress(["d#1"])
 
     assert f"`{EXEC} b#1 d#1`" in event.message
     assert not any(words in event.message for words in ("delete node", "taint"))
@@ -79,10 +81,10 @@ def test_what_ends_by_itself_is_not_told(awaited: list[str]) -> None:
 
 def test_a_daemon_without_a_binding_needs_the_command() -> None:
     """A daemon without a binding needs the command, as deleting its Node would not trigger its removal."""
-    told = advice(RemovalPlan(bindings={}, silent=("b#1",), away=("b#1",)))
+    told = advice(RemovalPlan(bindings={}, unreachable=("b#1",), on_idle_nodes=("b#1",)))
 
-    assert f"`{EXEC} b#1`" in told.away()["b"].message
-    assert "delete node" not in told.away()["b"].message
+    assert f"`{EXEC} b#1`" in told.unreachable_node_events()["b"].message
+    assert "delete node" not in told.unreachable_node_events()["b"].message
 
 
 def test_a_removal_that_is_done_is_told() -> None:
@@ -109,19 +111,21 @@ def test_the_survivors_wait_for_each_node() -> None:
 
 def test_only_hosts_outside_kubernetes_need_an_operator() -> None:
     """Only hosts outside Kubernetes need a command, which removes unreachable ones and lists the rest."""
-    plan = RemovalPlan(bindings={}, remove=("d#1",), silent=("d#1", "db#1"), outside=("db#1",))
+    plan = RemovalPlan(bindings={}, remove=("d#1",), unreachable=("d#1", "db#1"), outside=("db#1",))
     told = advice(plan, needs_survivors=True)
-    (event,) = told.progress(["d#1"], Survivors(("a", "c"), silent=("db#1",), outside=("db*",)))
+    (event,) = told.progress(["d#1"], Survivors(("a", "c"), unreachable=("db#1",), outside=("db*",)))
 
     assert "RemovalNeedsOperator" == event.reason
     assert f"`{EXEC} d#1 db#1 --survivors a,c`" in event.message
-    assert [] == told.progress(["d#1"], Survivors(("a", "c"), silent=("e#1",)))
+    assert [] == told.progress(["d#1"], Survivors(("a", "c"), unreachable=("e#1",)))
 
 
 def test_no_list_of_survivors_is_suggested_while_a_node_is_away() -> None:
     """No list of survivors is suggested while a node is unreachable, because its daemon may be one."""
-    plan = RemovalPlan(bindings={}, silent=("b#1", "x#1", "y#1"), away=("b#1",), unknown=("x#1", "y#1"))
-    (event,) = advice(plan, electors="a#1 x#1 y#1").unknown()
+    plan = RemovalPlan(
+        bindings={}, unreachable=("b#1", "x#1", "y#1"), on_idle_nodes=("b#1",), unknown=("x#1", "y#1")
+    )
+    (event,) = advice(plan, electors="a#1 x#1 y#1").unknown_daemon_events()
 
     assert event.message.endswith("first see what weaveipam check reports about b")
 
@@ -130,7 +134,9 @@ def test_no_list_of_survivors_is_suggested_while_a_node_is_away() -> None:
 def test_nodes_of_an_earlier_cluster_are_removed_by_one_command(electors: str, rest: str) -> None:
     """One command removes an earlier cluster's nodes, and lists the survivors if too few electors remain."""
     lost = ("x#1", "y#1")
-    (event,) = advice(RemovalPlan(bindings={}, silent=lost, unknown=lost), electors=electors).unknown()
+    (event,) = advice(
+        RemovalPlan(bindings={}, unreachable=lost, unknown=lost), electors=electors
+    ).unknown_daemon_events()
 
     assert f"`{EXEC} x#1 y#1{rest}`" in event.message
     assert bool(rest) == ("No new node can join" in event.message)
@@ -139,8 +145,8 @@ def test_nodes_of_an_earlier_cluster_are_removed_by_one_command(electors: str, r
 def test_no_event_has_half_a_command() -> None:
     """If a command is too long for an event, the event says where to find it instead of truncating it."""
     lost = tuple(f"node-{number}#18a9f0c2d3e40000" for number in range(100))
-    told = advice(RemovalPlan(bindings={}, silent=lost, unknown=lost))
-    message = told.shortened(told.unknown()[0]).message
+    told = advice(RemovalPlan(bindings={}, unreachable=lost, unknown=lost))
+    message = told.truncate(told.unknown_daemon_events()[0]).message
 
     assert len(message) <= MESSAGE_MAX
     assert "peer remove" not in message

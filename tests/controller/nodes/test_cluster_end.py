@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from weaveipam.controller.nodes.bindings import NodesConfigMap
-from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, unbound
+from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, find_unbound
 from weaveipam.controller.nodes.removal import GRACE_S, MemberInfo, NodeInfo
 
 BINDINGS = {"a#1": "uid-a", "b#2": "uid-b"}
@@ -60,5 +60,5 @@ def test_members_on_hosts_that_are_no_nodes_are_known() -> None:
         MemberInfo("db-3", "5", "dead", is_removed=True),
     )
 
-    assert ("db-1#3",) == unbound(members, BINDINGS)
-    assert ("db-1#3", "db-4#6") == unbound(members, BINDINGS, ("a#0", "db-2#4", "db-4#6"))
+    assert ("db-1#3",) == find_unbound(members, BINDINGS)
+    assert ("db-1#3", "db-4#6") == find_unbound(members, BINDINGS, ("a#0", "db-2#4", "db-4#6"))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from weaveipam.controller.nodes.removal import (
-    CLOCKS_DIFFER_S,
+    CLOCK_SKEW_S,
     GRACE_S,
     SETTLED_S,
     MemberInfo,
@@ -144,9 +144,9 @@ def test_a_dying_daemon_is_not_bound_to_the_next_host() -> None:
     """A daemon that is older than the Node object belongs to it only when that is certain."""
     cluster = Cluster("abc")
     cluster.members["d"] = member("d")
-    cluster.nodes["d"] = NodeInfo("d", "uid-new", BORN_S + CLOCKS_DIFFER_S + 1)
+    cluster.nodes["d"] = NodeInfo("d", "uid-new", BORN_S + CLOCK_SKEW_S + 1)
     plan = cluster.planner.plan(
-        tuple(cluster.members.values()), tuple(cluster.nodes.values()), {}, 0.0, BORN_S + CLOCKS_DIFFER_S + 2
+        tuple(cluster.members.values()), tuple(cluster.nodes.values()), {}, 0.0, BORN_S + CLOCK_SKEW_S + 2
     )
 
     assert cluster.members["d"].identity not in plan.bindings
@@ -293,7 +293,7 @@ def test_a_daemon_that_lost_its_disk_is_over() -> None:
 
     assert () == cluster.check(GRACE_S - 1).earlier
     plan = cluster.check(1)
-    assert ((old,), (), (), ()) == (plan.earlier, plan.remove, plan.away, plan.unknown)
+    assert ((old,), (), (), ()) == (plan.earlier, plan.remove, plan.on_idle_nodes, plan.unknown)
 
     cluster.nodes["d"] = node("d", is_reporting=False)
     assert () == cluster.check().earlier
@@ -310,7 +310,7 @@ def test_a_removal_that_waits_shortens_no_grace_time() -> None:
     del cluster.nodes["e"]
     cluster.dies("d", "e")
     assert ["e"] == cluster.removed(100 * GRACE_S)
-    assert (cluster.members["d"].identity,) == cluster.check().away
+    assert (cluster.members["d"].identity,) == cluster.check().on_idle_nodes
 
     del cluster.nodes["f"]
     cluster.dies("f")

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from weaveipam.controller.nodes.removal import MemberInfo, NodeInfo, RemovalPlan
-from weaveipam.controller.nodes.survivors import Survivors, survivors_of, with_daemons
+from weaveipam.controller.nodes.survivors import Survivors, select_daemon_nodes, survivors_of
 
 GONE = ("x#1", "y#1")
 A, B = MemberInfo("a", "1", "alive"), MemberInfo("b", "1", "alive")
@@ -23,7 +23,7 @@ def found(
 ) -> Survivors:
     """The survivors of x and y."""
     lost = [MemberInfo(name, "1", "dead") for name in "xy"]
-    plan = RemovalPlan(bindings={}, remove=GONE, silent=(*silent, *GONE))
+    plan = RemovalPlan(bindings={}, remove=GONE, unreachable=(*silent, *GONE))
     return survivors_of(plan, [*members, *lost], its_nodes, GONE, **more)
 
 
@@ -61,7 +61,7 @@ def test_a_silent_identity_must_be_removed_too(identity: str) -> None:
     """
     survivors = found([A], nodes("a"), identity)
 
-    assert (Survivors(("a",), silent=(identity,)), False) == (survivors, survivors.is_complete)
+    assert (Survivors(("a",), unreachable=(identity,)), False) == (survivors, survivors.is_complete)
 
 
 def test_a_host_outside_kubernetes_may_not_be_the_only_one() -> None:
@@ -85,4 +85,4 @@ def test_only_the_daemon_set_can_leave_a_node_out(wanted: int | None, names: str
 
     The pod of a deleted node does not make up for a missing one.
     """
-    assert nodes(names) == with_daemons(nodes("abw"), {"a", "b", "x"}, wanted)
+    assert nodes(names) == select_daemon_nodes(nodes("abw"), {"a", "b", "x"}, wanted)

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaveipam.controller.pools.deletion import WHEN_UNUSED, advice, is_marked_for_deletion, recreated
+from weaveipam.controller.pools.deletion import (
+    WHEN_UNUSED,
+    build_replacement,
+    is_marked_for_deletion,
+    pending_deletion_message,
+)
 
 
 def test_a_deleted_object_is_created_again_with_a_note() -> None:
@@ -22,12 +27,16 @@ def test_a_deleted_object_is_created_again_with_a_note() -> None:
     }
     item: dict[str, Any] = {"metadata": about, "spec": {"ranges": ["10.0.0.0/24"]}, "status": {}}
 
-    new = recreated(item)
+    new = build_replacement(item)
 
     assert {"name", "labels", "annotations"} == new["metadata"].keys()
     assert {"c": "d", WHEN_UNUSED: "true"}.items() <= new["metadata"]["annotations"].items()
     assert item["spec"] == new["spec"]
     assert (False, True) == (is_marked_for_deletion(item), is_marked_for_deletion(new))
-    assert f"kubectl annotate weavepool vms {WHEN_UNUSED}-" in advice(new, "1 address is in use")
+    assert f"kubectl annotate weavepool vms {WHEN_UNUSED}-" in pending_deletion_message(
+        new, "1 address is in use"
+    )
     disabled = {**new, "spec": {**new["spec"], "disabled": True}}
-    assert (True, False) == tuple("spec.disabled" in advice(each, "1 is in use") for each in (new, disabled))
+    assert (True, False) == tuple(
+        "spec.disabled" in pending_deletion_message(each, "1 is in use") for each in (new, disabled)
+    )

@@ -12,7 +12,7 @@ from weaveipam.config.pool_patch import patched
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
-from weaveipam.controller.pools.derived import clipped, widened
+from weaveipam.controller.pools.derived import extend_ranges, restrict_ranges
 from weaveipam.controller.pools.spec import address_set, addresses_in, without
 from weaveipam.core.protocol.values import Pool
 
@@ -51,10 +51,10 @@ def test_remaining_addresses_keep_their_settings(table: Any, kept: set[int], add
     def change(ranges: list[Any]) -> Pool:
         return patched(pool, {**dict.fromkeys(RANGE_SETTING_KEYS), "ranges": ranges})
 
-    pool = change(clipped(pool_table(pool), address_set(f"10.0.0.{number}" for number in kept)))
+    pool = change(restrict_ranges(pool_table(pool), address_set(f"10.0.0.{number}" for number in kept)))
     narrowed = settings_by_address(pool)
     new = without(address_set(f"10.0.0.{number}" for number in added), addresses_in([pool_table(pool)]))
-    after = settings_by_address(change(widened(pool_table(pool), new, {})))
+    after = settings_by_address(change(extend_ranges(pool_table(pool), new, {})))
 
     assert {number: before[number] for number in kept & before.keys()} == narrowed
     assert narrowed.items() <= after.items()

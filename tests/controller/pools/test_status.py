@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from weaveipam.controller.pools.status import counts_of, in_use, short_ranges
+from weaveipam.controller.pools.status import counts_of, describe_usage, short_ranges
 
 
 def row(family: int, size: int, **used: int) -> dict[str, Any]:
@@ -33,11 +33,11 @@ def test_a_partial_count_is_marked() -> None:
 
 def test_addresses_in_use_are_counted_by_node() -> None:
     """The message says how many addresses of both families are in use, and where."""
-    assert "5 addresses are in use on n1 (3), n2 (2)" == in_use(
+    assert "5 addresses are in use on n1 (3), n2 (2)" == describe_usage(
         [row(4, 9, n2=2, n1=1), row(6, 9, n1=2, n3=0)]
     )
-    assert "1 address is in use on n1 (1)" == in_use([row(4, 9, n1=1)])
-    assert "" == in_use([row(4, 9, n1=0)])
+    assert "1 address is in use on n1 (1)" == describe_usage([row(4, 9, n1=1)])
+    assert "" == describe_usage([row(4, 9, n1=0)])
 
 
 def test_many_ranges_are_short() -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from weaveipam.controller.pools.sync import applied_condition, deleting, was_applied
+from weaveipam.controller.pools.sync import applied_condition, deleting_condition, was_applied
 from weaveipam.kube.client import Object
 from weaveipam.kube.objects import Condition, with_conditions
 
@@ -16,7 +16,7 @@ def test_conditions_say_whether_the_cluster_has_the_settings() -> None:
         for condition in (
             applied_condition({}),
             applied_condition({"disabled": True}),
-            deleting(item, "1 is in use"),
+            deleting_condition(item, "1 is in use"),
             refused,
         )
     }

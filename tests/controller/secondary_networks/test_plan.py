@@ -10,7 +10,7 @@ from cni.nad import read_nad
 from ring.address import parse_address
 from support.cluster_objects import attachment_definition
 from weaveipam.config.pools import parse_pool
-from weaveipam.controller.pools.derived import widened
+from weaveipam.controller.pools.derived import extend_ranges
 from weaveipam.controller.pools.spec import texts_of
 from weaveipam.controller.secondary_networks.nads import Layout, Nad
 from weaveipam.controller.secondary_networks.plan import Planner, RunningPods
@@ -46,7 +46,7 @@ def plan(nads: list[Nad], *pools: dict[str, Any], has_whereabouts: bool = False)
     change: tuple[str, ...] = ()
     if missing:
         table = planner.pool_for(nads[0])
-        change = (table["name"], parse_pool({**table, "ranges": widened(table, missing, {})}).network)
+        change = (table["name"], parse_pool({**table, "ranges": extend_ranges(table, missing, {})}).network)
     return *change, *texts_of(missing), *(event.reason for event in events)
 
 

@@ -16,7 +16,7 @@ from weaveipam.controller.services import patches, topics
 from weaveipam.controller.services.address_table import AddressTable, key_for
 from weaveipam.controller.services.assignment import ClusterState, ServicePlan, decide
 from weaveipam.controller.services.catalog import Catalog
-from weaveipam.controller.services.service import Service, reduced
+from weaveipam.controller.services.service import Service, reduce_service
 from weaveipam.controller.services.sources import source_from_group, source_from_pool
 from weaveipam.kube.client import Object
 from weaveipam.kube.service_status import ANNOTATION, Announced, text_of
@@ -72,13 +72,13 @@ class Cluster:
         about = {"namespace": key[0], "name": name, "annotations": notes, "labels": asks.get("labels")}
         spec = {"type": "LoadBalancer", "ipFamilies": V4, "ports": [{"port": 80}], **asks}
         item = {"metadata": about, "spec": spec, "status": before.item["status"] if before else {}}
-        service = Service(reduced(item))
+        service = Service(reduce_service(item))
         self.state.table.note(key, service)
         plan = decide(service, self.state)
         notes |= patches.metadata_change(service, plan).get("annotations", {})
         about["annotations"] = {k: text for k, text in notes.items() if text}
         item["status"] = {**service.item["status"], **patches.status_change(service, plan, is_served=True)}
-        self.state.table.note(key, Service(reduced(item)))
+        self.state.table.note(key, Service(reduce_service(item)))
         return " ".join([*map(str, plan.addresses), *([plan.wait.reason] if plan.wait else ())])
 
 
@@ -414,7 +414,7 @@ def test_a_key_fits_the_daemon() -> None:
     """Any text can be a sharing key, and maps to an allocation key that the daemon accepts."""
     about = {"namespace": "a", "name": "b", "annotations": {"purelb.io/allow-shared-ip": "ü/\n" * 500}}
 
-    assert len(key_for(Service(reduced({"metadata": about})), AddressRange.of("10.1.0.1"))) < 100
+    assert len(key_for(Service(reduce_service({"metadata": about})), AddressRange.of("10.1.0.1"))) < 100
 
 
 async def test_a_free_address_calls_few_services() -> None:
@@ -439,7 +439,7 @@ async def test_a_free_address_calls_few_services() -> None:
 def test_annotations_that_are_removed() -> None:
     """The stale annotation of PureLB's nodes is removed, but not one that GitOps tools would restore."""
     notes = {"purelb.io/announcing-IPv4": "node,eth0,10.1.0.1", "purelb.io/re-evaluate": "false"}
-    service = Service(reduced({"metadata": {"namespace": "a", "name": "b", "annotations": notes}}))
+    service = Service(reduce_service({"metadata": {"namespace": "a", "name": "b", "annotations": notes}}))
 
     change = patches.metadata_change(service, ServicePlan(addresses={}))
 

@@ -11,9 +11,15 @@ import pytest
 from simulations.testbeds.hosts.processes import Daemon
 from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.kubernetes_page import ROOT, Kubectl, sections
-from weaveipam.controller.services.other_controllers import CALM_S, LONGEST_S, REASON, Contests, Verdict
+from weaveipam.controller.services.other_controllers import (
+    CONTEST_EXPIRY_S,
+    MAX_BACKOFF_S,
+    REASON,
+    Contests,
+    Verdict,
+)
 from weaveipam.controller.services.patches import CONDITION
-from weaveipam.controller.services.service import CONTESTED, Service, reduced
+from weaveipam.controller.services.service import CONTESTED, Service, reduce_service
 from weaveipam.controller.services.settings import GROUPS
 from weaveipam.daemon.kubernetes.check import services as check
 from weaveipam.daemon.kubernetes.check.controller import ControllerState
@@ -48,7 +54,7 @@ def state(ingress: list[Object], *conditions: Object) -> Service:
         "spec": {"type": "LoadBalancer"},
         "status": {"loadBalancer": {"ingress": ingress}, "conditions": [record, *conditions]},
     }
-    return Service(reduced(item))
+    return Service(reduce_service(item))
 
 
 @pytest.mark.parametrize(
@@ -66,7 +72,7 @@ def test_the_pause_grows_and_the_contest_ends(ingress: list[Object], said: str) 
         verdict = contests.judge(service, now)
         if verdict.pauses:
             assert verdict.after_s is not None
-            assert verdict.after_s <= LONGEST_S
+            assert verdict.after_s <= MAX_BACKOFF_S
             now += verdict.after_s
         else:
             contests.wrote(service.key, now)
@@ -74,8 +80,8 @@ def test_the_pause_grows_and_the_contest_ends(ingress: list[Object], said: str) 
     contests.wrote(service.key, now)
 
     assert 12 <= writes <= 20
-    assert said in contests.judge(state(OURS), now + CALM_S - 1).message
-    assert contests.judge(state(OURS), now + CALM_S) == Verdict()
+    assert said in contests.judge(state(OURS), now + CONTEST_EXPIRY_S - 1).message
+    assert contests.judge(state(OURS), now + CONTEST_EXPIRY_S) == Verdict()
 
 
 def test_one_empty_status_is_no_contest() -> None:
@@ -86,8 +92,8 @@ def test_one_empty_status_is_no_contest() -> None:
 def test_a_new_leader_ends_the_condition() -> None:
     """A new leader keeps its predecessor's condition until the Service has been uncontested for a while."""
     contests, service = Contests(), state(OURS, {"type": CONTESTED, "message": "two"})
-    assert contests.judge(service, 5.0) == Verdict("two", pauses=False, after_s=CALM_S)
-    assert contests.judge(service, 5.0 + CALM_S) == Verdict()
+    assert contests.judge(service, 5.0) == Verdict("two", pauses=False, after_s=CONTEST_EXPIRY_S)
+    assert contests.judge(service, 5.0 + CONTEST_EXPIRY_S) == Verdict()
 
 
 async def write(cluster: ServiceCluster, name: str, ingress: list[Object] | None) -> None:

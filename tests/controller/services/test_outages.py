@@ -38,7 +38,7 @@ def messages(outages: Outages, *conditions: dict[str, str]) -> list[str]:
     """Returns the messages of the planned conditions for a Service that currently has these conditions."""
     item = {"metadata": {"namespace": "default", "name": "web"}, "status": {"conditions": conditions}}
     plan = ServicePlan(addresses={AddressRange.of(ADDRESS): None})
-    outages.complete(Service(item), plan)
+    outages.add_to_plan(Service(item), plan)
     return [condition.message for condition in plan.conditions]
 
 

@@ -17,7 +17,7 @@ from support.balancing import ServiceCluster, addresses_of, serving_services, v4
 from support.symptoms import check_later
 from weaveipam.controller.allocations import RESYNC_S
 from weaveipam.controller.services.address_table import key_for
-from weaveipam.controller.services.service import Service, reduced
+from weaveipam.controller.services.service import Service, reduce_service
 from weaveipam.controller.services.settings import GROUPS
 from weaveipam.daemon.kubernetes.check import services as service_check
 from weaveipam.daemon.kubernetes.check.controller import ControllerState
@@ -31,7 +31,7 @@ RANGES = ("192.0.2.0-192.0.2.5", "192.0.2.3-192.0.2.8")
 
 def problems(items: Sequence[Object], keys: Mapping[str, str]) -> Iterator[str]:
     """What is wrong with a quiet cluster whose group has the last of `RANGES`."""
-    services = [Service(reduced(item)) for item in items]
+    services = [Service(reduce_service(item)) for item in items]
     for first, second in combinations(services, 2):
         may_share = first.sharing_key and first.sharing_key == second.sharing_key
         if set(first.addresses) & set(second.addresses) and not may_share:
@@ -112,6 +112,6 @@ async def check_findings(cluster: ServiceCluster) -> None:
     async with Client(replace(cluster.client.access, namespace="kube-system")) as client:
         pending = await service_check.read_pending(client)
     findings = service_check.findings(ControllerState(leads_s=60), pending, "kube-system")
-    services = [Service(reduced(item)) for item in await cluster.items(SERVICES)]
+    services = [Service(reduce_service(item)) for item in await cluster.items(SERVICES)]
     waiting = ["/".join(it.key) for it in services if it.is_load_balancer and not it.addresses]
     assert sorted(name for finding in findings for name in finding.services) == sorted(waiting)

@@ -41,7 +41,7 @@ def network_of(pool: PoolKey, item: Object | None, namespace: Object | None, sep
         namespace: The pool's Namespace object, if it is known.
         separation: The controller's setting for pools without the annotation.
     """
-    if name := annotated(item) or annotated(namespace):
+    if name := annotated_space_of(item) or annotated_space_of(namespace):
         if name == DEFAULT_NETWORK:
             return DEFAULT_NETWORK
         return _PREFIX + name if _PLAIN_NAME.fullmatch(name) else _hashed_name(name, "annotation", name)
@@ -52,7 +52,7 @@ def network_of(pool: PoolKey, item: Object | None, namespace: Object | None, sep
     return DEFAULT_NETWORK
 
 
-def annotated(item: Object | None) -> str:
+def annotated_space_of(item: Object | None) -> str:
     """Returns the address space in an object's annotation, or an empty string if there is none."""
     annotations: Mapping[str, str] = (item["metadata"].get("annotations") if item else None) or {}
     return annotations.get(ANNOTATION, "")

@@ -26,7 +26,7 @@ from weaveipam.kube.workqueue import DONE, Result, RetryError
 
 CONCURRENT_ALLOCATIONS = 8
 """The number of addresses that a new leader allocates concurrently, if its daemon has lost its store."""
-TAKEN_S = 60.0
+IN_USE_RETRY_S = 60.0
 """Seconds before the controller retries the allocation of an address that is in use elsewhere."""
 CREATED_FOR = "weaveipam.io/created-for"
 """
@@ -84,10 +84,10 @@ class AddressReconciler:
         return claim in self._by_claim
 
     def _on_changed(self, key: Key) -> None:
-        self._note(key)
+        self._update_indexes(key)
         self.queue.add(key)
 
-    def _note(self, key: Key, writer: Key | None = None) -> None:
+    def _update_indexes(self, key: Key, writer: Key | None = None) -> None:
         """
         Updates the indexes and the pool for an address object, so that no other claim gets its address.
 
@@ -168,7 +168,7 @@ class AddressReconciler:
             event = Event("AddressInUse", f"another allocation also has {entry.use.ip}: {error}")
             await self._recorder.record(self.form.addresses, item, event)
             # If a claim in another pool has the address, retry as soon as that claim is deleted.
-            return Result(TAKEN_S, [entry.pool.topic_of(entry.use.ip)])
+            return Result(IN_USE_RETRY_S, [entry.pool.topic_of(entry.use.ip)])
         return DONE
 
     async def _allocate(self, entry: _Entry) -> None:
@@ -276,7 +276,7 @@ class AddressReconciler:
 
     def _index_written(self, item: Object) -> Object:
         """Indexes an object that was just written for its claim. Raises RetryError if it no longer exists."""
-        self._note(key_of(item), self.form.claim_of(item))
+        self._update_indexes(key_of(item), self.form.claim_of(item))
         if key_of(item) not in self.informer.objects:
             raise RetryError  # the watch reported a deletion before the response arrived
         return item
@@ -298,7 +298,7 @@ class AddressReconciler:
         if item is not None:
             finalizer = self._entries[key_of(item)].pool.form.address_finalizers[self.form.name]
             with suppress(NotFoundError):
-                await self.informer.write_finalizer(item, finalizer, is_there=False)
+                await self.informer.write_finalizer(item, finalizer, present=False)
 
     async def delete(self, item: Object, form: PoolFormat) -> bool:
         """Deletes an address object. Returns False if another controller's finalizer still keeps it."""
@@ -313,7 +313,7 @@ class AddressReconciler:
                 )
             if remaining is not None:
                 finalizer = form.address_finalizers[self.form.name]
-                remaining = await self.informer.write_finalizer(remaining, finalizer, is_there=False)
+                remaining = await self.informer.write_finalizer(remaining, finalizer, present=False)
                 if remaining["metadata"].get("finalizers"):
                     return False
         known = self.informer.objects.get(key_of(item))
@@ -321,5 +321,5 @@ class AddressReconciler:
             known and known["metadata"]["uid"] == metadata["uid"]
         ):  # otherwise the watch has already reported it
             self._deleted_uids.add(metadata["uid"])
-        self._note(key_of(item), self.form.claim_of(item))
+        self._update_indexes(key_of(item), self.form.claim_of(item))
         return True

@@ -55,20 +55,22 @@ class AdmissionReviews:
     async def _review_pool_change(self, form: PoolFormat, item: Object, before: Object | None) -> Decision:
         if before and item["spec"] == before["spec"]:
             return ALLOWED  # even if the spec is invalid, finalizers and labels must stay writable
-        offer, error = refusals.read(form, item)
+        offer, error = refusals.parse_offer(form, item)
         if offer.flaws:
-            error = refusals.invalid(form, item, *offer.flaws)
+            error = refusals.invalid_pool_message(form, item, *offer.flaws)
         if error:
             return Decision(error)
         if before:
-            old, old_error = refusals.read(form, before)
+            old, old_error = refusals.parse_offer(form, before)
             lost = (
-                refusals.outside(offer, await self._list_used_addresses(form, item)) if old != offer else ()
+                refusals.addresses_outside(offer, await self._list_used_addresses(form, item))
+                if old != offer
+                else ()
             )
             if lost and not old_error:  # ignore addresses that were already outside the pool
-                lost = tuple(set(lost).difference(refusals.outside(old, lost)))
+                lost = tuple(set(lost).difference(refusals.addresses_outside(old, lost)))
             if lost:
-                return Decision(refusals.missing(form, item, lost))
+                return Decision(refusals.out_of_range_message(form, item, lost))
         return Decision(warnings=offer.notes)
 
     async def _review_pool_deletion(self, form: PoolFormat, item: Object) -> Decision:
@@ -80,7 +82,7 @@ class AdmissionReviews:
         ):
             return ALLOWED
         used = await self._list_used_addresses(form, item)
-        return Decision(refusals.needed(form, item, used)) if used else ALLOWED
+        return Decision(refusals.blocked_deletion_message(form, item, used)) if used else ALLOWED
 
     async def _list_used_addresses(self, form: PoolFormat, item: Object) -> list[AddressRange]:
         """Returns the addresses of all address objects that refer to a pool."""
@@ -108,7 +110,7 @@ def _review_claim(form: ClaimFormat, claim: Object, before: Object | None) -> De
     if before and form.requested(before) == form.requested(claim):
         return ALLOWED
     try:
-        refusals.requested(form, claim)
+        refusals.parse_requested_address(form, claim)
     except ValueError as error:
         return Decision(str(error))
     return ALLOWED

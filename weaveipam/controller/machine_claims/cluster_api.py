@@ -80,12 +80,12 @@ class ClusterApiClaims(ClaimFormat):
             **({"gateway": span.gateway} if span.gateway else {}),
         }
 
-    def served(self, claim: Object, address: Object) -> dict[str, Any]:
+    def assigned_status(self, claim: Object, address: Object) -> dict[str, Any]:
         message = f"the claim has {address['spec']['address']}"
         ready = Condition("Ready", is_true=True, reason="Allocated", message=message)
         return {**self._status(claim, ready), "addressRef": {"name": address["metadata"]["name"]}}
 
-    def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
+    def failed_status(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
         reason = _REASONS.get(failure.problem, "AllocationFailed")
         ready = Condition("Ready", is_true=False, reason=reason, message=failure.message)
         return self._status(claim, ready)

@@ -162,11 +162,11 @@ class ClaimFormat(ABC):
         """Returns the `spec` for a claim's address object."""
 
     @abstractmethod
-    def served(self, claim: Object, address: Object) -> dict[str, Any]:
+    def assigned_status(self, claim: Object, address: Object) -> dict[str, Any]:
         """Returns the `status` for a claim that has an address."""
 
     @abstractmethod
-    def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
+    def failed_status(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
         """Returns the `status` for a claim that could not get an address."""
 
 
@@ -242,8 +242,8 @@ class PoolFormat(ABC):
     def owners(self, claims: Kind, claim: Object, pool: Object) -> list[dict[str, Any]]:
         """Returns the `ownerReferences` for an address object."""
         return [
-            {**owner(claims, claim), "controller": True, "blockOwnerDeletion": True},
-            {**owner(self.kind, pool), "controller": False, "blockOwnerDeletion": True},
+            {**owner_reference(claims, claim), "controller": True, "blockOwnerDeletion": True},
+            {**owner_reference(self.kind, pool), "controller": False, "blockOwnerDeletion": True},
         ]
 
     def key_of(self, key: Key) -> PoolKey:
@@ -282,7 +282,7 @@ def is_moved(item: Object) -> bool:
     return MOVED in (item["metadata"].get("annotations") or {})
 
 
-def owner(kind: Kind, item: Object) -> dict[str, Any]:
+def owner_reference(kind: Kind, item: Object) -> dict[str, Any]:
     """Returns an owner reference to an object, without the optional fields."""
     metadata = item["metadata"]
     return {

@@ -72,15 +72,17 @@ class MachineClaims:
         if metal3.CLAIMS in kinds:
             claim_forms.append(metal3.Metal3Claims())
         pool_forms = [form for form in POOLS if form.kind in kinds]
-        clusters = controller.informer(Source(kinds[CLUSTERS], _cluster)) if CLUSTERS in kinds else None
+        clusters = controller.informer(Source(kinds[CLUSTERS], _strip_cluster)) if CLUSTERS in kinds else None
         # COMPAT(0.1.0, stored): an operator may have kept that release's role, which cannot list namespaces.
         self._namespaces = controller.informer(ALL_NAMESPACES, optional=True)
         self._controller = controller
         self._separation = separation
-        self._pools = pools = ClaimPools(pool_forms, self._enqueue, self._wake, self._count)
+        self._pools = pools = ClaimPools(pool_forms, self._enqueue, self._wake, self._schedule_status_update)
         self._allocations = allocations = DaemonAllocations(controller.manager, "claims", pools.ranges)
         self._pool_objects = {
-            form.kind.name: PoolReconciler(controller, form, pools, allocations, clusters, self._locate)
+            form.kind.name: PoolReconciler(
+                controller, form, pools, allocations, clusters, self._assign_address_space
+            )
             for form in pool_forms
         }
         self._addresses = {
@@ -109,7 +111,7 @@ class MachineClaims:
             reconciler.read_all()
         for pool in tuple(self._pools.all.values()):
             if pool.item is None:  # a backup can restore address objects before their pool
-                self._locate(pool, None)
+                self._assign_address_space(pool, None)
         await self._controller.retry_until_success(
             self._allocations.refresh_pools
         )  # the daemon may be starting
@@ -149,15 +151,15 @@ class MachineClaims:
             self._addresses[contract].queue.wake(topic)
             claims.queue.wake(topic)
 
-    def _count(self, pool: ClaimPool) -> None:
-        self._pool_objects[pool.key.kind].count_later(pool)
+    def _schedule_status_update(self, pool: ClaimPool) -> None:
+        self._pool_objects[pool.key.kind].schedule_status_update(pool)
 
     def _namespace_changed(self, namespace: Key) -> None:
         """Enqueues the pools in a namespace, because its annotation may select a different address space."""
         for reconciler in self._pool_objects.values():
             reconciler.queue.add_all(key for key in reconciler.informer.objects if key[0] == namespace[1])
 
-    def _locate(self, pool: ClaimPool, item: Object | None) -> None:
+    def _assign_address_space(self, pool: ClaimPool, item: Object | None) -> None:
         """Moves a pool to its address space, and enqueues its address objects to be allocated there."""
         namespace = self._namespaces.objects.get(("", pool.key.namespace))
         network = address_spaces.network_of(pool.key, item, namespace, self._separation)
@@ -167,7 +169,7 @@ class MachineClaims:
                 self._addresses[contract].queue.add(key)
 
 
-def _cluster(item: Object) -> Object:
+def _strip_cluster(item: Object) -> Object:
     """Strips a Cluster to its identity and the fields that can pause it."""
     metadata = {**only_identity(item)["metadata"], "annotations": item["metadata"].get("annotations")}
     return {"metadata": metadata, "spec": {"paused": (item.get("spec") or {}).get("paused")}}

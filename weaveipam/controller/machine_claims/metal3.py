@@ -26,7 +26,7 @@ from weaveipam.controller.machine_claims.contract import (
     Offer,
     PoolFormat,
     PoolKey,
-    owner,
+    owner_reference,
 )
 from weaveipam.kube.client import Kind, Object
 from weaveipam.kube.informer import Key
@@ -93,12 +93,12 @@ class Metal3Claims(ClaimFormat):
             **{key: value for key, value in settings.items() if value},
         }
 
-    def served(self, claim: Object, address: Object) -> dict[str, Any]:  # noqa: ARG002 - as in the base class
+    def assigned_status(self, claim: Object, address: Object) -> dict[str, Any]:  # noqa: ARG002 - as in the base class
         """Returns a status with only the address. Metal3 machines treat even an empty error as a failure."""
         metadata = address["metadata"]
         return {"address": {"name": metadata["name"], "namespace": metadata["namespace"]}}
 
-    def failed(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
+    def failed_status(self, claim: Object, failure: ClaimFailure) -> dict[str, Any]:
         """Returns a status with an error message. Metal3 machines display it, and check again later."""
         problem = failure.problem
         if problem is ClaimProblem.OUT_OF_RANGE and self.requested(claim):
@@ -179,7 +179,7 @@ class Metal3Pool(PoolFormat):
 
     def owners(self, claims: Kind, claim: Object, pool: Object) -> list[dict[str, Any]]:
         """Returns references to the pool and the claim. Neither is marked as the controller."""
-        return [owner(self.kind, pool), owner(claims, claim)]
+        return [owner_reference(self.kind, pool), owner_reference(claims, claim)]
 
 
 class _EmptyRangeError(ValueError):

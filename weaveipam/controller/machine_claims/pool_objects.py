@@ -14,10 +14,10 @@ from typing import Any
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.allocations import DaemonAllocations
 from weaveipam.controller.machine_claims import refusals
-from weaveipam.controller.machine_claims.contract import PoolFormat, is_paused, owner
+from weaveipam.controller.machine_claims.contract import PoolFormat, is_paused, owner_reference
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
 from weaveipam.controller.manager import Controller
-from weaveipam.controller.pool_cache import NOT_READY_REASON, change_waits, refusal_of
+from weaveipam.controller.pool_cache import NOT_READY_REASON, pending_change_condition, refusal_of
 from weaveipam.kube.client import Object
 from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import (
@@ -27,7 +27,7 @@ from weaveipam.kube.objects import (
 )
 from weaveipam.kube.workqueue import DONE, Result, RetryError
 
-COUNT_S = 0.5
+STATUS_DELAY_S = 0.5
 """Seconds by which a status update is delayed, so that a burst of claims causes only a few writes."""
 HOLDERS_PER_S = 500
 """
@@ -64,16 +64,16 @@ class PoolReconciler:
         if clusters:
             controller.watch(clusters, self._cluster_changed)
 
-    def count_later(self, pool: ClaimPool) -> None:
+    def schedule_status_update(self, pool: ClaimPool) -> None:
         """Schedules an update of a pool's status."""
-        delay_s = COUNT_S + (len(pool.addresses) / HOLDERS_PER_S if self.form.lists_holders else 0)
+        delay_s = STATUS_DELAY_S + (len(pool.addresses) / HOLDERS_PER_S if self.form.lists_holders else 0)
         self.queue.add_after((pool.key.namespace, pool.key.name), delay_s)
 
     def read_all(self) -> None:
         """Loads all pool objects when the controller starts. The daemons may not have their addresses yet."""
         for key, item in self.informer.objects.items():
             self._locate(self._pool(key), item)
-            self._pools.note(self._pool(key), item, *refusals.read(self.form, item))
+            self._pools.note(self._pool(key), item, *refusals.parse_offer(self.form, item))
 
     def _cluster_changed(self, cluster: Key) -> None:
         """Enqueues the pools of a Cluster that do not yet have its labels and owner reference."""
@@ -87,7 +87,7 @@ class PoolReconciler:
         """Returns the labels and owner references that a pool object must have."""
         key = item["metadata"].get("namespace", ""), self.form.cluster_of(item)
         if self._clusters and (cluster := self._clusters.objects.get(key)):
-            return self.form.metadata(item, owner(self._clusters.source.kind, cluster))
+            return self.form.metadata(item, owner_reference(self._clusters.source.kind, cluster))
         return self.form.metadata(item, None)
 
     def _pool(self, key: Key) -> ClaimPool:
@@ -110,11 +110,11 @@ class PoolReconciler:
         if is_paused(item):
             self._pools.note(pool, item, error=pool.error)
             return DONE
-        item = await self.informer.write_finalizer(item, self.form.finalizer, is_there=True)
+        item = await self.informer.write_finalizer(item, self.form.finalizer, present=True)
         item = await self.informer.write_metadata(item, self._metadata(item))
         if pool.item is None:
             self._pools.note(pool, item, error="the cluster does not have the addresses of the pool yet")
-        offer, error = refusals.read(self.form, item)
+        offer, error = refusals.parse_offer(self.form, item)
         refusal, pending = "", None
         if offer != pool.offer or key in self._moved:
             # The daemons must have the new addresses before claims can get them.
@@ -126,7 +126,9 @@ class PoolReconciler:
                 reason, why, _ = refusal_of(refused)
                 refusal, offer = f"the cluster cannot accept the addresses yet: {why}", pool.offer
                 pending = (
-                    change_waits(why) if reason == NOT_READY_REASON and offer.spans and not error else None
+                    pending_change_condition(why)
+                    if reason == NOT_READY_REASON and offer.spans and not error
+                    else None
                 )
             finally:
                 pool.pending_offer = None
@@ -155,11 +157,11 @@ class PoolReconciler:
         """Removes the finalizer from a deleted pool once none of its addresses are in use."""
         self._pools.note(pool, item, error=pool.error)
         if ips := pool.ips():
-            await self._write_status(pool, item, refusals.needed(self.form, item, ips))
+            await self._write_status(pool, item, refusals.blocked_deletion_message(self.form, item, ips))
             # Deleting an address object requeues the pool, but a release in the daemon does not, so poll for
             # that.
-            return DONE if pool.addresses else Result(COUNT_S)
-        await self.informer.write_finalizer(item, self.form.finalizer, is_there=False)
+            return DONE if pool.addresses else Result(STATUS_DELAY_S)
+        await self.informer.write_finalizer(item, self.form.finalizer, present=False)
         return DONE
 
 
@@ -177,8 +179,8 @@ def _readiness(pool: ClaimPool, item: Object, error: str) -> Condition:
     if pool.offer.notes:
         message += f". Note: {'; '.join(pool.offer.notes)}"
     if pool.shared:
-        message += f". {refusals.sharing(pool)}"
+        message += f". {refusals.overlap_message(pool)}"
     if pool.outside:
         ips = [use.ip for use in pool.addresses.values() if pool.free_list.span_of(use.ip) is None]
-        message += f". {refusals.missing(pool.form, item, ips)}"
+        message += f". {refusals.out_of_range_message(pool.form, item, ips)}"
     return Condition("Ready", is_true=True, reason="Ready", message=message)

@@ -106,7 +106,7 @@ class ClaimPool:
         return (
             bool(self.free_list.span_of(ip))
             and not self.free_list.is_held(ip)
-            and not self.free_list.is_kept(ip)
+            and not self.free_list.is_reserved(ip)
         )
 
 
@@ -118,7 +118,7 @@ class ClaimPools:
         forms: Iterable[PoolFormat],
         enqueue: Callable[[Claimant], None],
         wake: Callable[[Topic], None],
-        counted: Callable[[ClaimPool], None],
+        usage_changed: Callable[[ClaimPool], None],
         rng: random.Random | None = None,
     ) -> None:
         """
@@ -128,7 +128,7 @@ class ClaimPools:
             forms: The installed pool kinds.
             enqueue: Adds a claim to the work queue.
             wake: Called with the topic of each change.
-            counted: Called with each pool whose usage has changed.
+            usage_changed: Called with each pool whose usage has changed.
             rng: The random number generator for pools that allocate randomly.
         """
         self.all: dict[PoolKey, ClaimPool] = {}
@@ -136,7 +136,7 @@ class ClaimPools:
         self._forms = {(form.kind.group, form.kind.name): form for form in forms}
         self.enqueue = enqueue
         self._wake = wake
-        self._counted = counted
+        self._usage_changed = usage_changed
         self._rng = rng or random.Random()
         self._used: Counter[tuple[str, AddressRange]] = Counter()
         """The number of address objects that have each address, by network and address."""
@@ -236,7 +236,7 @@ class ClaimPools:
         pool.outside += pool.free_list.span_of(use.ip) is None
         self._hold(pool, use.ip)
         self._used[pool.network, use.ip] += 1
-        self._counted(pool)
+        self._usage_changed(pool)
 
     def free(self, pool: ClaimPool, holder: Holder) -> None:
         """Records that an address object is gone, and enqueues the claims that can get its address."""
@@ -246,7 +246,7 @@ class ClaimPools:
         pool.outside -= pool.free_list.span_of(use.ip) is None
         self._decrement_use(pool.network, use.ip)
         self._release(pool, use.ip)
-        self._counted(pool)
+        self._usage_changed(pool)
 
     def _decrement_use(self, network: str, ip: AddressRange) -> None:
         self._used[network, ip] -= 1
@@ -313,7 +313,7 @@ class ClaimPools:
         if pool.free_list.meets(*ip):
             pool.free_list.hold(ip)
             pool.shared[user] += 1
-            self._counted(pool)
+            self._usage_changed(pool)
 
     def _unshare(self, pool: ClaimPool, user: ClaimPool, ip: AddressRange) -> None:
         if pool.free_list.meets(*ip):
@@ -321,7 +321,7 @@ class ClaimPools:
             pool.shared[user] -= 1
             if not pool.shared[user]:
                 del pool.shared[user]
-            self._counted(pool)
+            self._usage_changed(pool)
             self._wake(pool.topic_of(ip))
 
     def join(self, pool: ClaimPool, age: Age, preferred: AddressRange | None = None) -> None:

@@ -29,7 +29,7 @@ from weaveipam.controller.machine_claims.contract import (
     label_of,
 )
 from weaveipam.controller.machine_claims.pools import ClaimPool, ClaimPools
-from weaveipam.controller.machine_claims.restores import ASSIGNED, Restores, preferred_by
+from weaveipam.controller.machine_claims.restores import ASSIGNED, Restores, preferred_address_of
 from weaveipam.controller.manager import Controller
 from weaveipam.kube.client import ForbiddenError, InvalidError, NotFoundError, Object
 from weaveipam.kube.events import Event
@@ -39,22 +39,22 @@ from weaveipam.kube.workqueue import DONE, Result, RetryError, Topic
 
 WORKERS = 8
 """The number of claims that are reconciled concurrently."""
-TRIES_S = 20.0
+ATTEMPTS_TIMEOUT_S = 20.0
 """Seconds for which a claim keeps trying addresses that the daemons reject, before it is requeued."""
-SOON_S, LATER_S = 5.0, 60.0
+SHORT_RETRY_S, LONG_RETRY_S = 5.0, 60.0
 """Retry delays in seconds: after the daemon has rejected a claim, and for an obstacle that is not watched."""
-POOL_S = 2.0
+POOL_GRACE_S = 2.0
 """
 Seconds before a claim reports that its pool is missing or not ready.
 
 The delay avoids a spurious error when a claim and its pool are created together.
 """
-TURN_S = 1.0
+TURN_RETRY_S = 1.0
 """Seconds before a claim checks again whether older claims have taken the free addresses."""
 _RETRY_S = {
-    ClaimProblem.FAILED: SOON_S,
-    ClaimProblem.NAME_TAKEN: LATER_S,
-    ClaimProblem.OBJECT_REFUSED: LATER_S,
+    ClaimProblem.FAILED: SHORT_RETRY_S,
+    ClaimProblem.NAME_TAKEN: LONG_RETRY_S,
+    ClaimProblem.OBJECT_REFUSED: LONG_RETRY_S,
 }
 _NO_POOL = (ClaimProblem.POOL_MISSING, ClaimProblem.POOL_NOT_READY)
 _KEEPS_TURN = (ClaimProblem.EXHAUSTED, ClaimProblem.FAILED)
@@ -133,7 +133,7 @@ class ClaimReconciler:
         pool = self._pools.find(self._form.pool_of(claim))
         if pool is None or self._form.name not in pool.form.claim_finalizers:
             return False
-        self._pools.join(pool, Age.of(Claimant(self._form.name, key), claim), preferred_by(claim))
+        self._pools.join(pool, Age.of(Claimant(self._form.name, key), claim), preferred_address_of(claim))
         return True
 
     def _on_deleted(self, claim: Object) -> None:
@@ -192,7 +192,7 @@ class ClaimReconciler:
     async def _serve(self, claimant: Claimant, claim: Object, pool: ClaimPool) -> Result:
         """Assigns an address to a claim, or reports why it cannot get one."""
         finalizer = pool.form.claim_finalizers[self._form.name]
-        claim = await self._claims.write_finalizer(claim, finalizer, is_there=True)
+        claim = await self._claims.write_finalizer(claim, finalizer, present=True)
         if paused := await self._check_paused(
             claim, pool
         ):  # the pool and its Cluster may have appeared meanwhile
@@ -209,7 +209,7 @@ class ClaimReconciler:
             return Result(wait_s)
         outcome = await self._allocate(claimant, claim, pool)
         if outcome is None:
-            return Result(TURN_S)
+            return Result(TURN_RETRY_S)
         if isinstance(outcome, ClaimFailure):
             return await self._fail(claimant, claim, outcome)
         self._pools.leave(claimant)
@@ -222,7 +222,7 @@ class ClaimReconciler:
 
         The package's README explains why this is safe even if another controller has become the leader.
         """
-        status, before = self._form.served(claim, address), claim.get("status") or {}
+        status, before = self._form.assigned_status(claim, address), claim.get("status") or {}
         ip = self._addresses.ip_of(address)
         if any(before.get(key) != value for key, value in status.items() if key != "conditions"):
             try:
@@ -230,7 +230,7 @@ class ClaimReconciler:
             except TakenError as error:
                 message = f"the claim's {self._form.addresses.name} has {ip}, but {error}. "
                 await self._report(claim, ClaimFailure(ClaimProblem.IN_USE, message + "Recreate the claim"))
-                return Result(LATER_S, [*wait_for, pool.topic_of(ip)])
+                return Result(LONG_RETRY_S, [*wait_for, pool.topic_of(ip)])
             if not await self._manager.still_leads():
                 raise RetryError
         claim = await self._claims.write_status(claim, status)
@@ -243,7 +243,7 @@ class ClaimReconciler:
         """Reports why a claim cannot get an address, and returns when to retry it."""
         now = self._clock.now()
         left_s = (
-            self._without_pool_since.setdefault(claimant, now) + POOL_S - now
+            self._without_pool_since.setdefault(claimant, now) + POOL_GRACE_S - now
             if failure.problem in _NO_POOL
             else 0
         )
@@ -254,7 +254,7 @@ class ClaimReconciler:
         return Result(left_s if left_s > 0 else _RETRY_S.get(failure.problem), failure.wait_for)
 
     async def _report(self, claim: Object, failure: ClaimFailure) -> None:
-        claim = await self._claims.write_status(claim, self._form.failed(claim, failure))
+        claim = await self._claims.write_status(claim, self._form.failed_status(claim, failure))
         reason = "".join(part.capitalize() for part in failure.problem.name.split("_"))
         await self._manager.recorder.record(self._form.claims, claim, Event(reason, failure.message))
 
@@ -267,7 +267,7 @@ class ClaimReconciler:
         Returns None if the claim has to wait, because older claims are about to take the free addresses.
         """
         pools = self._pools
-        wanted = refusals.wanted(self._form, claim, pool)
+        wanted = refusals.resolve_required_address(self._form, claim, pool)
         if isinstance(wanted, ClaimFailure):
             return wanted._replace(wait_for=[pool.topic])
         if wanted:
@@ -275,7 +275,7 @@ class ClaimReconciler:
         else:
             self._join_pool_queue(claimant.key)  # its address object may have just been deleted
         wanted = await self._reuse_allocation(claimant, pool, wanted) or wanted
-        previous = None if wanted else preferred_by(claim)
+        previous = None if wanted else preferred_address_of(claim)
         if (
             previous
             and pool.offers(previous)
@@ -283,8 +283,8 @@ class ClaimReconciler:
         ):
             return address
         began = self._clock.now()
-        while self._clock.now() < began + TRIES_S:
-            unavailable = self._allocations.away(pool.network)
+        while self._clock.now() < began + ATTEMPTS_TIMEOUT_S:
+            unavailable = self._allocations.unavailable(pool.network)
             next_ip = wanted or pools.next(pool, unavailable.ranges)
             if next_ip is None and pool.free_list.free:
                 return ClaimFailure(
@@ -292,9 +292,9 @@ class ClaimReconciler:
                 )
             if next_ip is None:
                 pools.sleep(pool, claimant)
-                return refusals.exhausted(pool)
+                return refusals.exhausted_failure(pool)
             if wanted and pool.free_list.is_held(wanted):
-                return refusals.in_use(pool, wanted)
+                return refusals.in_use_failure(pool, wanted)
             if not wanted and not pools.has_turn(pool, claimant, next_ip):
                 return None
             if address := await self._try_address(claimant, claim, pool, next_ip, is_choice=not wanted):
@@ -367,7 +367,7 @@ class ClaimReconciler:
                 return Result(left_s, [pool.topic])
         if await self._release_address(key_of(claim), pool):
             with suppress(NotFoundError):
-                await self._claims.write_finalizer(claim, own, is_there=False)
+                await self._claims.write_finalizer(claim, own, present=False)
         return DONE
 
     async def _release_address(self, key: Key, pool: ClaimPool) -> bool:

@@ -22,7 +22,7 @@ from weaveipam.controller.machine_claims.pools import ClaimPool
 from weaveipam.kube.client import Object
 
 
-def read(form: PoolFormat, item: Object) -> tuple[Offer, str]:
+def parse_offer(form: PoolFormat, item: Object) -> tuple[Offer, str]:
     """
     Parses a pool object.
 
@@ -31,15 +31,15 @@ def read(form: PoolFormat, item: Object) -> tuple[Offer, str]:
     try:
         return form.read(item), ""
     except (ValueError, KeyError, TypeError) as error:
-        return Offer(spans=()), invalid(form, item, error)
+        return Offer(spans=()), invalid_pool_message(form, item, error)
 
 
-def invalid(form: PoolFormat, item: Object, *problems: object) -> str:
+def invalid_pool_message(form: PoolFormat, item: Object, *problems: object) -> str:
     """Returns the message for a pool with invalid settings."""
     return f"{_name_of(form, item)} is invalid. {'; '.join(map(str, problems))}"
 
 
-def requested(form: ClaimFormat, claim: Object) -> AddressRange | None:
+def parse_requested_address(form: ClaimFormat, claim: Object) -> AddressRange | None:
     """
     Returns the address that a claim requests, or None if any will do.
 
@@ -52,33 +52,35 @@ def requested(form: ClaimFormat, claim: Object) -> AddressRange | None:
         raise ValueError(f"the claim asks for an invalid address: {error}") from None
 
 
-def wanted(form: ClaimFormat, claim: Object, pool: ClaimPool) -> AddressRange | ClaimFailure | None:
+def resolve_required_address(
+    form: ClaimFormat, claim: Object, pool: ClaimPool
+) -> AddressRange | ClaimFailure | None:
     """Returns the specific address that a claim must get, None if any will do, or why it cannot be served."""
     name = f"{pool.key.kind} {pool.key.name}"
     if pool.item is None:
         return ClaimFailure(ClaimProblem.POOL_MISSING, f"there is no {name}. Create it")
     if not pool.is_open:
         return ClaimFailure(ClaimProblem.POOL_NOT_READY, pool.error or f"{name} is being deleted")
-    kept = pool.offer.kept.get(claim["metadata"]["name"])
+    preallocated = pool.offer.kept.get(claim["metadata"]["name"])
     try:
-        asked = requested(form, claim)
+        requested = parse_requested_address(form, claim)
     except ValueError as error:
         return ClaimFailure(ClaimProblem.INVALID_REQUEST, str(error))
-    if kept and asked and kept != asked:
-        message = f"the claim asks for {asked}, but {name} keeps {kept} for it"
+    if preallocated and requested and preallocated != requested:
+        message = f"the claim asks for {requested}, but {name} keeps {preallocated} for it"
         return ClaimFailure(ClaimProblem.REQUEST_CONFLICT, message)
-    ip = kept or asked
+    ip = preallocated or requested
     if ip and pool.free_list.span_of(ip) is None:
         return ClaimFailure(ClaimProblem.OUT_OF_RANGE, f"{ip} is not in {name}")
-    if ip and not kept and pool.free_list.is_kept(ip):
+    if ip and not preallocated and pool.free_list.is_reserved(ip):
         return ClaimFailure(ClaimProblem.IN_USE, f"{name} keeps {ip} for another claim")
     return ip
 
 
-def exhausted(pool: ClaimPool) -> ClaimFailure:
+def exhausted_failure(pool: ClaimPool) -> ClaimFailure:
     """Returns the failure for a claim whose pool has no free address."""
     name, total = f"pool {pool.key.name}", pool.free_list.total
-    reasons = [sharing(pool)] if pool.shared else []
+    reasons = [overlap_message(pool)] if pool.shared else []
     if pool.blocked:
         reasons.append(f"{_as_subject(pool.blocked)} in use or excluded elsewhere, for example by pods")
     if any(not pool.free_list.is_held(ip) for ip in pool.offer.kept.values()):
@@ -90,24 +92,24 @@ def exhausted(pool: ClaimPool) -> ClaimFailure:
     return ClaimFailure(ClaimProblem.EXHAUSTED, ". ".join(sentences))
 
 
-def in_use(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
+def in_use_failure(pool: ClaimPool, ip: AddressRange) -> ClaimFailure:
     """Returns the failure for a claim that needs a specific address that is in use."""
     users = [other for other in pool.shared if ip in other.ips()]
-    through = f" through {_pools(users)}" if users else ""
+    through = f" through {_format_pools(users)}" if users else ""
     message = f"{ip} is in use{through}. The claim gets it as soon as it is free"
     # Also wait for the pool's topic, because the pool may later preallocate another address for the claim.
     return ClaimFailure(ClaimProblem.IN_USE, message, [pool.topic_of(ip), pool.topic])
 
 
-def sharing(pool: ClaimPool) -> str:
+def overlap_message(pool: ClaimPool) -> str:
     """Returns the message for a pool whose addresses are in use through at least one other pool."""
     return (
-        f"Addresses of this pool are in use through {_pools(pool.shared)}. "
+        f"Addresses of this pool are in use through {_format_pools(pool.shared)}. "
         f"If that is another network, give one of the pools the annotation {ANNOTATION}=NAME"
     )
 
 
-def _pools(pools: Iterable[ClaimPool]) -> str:
+def _format_pools(pools: Iterable[ClaimPool]) -> str:
     """Formats the name of the first pool, followed by the number of other pools."""
     first, *others = sorted(pool.key for pool in pools)
     name = f"{first.kind} {'/'.join(filter(None, (first.namespace, first.name)))}"
@@ -116,19 +118,19 @@ def _pools(pools: Iterable[ClaimPool]) -> str:
     return f"{name} and {len(others)} more pool{'s' if len(others) > 1 else ''}"
 
 
-def outside(offer: Offer, ips: Iterable[AddressRange]) -> tuple[AddressRange, ...]:
+def addresses_outside(offer: Offer, ips: Iterable[AddressRange]) -> tuple[AddressRange, ...]:
     """Returns those of the given addresses that are outside a pool's ranges, sorted."""
     free_list = FreeList(offer.spans, block=offer.block)
     return tuple(sorted({ip for ip in ips if free_list.span_of(ip) is None}))
 
 
-def missing(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
+def out_of_range_message(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """Returns the message for addresses that are in use but outside their pool. `ips` must not be empty."""
     name = _name_of(form, item)
     return f"{_as_subject(ips)} in use, but not in {name}. Extend the pool, or delete the claims first"
 
 
-def needed(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
+def blocked_deletion_message(form: PoolFormat, item: Object, ips: Iterable[AddressRange]) -> str:
     """Returns the message for a pool whose deletion is blocked by `ips`, which must not be empty."""
     return f"{_name_of(form, item)} cannot be deleted yet. {_as_subject(ips)} in use. Delete the claims first"
 

@@ -24,7 +24,7 @@ RESTORE_S = 60.0
 """Seconds for which a restored claim without the annotation waits for its address object."""
 
 
-def preferred_by(claim: Object) -> AddressRange | None:
+def preferred_address_of(claim: Object) -> AddressRange | None:
     """Returns the address that a claim requests, or else the address or block that it had before, if any."""
     annotations = claim["metadata"].get("annotations") or {}
     if text := annotations.get(REQUESTED) or annotations.get(ASSIGNED):
@@ -42,7 +42,7 @@ class Restores:
 
     def wait_s(self, claim: Object, now: float) -> float:
         """Returns how many more seconds a claim should wait for its address object to be restored."""
-        if not label_of(claim, RESTORED_BY) or preferred_by(claim):
+        if not label_of(claim, RESTORED_BY) or preferred_address_of(claim):
             return 0.0
         return max(0.0, self._waiting_since.setdefault(key_of(claim), now) + RESTORE_S - now)
 

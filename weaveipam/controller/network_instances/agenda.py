@@ -164,6 +164,6 @@ def takes_free_space(claim: Claim | None) -> bool:
     return claim.is_prefix or claim.kind is nesting.PrefixKind.LOOPBACK
 
 
-def shape(claim: Claim) -> Hashable:
+def shape_of(claim: Claim) -> Hashable:
     """Returns a key that is equal for claims which compete for the same free space."""
     return claim.kind, claim.family, claim.length, claim.index, claim.selector, claim.static

@@ -19,13 +19,18 @@ from weaveipam.controller.network_instances.agenda import (
     NEED_SPACE,
     Agenda,
     ObjectRef,
-    shape,
+    shape_of,
     sort_key,
     takes_free_space,
     wants_space,
 )
 from weaveipam.controller.network_instances.objects import CLAIMS, FINALIZER, INSTANCES, PREFIXES, ClaimId
-from weaveipam.controller.network_instances.writer import ObjectWriter, claim_of, still_held, valid_claim_of
+from weaveipam.controller.network_instances.writer import (
+    ObjectWriter,
+    claim_of,
+    look_up_holding,
+    valid_claim_of,
+)
 from weaveipam.integrations.nephio.documents import read_instance
 from weaveipam.integrations.nephio.errors import PlanError, Reason
 from weaveipam.integrations.nephio.planner import Planner
@@ -50,7 +55,7 @@ NO_INSTANCE_NAME = InstanceName("", "")
 """The placeholder instance for objects that do not specify one."""
 
 NoSpaceMessages = dict[Hashable, str]
-"""The rejection message for each claim `shape` that has found no free space in the current pass."""
+"""The rejection message for each claim `shape_of` that has found no free space in the current pass."""
 
 
 def register(manager: Manager, *, is_private: bool = False) -> None:
@@ -67,13 +72,17 @@ def register(manager: Manager, *, is_private: bool = False) -> None:
 
     async def setup(controller: Controller, _are_installed: bool) -> None:
         planner = Planner(manager.daemon)
-        outdated = await controller.retry_until_success(partial(_outdated, planner)) if is_private else []
+        outdated = (
+            await controller.retry_until_success(partial(_list_outdated_instances, planner))
+            if is_private
+            else []
+        )
         InstanceController(controller, planner, outdated)
 
     manager.add_while("plans", are_installed, setup)
 
 
-async def _outdated(planner: Planner) -> list[InstanceName]:
+async def _list_outdated_instances(planner: Planner) -> list[InstanceName]:
     # A daemon with peers has missed no changes, and its instances may have other clients.
     return [] if await planner.has_peers() else await planner.instances()
 
@@ -202,16 +211,16 @@ class InstanceController:
             return False
         try:
             if not objects.is_deleted(item):
-                item = await instances.write_finalizer(item, FINALIZER, is_there=True)
+                item = await instances.write_finalizer(item, FINALIZER, present=True)
                 await self._planner.create_instance(read_instance(item), prune=True)
                 fields = {"prefixes": (item.get("spec") or {}).get("prefixes") or []}
-                item = await instances.write_status(item, objects.served(item, fields))
+                item = await instances.write_status(item, objects.ready_status(item, fields))
                 agenda.settled = item["metadata"]["resourceVersion"]
             elif FINALIZER in item["metadata"]["finalizers"]:
                 await self._planner.delete_instance(name)
-                await instances.write_finalizer(item, FINALIZER, is_there=False)
+                await instances.write_finalizer(item, FINALIZER, present=False)
         except PlanError as error:
-            await self._writers[INSTANCES].refused(item, item.get("status") or {}, error)
+            await self._writers[INSTANCES].report_rejection(item, item.get("status") or {}, error)
             if error.reason is Reason.UNAVAILABLE:
                 raise
         return True
@@ -276,10 +285,10 @@ class InstanceController:
             if is_gone or item is None:
                 agenda.note(ref, None)
                 if item is not None and ref not in self._claim_ids:
-                    await informer.write_finalizer(item, FINALIZER, is_there=False)
+                    await informer.write_finalizer(item, FINALIZER, present=False)
                 return
             if wanted is not None and self._claim_ids.get(ref, wanted) == wanted:
-                item = await informer.write_metadata(item, objects.claiming(item, wanted))
+                item = await informer.write_metadata(item, objects.claim_metadata(item, wanted))
                 self._claim_ids[ref] = wanted
             if self._instance_of(ref) != name:
                 agenda.note(ref, None)
@@ -291,7 +300,7 @@ class InstanceController:
 
     async def _check_move(self, ref: ObjectRef, item: Object, claim_id: ClaimId) -> None:
         """Raises `PlanError` if a moved object would lose its holding and be rejected by the new instance."""
-        if await still_held(self._planner, claim_id) is not None:
+        if await look_up_holding(self._planner, claim_id) is not None:
             self._moving.add(ref)
             if (claim := claim_of(item)).instance in self._outdated:
                 raise RetryError
@@ -305,17 +314,17 @@ class InstanceController:
         before = agenda.held.get(ref)
         # An older claim of the same shape has just found no space, and has priority if an address has become
         # free since. Its next attempt also wakes this claim.
-        if before is None and shape(claim) in no_space:
+        if before is None and shape_of(claim) in no_space:
             if ref in agenda.exhausted:  # its status already reports this
                 agenda.note(ref, None, Reason.EXHAUSTED)
                 return
             if claim.hint is None and await self._planner.kept(claim) is None:
-                raise PlanError(Reason.EXHAUSTED, no_space[shape(claim)])
+                raise PlanError(Reason.EXHAUSTED, no_space[shape_of(claim)])
         try:
             holding = await self._planner.claim(claim, is_known=bool(objects.status_prefix(item)))
         except PlanError as error:
             if error.reason is Reason.EXHAUSTED:
-                no_space[shape(claim)] = str(error)
+                no_space[shape_of(claim)] = str(error)
             raise
         agenda.note(ref, holding)
         if claim.is_prefix and before != holding:
@@ -325,7 +334,7 @@ class InstanceController:
             if before is not None:
                 sharing = (other for other, held in agenda.held.items() if held.prefix == before.prefix)
                 agenda.due.update(other for other in sharing if other != ref)
-        await self._writers[ref[0]].holds(item, holding)
+        await self._writers[ref[0]].report_holding(item, holding)
 
     async def _record_rejection(
         self, name: InstanceName, agenda: Agenda, ref: ObjectRef, item: Object | None, error: PlanError
@@ -336,9 +345,9 @@ class InstanceController:
         holding = agenda.held.get(ref)
         if error.reason is not Reason.UNAVAILABLE:
             try:
-                holding = await still_held(self._planner, self._claim_ids.get(ref))
+                holding = await look_up_holding(self._planner, self._claim_ids.get(ref))
             except PlanError as failure:
                 error = failure
         agenda.note(ref, holding, error.reason)
         if item is not None:
-            await self._writers[ref[0]].waits(item, holding, error)
+            await self._writers[ref[0]].report_waiting(item, holding, error)

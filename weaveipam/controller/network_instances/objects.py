@@ -108,28 +108,28 @@ def recorded_id(item: Object) -> ClaimId | None:
     return None
 
 
-def annotated(item: Object, name: str, value: str) -> dict[str, Any]:
+def with_annotation(item: Object, name: str, value: str) -> dict[str, Any]:
     """Returns the object's metadata with an annotation set, or removed if the value is empty."""
     others = {key: text for key, text in (item["metadata"].get("annotations") or {}).items() if key != name}
     return {"annotations": others | ({name: value} if value else {})}
 
 
-def claiming(item: Object, claim_id: ClaimId) -> dict[str, Any]:
+def claim_metadata(item: Object, claim_id: ClaimId) -> dict[str, Any]:
     """Returns the annotations and finalizers that must be written to an object before its claim is made."""
     finalizers = list(dict.fromkeys([*(item["metadata"].get("finalizers") or ()), FINALIZER]))
-    annotations = annotated(item, CLAIMED_AS, json.dumps(claim_id))["annotations"]
+    annotations = with_annotation(item, CLAIMED_AS, json.dumps(claim_id))["annotations"]
     if recorded_id(item) is None:
         annotations[FIRST_VERSION] = item["metadata"]["resourceVersion"]
     return {"annotations": annotations, "finalizers": finalizers}
 
 
-def served(item: Object, fields: Mapping[str, Any]) -> dict[str, Any]:
+def ready_status(item: Object, fields: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the status for an object whose request has been fulfilled."""
     ready = Condition("Ready", is_true=True, reason="Ready", message="The request is fulfilled.")
     return {**fields, "conditions": with_conditions(item, _SYNCED, ready)}
 
 
-def refused(item: Object, fields: Mapping[str, Any], error: PlanError) -> dict[str, Any]:
+def rejected_status(item: Object, fields: Mapping[str, Any], error: PlanError) -> dict[str, Any]:
     """Returns the status for a rejected object. A ready object stays ready while a daemon is unreachable."""
     is_unavailable, before = error.reason is Reason.UNAVAILABLE, condition_of(item, "Ready")
     if is_unavailable:

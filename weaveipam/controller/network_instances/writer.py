@@ -45,31 +45,31 @@ class ObjectWriter:
     manager: Manager
     informer: Informer
 
-    async def refused(self, item: Object, fields: Mapping[str, Any], error: PlanError) -> None:
+    async def report_rejection(self, item: Object, fields: Mapping[str, Any], error: PlanError) -> None:
         """Reports why an object is not ready, both in its status and as an event."""
-        await self.informer.write_status(item, objects.refused(item, fields, error))
+        await self.informer.write_status(item, objects.rejected_status(item, fields, error))
         await self._record(item, Event(error.reason.value, str(error)))
 
-    async def holds(self, item: Object, holding: Holding) -> None:
+    async def report_holding(self, item: Object, holding: Holding) -> None:
         """Writes the prefix that an IPPrefix or IPClaim holds to its status, and marks it as ready."""
         is_new = objects.status_prefix(item) != holding.prefix
         if is_new and not await self.manager.still_leads():
             raise RetryError
-        item = await self.informer.write_status(item, objects.served(item, self._fields(holding)))
+        item = await self.informer.write_status(item, objects.ready_status(item, self._fields(holding)))
         if objects.annotation(item, LAST_PREFIX):
-            await self.informer.write_metadata(item, objects.annotated(item, LAST_PREFIX, ""))
+            await self.informer.write_metadata(item, objects.with_annotation(item, LAST_PREFIX, ""))
         if is_new:
             event = Event("Claimed", f"It has {holding.prefix} in {holding.instance}.", is_warning=False)
             await self._record(item, event)
 
-    async def waits(self, item: Object, holding: Holding | None, error: PlanError) -> None:
+    async def report_waiting(self, item: Object, holding: Holding | None, error: PlanError) -> None:
         """Writes why an IPPrefix or IPClaim is not ready, and the prefix that it still holds, if any."""
         fields: Mapping[str, Any] = self._fields(holding) if holding else {}
         if error.reason is Reason.UNAVAILABLE:
             fields = item.get("status") or {}
         elif holding is None and (lost := objects.status_prefix(item)):
-            item = await self.informer.write_metadata(item, objects.annotated(item, LAST_PREFIX, lost))
-        await self.refused(item, fields, error)
+            item = await self.informer.write_metadata(item, objects.with_annotation(item, LAST_PREFIX, lost))
+        await self.report_rejection(item, fields, error)
 
     async def _record(self, item: Object, event: Event) -> None:
         await self.manager.recorder.record(self.informer.source.kind, item, event)
@@ -78,7 +78,7 @@ class ObjectWriter:
         return holding.status if self.informer.source.kind == CLAIMS else {"prefix": holding.prefix}
 
 
-async def still_held(planner: Planner, claim_id: ClaimId | None) -> Holding | None:
+async def look_up_holding(planner: Planner, claim_id: ClaimId | None) -> Holding | None:
     """Returns what a claim currently holds, or None. Raises `PlanError` if that cannot be determined."""
     try:
         return await planner.lookup(*claim_id) if claim_id else None

@@ -50,7 +50,7 @@ class Advice:
     namespace: str
     """The namespace of the weaveipam DaemonSet."""
 
-    def away(self) -> dict[str, Event]:
+    def unreachable_node_events(self) -> dict[str, Event]:
         """Returns an event for each Node whose daemon has been unreachable for the grace period, by name."""
         return {
             name_of(identity): Event(
@@ -58,11 +58,11 @@ class Advice:
                 f"the daemon of {name_of(identity)} is not responding, so no other node can use its "
                 "addresses. " + self._remedies([identity]),
             )
-            for identity in self.plan.away
+            for identity in self.plan.on_idle_nodes
             if identity not in self._fenced
         }
 
-    def unknown(self) -> list[Event]:
+    def unknown_daemon_events(self) -> list[Event]:
         """Returns the event about unreachable daemons that were never seen with a Node object, if any."""
         lost = [identity for identity in self.plan.unknown if identity not in self._fenced]
         if not lost:
@@ -93,17 +93,17 @@ class Advice:
             f"{namespace} delete pod {' '.join(first)}`",
         )
 
-    def progress(self, asked: Collection[str], survivors: Survivors | None = None) -> list[Event]:
+    def progress(self, requested: Collection[str], survivors: Survivors | None = None) -> list[Event]:
         """
         Returns events that report what a removal is waiting for, and what an operator can do about it.
 
         Args:
-            asked: The identities whose removal the controller has requested.
+            requested: The identities whose removal the controller has requested.
             survivors: The remaining daemons after quorum loss, or None if the quorum is intact.
         """
         removed = set(identities(self.view["removed"]))
-        done = removed_events(sorted(removed.intersection(asked)))
-        remaining = sorted(set(asked) - removed)
+        done = removed_events(sorted(removed.intersection(requested)))
+        remaining = sorted(set(requested) - removed)
         if not remaining:
             return [*done]
         if survivors is not None and (self.view["needs_survivors"] or not survivors.is_complete):
@@ -118,7 +118,7 @@ class Advice:
         )
         return [*done, Event("RemovalWaits", message)]
 
-    def shortened(self, event: Event) -> Event:
+    def truncate(self, event: Event) -> Event:
         """Truncates an event that exceeds the API server's limit, and points to the complete command."""
         if len(event.message) <= MESSAGE_MAX:
             return event
@@ -149,7 +149,7 @@ class Advice:
                 f"`{self._removal_command(named, needs_survivors=True)}`"
             )
             return [Event("RemovalNeedsOperator", message)]
-        if survivors.silent:
+        if survivors.unreachable:
             return []
         return [Event("RemovalWaits", f"{start} yet: {self.view['detail']}")]
 
@@ -172,12 +172,12 @@ class Advice:
         reachable = {member.name for member in self.members if member.is_reachable}
         return [
             identity
-            for identity in sorted((*self.plan.away, *self.plan.unknown, *self.plan.outside))
+            for identity in sorted((*self.plan.on_idle_nodes, *self.plan.unknown, *self.plan.outside))
             if identity in awaited or (name_of(identity) in awaited and name_of(identity) not in reachable)
         ]
 
     def _display_name(self, identity: str) -> str:
-        return name_of(identity) if identity in self.plan.away else identity
+        return name_of(identity) if identity in self.plan.on_idle_nodes else identity
 
     def _remedies(self, unreachable: Sequence[str]) -> str:
         """
@@ -186,7 +186,7 @@ class Advice:
         Deleting a Node is suggested only for a daemon with a binding, because the controller removes only
         daemons that are known to have run on that Node.
         """
-        with_node = [identity for identity in unreachable if identity in self.plan.away]
+        with_node = [identity for identity in unreachable if identity in self.plan.on_idle_nodes]
         running = [identity for identity in with_node if name_of(identity) in self.plan.running]
         maybe_down = [identity for identity in unreachable if identity not in running]
         removable = set(with_node).intersection(self.plan.bindings)
@@ -218,7 +218,7 @@ class Advice:
         """
         named = sorted({*gone, *self.plan.unknown, *self.plan.remove})
         needs_survivors = not self._electors_suffice(named)
-        if needs_survivors and (others := sorted(set(self.plan.silent).difference(named, self._fenced))):
+        if needs_survivors and (others := sorted(set(self.plan.unreachable).difference(named, self._fenced))):
             # The list of survivors may neither omit these daemons nor include one that is unreachable.
             awaited = listed([*map(self._display_name, others)])
             return f"To remove {listed(named)}, first see what weaveipam check reports about {awaited}"

@@ -29,7 +29,7 @@ from weaveipam.controller.nodes.removal import GRACE_S, Bindings, MemberInfo, No
 from weaveipam.kube.events import Event
 
 
-def unbound(
+def find_unbound(
     members: Collection[MemberInfo], bindings: Bindings, before: Collection[str] = ()
 ) -> tuple[str, ...]:
     """

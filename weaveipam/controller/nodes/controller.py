@@ -23,7 +23,7 @@ from weaveipam.controller.manager import Controller, Manager
 from weaveipam.controller.nodes import bindings
 from weaveipam.controller.nodes.advice import NAMED_MAX, Advice, identities
 from weaveipam.controller.nodes.bindings import NodesConfigMap
-from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, ended_event, unbound
+from weaveipam.controller.nodes.cluster_end import ClusterEndDetector, ended_event, find_unbound
 from weaveipam.controller.nodes.old_pods import pods_of
 from weaveipam.controller.nodes.registrations import Registrations, with_registered
 from weaveipam.controller.nodes.removal import (
@@ -35,7 +35,7 @@ from weaveipam.controller.nodes.removal import (
     electors_suffice,
     name_of,
 )
-from weaveipam.controller.nodes.survivors import Survivors, survivors_of, with_daemons
+from weaveipam.controller.nodes.survivors import Survivors, select_daemon_nodes, survivors_of
 from weaveipam.controller.shared_kinds import ALL_NODES, DAEMON_PODS
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.kube.client import NODES, PODS, ApiError, Object
@@ -47,7 +47,7 @@ from weaveipam.kube.objects import condition_of, only_identity
 
 CHECK_S = 5.0
 """Seconds between two checks."""
-SOON_S = 0.5
+FAST_CHECK_S = 0.5
 """Seconds between two checks while Nodes are being deleted. An elector there may be gone within seconds."""
 RESYNC_S = 30.0
 """Seconds for which checks are skipped after a steady plan, unless the daemon or a Node reports a change."""
@@ -85,7 +85,9 @@ class NodeController:
         self._unknown: set[str] = set()
         """The identities that the local daemon does not know, although another replica's daemon may."""
         self._informer = controller.informer(ALL_NODES, optional=True)
-        self._check_soon = controller.every(CHECK_S, self._check_or_resign, at_start=True, pause_s=SOON_S)
+        self._check_soon = controller.every(
+            CHECK_S, self._check_or_resign, at_start=True, pause_s=FAST_CHECK_S
+        )
         controller.watch(self._informer, self._node_changed)
         controller.watch_pools(self._daemon_changed)
 
@@ -139,7 +141,7 @@ class NodeController:
         if plan.remove or plan.earlier:
             nodes = await self._list_nodes()  # a Node may have registered again
             plan = self._plan(members, nodes, stored, progress)
-        no_binding = unbound(members, plan.bindings, stored.unbound)
+        no_binding = find_unbound(members, plan.bindings, stored.unbound)
         pending = self._registrations.pending(stored.registered, plan.bindings, nodes, self._clock.now())
         updated = NodesConfigMap(cluster, plan.bindings, stored.status, no_binding, registered=pending)
         stored = await bindings.write(self._client, stored, updated)
@@ -153,22 +155,22 @@ class NodeController:
         )
         progress = await self._remove(names, survivors) if names else progress
         advice = Advice(plan, members, progress, self._namespace)
-        node_events = advice.away()
+        node_events = advice.unreachable_node_events()
         node_events |= {
             name_of(old): advice.blocking_pods_event(old, pod_names)
             for old, pod_names in pods.items()
             if pod_names
         }
-        events = [*plan.events, *advice.progress(names, survivors), *advice.unknown()]
+        events = [*plan.events, *advice.progress(names, survivors), *advice.unknown_daemon_events()]
         events += islice(node_events.values(), NAMED_MAX)
         removed = identities(progress["removed"])
         remaining = {identity: uid for identity, uid in plan.bindings.items() if identity not in removed}
         for event in events:
-            await self._manager.recorder.record_for_nodes(advice.shortened(event))
+            await self._manager.recorder.record_for_nodes(advice.truncate(event))
         for node in nodes:
             if node.name in node_events:
                 subject = {"metadata": {"name": node.name, "uid": node.uid}}
-                await self._manager.recorder.record(NODES, subject, advice.shortened(node_events[node.name]))
+                await self._manager.recorder.record(NODES, subject, advice.truncate(node_events[node.name]))
         updated = NodesConfigMap(
             cluster, remaining, bindings.status_of(events), no_binding, registered=pending
         )
@@ -207,7 +209,7 @@ class NodeController:
         absent = identities(progress["absent"])
         now, wall_s = self._clock.now(), self._clock.wall().timestamp()
         electors = identities(progress["electors"])
-        known = {*unbound(members, {}, stored.unbound), *absent}
+        known = {*find_unbound(members, {}, stored.unbound), *absent}
         bound = with_registered(stored.bindings, stored.registered, known)
         return self._planner.plan(members, nodes, bound, now, wall_s, absent=absent, electors=electors)
 
@@ -235,7 +237,7 @@ class NodeController:
             return found
         wanted = await self._discovery.count_agents()
         pods = await self._client.listing(PODS, self._namespace, labels=DAEMON_PODS, keep=_pod_placement)
-        return survivors_among(with_daemons(nodes, {pod["node"] for pod in pods.items}, wanted))
+        return survivors_among(select_daemon_nodes(nodes, {pod["node"] for pod in pods.items}, wanted))
 
     async def _find_old_pods(self, earlier: Collection[str]) -> dict[str, list[str]]:
         """

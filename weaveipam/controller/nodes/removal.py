@@ -42,7 +42,7 @@ The age in seconds at which a Node object is assumed to belong to the running da
 A younger object may represent a new host, while the daemon was running on the old host until a moment ago.
 """
 
-CLOCKS_DIFFER_S = 5.0
+CLOCK_SKEW_S = 5.0
 """The tolerated clock skew between a node and the API server, in seconds. More only delays a binding."""
 
 STRAYS_MAX = 1
@@ -118,14 +118,14 @@ class RemovalPlan:
     leaving: tuple[str, ...] = ()
     """The sorted names of Nodes that are about to be deleted, whose daemons should not be electors."""
     events: tuple[Event, ...] = ()
-    silent: tuple[str, ...] = ()
+    unreachable: tuple[str, ...] = ()
     """
     All unreachable identities.
 
-    `away`, `unknown` and `outside` classify those that are still unreachable after the grace period, but
-    cannot be removed automatically.
+    `on_idle_nodes`, `unknown` and `outside` classify those that are still unreachable after the grace period,
+    but cannot be removed automatically.
     """
-    away: tuple[str, ...] = ()
+    on_idle_nodes: tuple[str, ...] = ()
     """The unreachable identities whose name is that of an existing Node on which no daemon responds."""
     running: frozenset[str] = frozenset()
     """The names of the Nodes whose hosts are known to be running."""
@@ -219,8 +219,8 @@ class RemovalPlanner:
             earlier=self._overdue(self._replaced_since, now),
             leaving=leaving,
             events=removed_events(removed),
-            silent=tuple(unreachable),
-            away=tuple(identity for identity in staying_inside if name_of(identity) in idle),
+            unreachable=tuple(unreachable),
+            on_idle_nodes=tuple(identity for identity in staying_inside if name_of(identity) in idle),
             running=frozenset(node.name for node in nodes if node.is_running),
             unknown=tuple(name for name in staying_inside if name_of(name) not in idle and name not in bound),
             outside=tuple(filter(self._is_outside, staying)),
@@ -345,7 +345,7 @@ def _update_bindings(
             continue
         # A daemon that was created after the Node object must run on that Node. See SETTLED_S for older
         # daemons.
-        is_younger = member.created_at_s >= node.created_s - CLOCKS_DIFFER_S
+        is_younger = member.created_at_s >= node.created_s - CLOCK_SKEW_S
         if is_younger or wall_s >= node.created_s + SETTLED_S:
             bound[member.identity] = node.uid
     return bound

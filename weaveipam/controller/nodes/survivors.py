@@ -31,7 +31,7 @@ class Survivors(NamedTuple):
     """The names of the daemons that respond."""
     idle: tuple[str, ...] = ()
     """The names of the Nodes that may have a daemon, but on which none responds."""
-    silent: tuple[str, ...] = ()
+    unreachable: tuple[str, ...] = ()
     """The identities that are unreachable and are not being removed."""
     outside: tuple[str, ...] = ()
     """The names and name patterns of daemons that may run on hosts outside Kubernetes."""
@@ -39,7 +39,7 @@ class Survivors(NamedTuple):
     @property
     def is_complete(self) -> bool:
         """Whether `names` is known to include every remaining member."""
-        return not (self.idle or self.silent or self.outside)
+        return not (self.idle or self.unreachable or self.outside)
 
 
 def survivors_of(
@@ -70,12 +70,12 @@ def survivors_of(
         idle=tuple(
             sorted(node.name for node in nodes if not node.is_out_of_service and node.name not in names)
         ),
-        silent=tuple(identity for identity in plan.silent if identity not in gone),
+        unreachable=tuple(identity for identity in plan.unreachable if identity not in gone),
         outside=tuple(sorted(unbound_names.difference(node.name for node in nodes).union(patterns))),
     )
 
 
-def with_daemons(
+def select_daemon_nodes(
     nodes: Collection[NodeInfo], with_pod: Collection[str], wanted: int | None
 ) -> list[NodeInfo]:
     """

@@ -66,7 +66,7 @@ class Plan(NamedTuple):
     """The ranges that `now` adds to the pool."""
 
 
-class _Parts(NamedTuple):
+class _PoolParts(NamedTuple):
     """A pool table, split into the parts that are merged separately."""
 
     settings: Table
@@ -108,7 +108,7 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     settings = _merge_settings(present.settings, old.settings, new.settings) if wanted else present.settings
     if "block_size" in settings:  # a family that is draining still needs its block size
         settings["block_size"] = present.settings.get("block_size", {}) | settings["block_size"]
-    final = _build_table(_Parts(settings, ranges, sets))
+    final = _build_table(_PoolParts(settings, ranges, sets))
     if not leaving or (final and any(key in settings for key in _CANNOT_DRAIN)):
         return Plan(final, final, {}, Drain(), sorted(ranges.keys() - present.ranges.keys()))
     # Until the drain ends, the pool keeps the removed ranges and reserves the addresses that are leaving.
@@ -116,7 +116,7 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     interim_ranges = _ranges_during_drain(draining, ranges)
     reserved = without(leaving, sets["reserve"])
     now = _build_table(
-        _Parts(settings, interim_ranges, {**sets, "reserve": joined(sets["reserve"], leaving)})
+        _PoolParts(settings, interim_ranges, {**sets, "reserve": joined(sets["reserve"], leaving)})
     )
     tables = [
         table
@@ -127,15 +127,17 @@ def plan(current: Table, applied: Table, wanted: Table, drain: Drain) -> Plan:
     return Plan(now, final, leaving, next_drain, sorted(interim_ranges.keys() - present.ranges.keys()))
 
 
-def _with_former(old: _Parts, former: _Parts, draining: Sequence[str]) -> _Parts:
+def _with_former(old: _PoolParts, former: _PoolParts, draining: Sequence[str]) -> _PoolParts:
     """Returns the last applied configuration, plus an earlier one's settings for the draining ranges."""
     ranges = {text: entry for text, entry in former.ranges.items() if text in draining}
     others = without(address_set(former.ranges), without(address_set(draining), address_set(old.ranges)))
     sets = {key: joined(old.sets[key], without(former.sets[key], others)) for key in _SETS}
-    return _Parts(old.settings or former.settings, ranges | old.ranges, sets)
+    return _PoolParts(old.settings or former.settings, ranges | old.ranges, sets)
 
 
-def _final_ranges(present: _Parts, old: _Parts, new: _Parts, removed: set[str]) -> dict[str, Table]:
+def _final_ranges(
+    present: _PoolParts, old: _PoolParts, new: _PoolParts, removed: set[str]
+) -> dict[str, Table]:
     """Returns the ranges that remain or are added, with their settings."""
     staying = {
         text: _merge_settings(entry, old.ranges.get(text, {}), new.ranges.get(text, {}))
@@ -154,7 +156,7 @@ def _final_ranges(present: _Parts, old: _Parts, new: _Parts, removed: set[str]) 
     return {text: entry for text, entry in staying.items() if without(address_set([text]), covered)} | added
 
 
-def _inherited_settings(text: str, present: _Parts, old: _Parts) -> Table:
+def _inherited_settings(text: str, present: _PoolParts, old: _PoolParts) -> Table:
     """Returns the settings that a new range inherits: those that users gave to the range it replaces."""
     addresses = address_set([text])
     former = next((other for other in present.ranges if _overlaps(other, addresses)), "")
@@ -193,21 +195,21 @@ def _merge_address_set(
     return joined(without(present, without(without(old, new), leaving)), without(new, old))
 
 
-def _split_table(table: Table) -> _Parts:
+def _split_table(table: Table) -> _PoolParts:
     entries = range_tables(table.get("ranges", ()))
     shared = {"gateway": table["gateway"]} if "gateway" in table else {}
     settings = _without_keys(table, ("ranges", "gateway"))
     if "block_size" in table:
         families = sorted(address_set(entry["range"] for entry in entries))
         settings["block_size"] = dict(zip(families, table["block_size"], strict=False))
-    return _Parts(
+    return _PoolParts(
         settings,
         {entry["range"]: shared | _without_keys(entry, ("range", *_SETS)) for entry in entries},
         {key: address_set(text for entry in entries for text in entry.get(key, ())) for key in _SETS},
     )
 
 
-def _build_table(parts: _Parts) -> Table:
+def _build_table(parts: _PoolParts) -> Table:
     """Converts parts back to a table. The table is complete, so that writing it replaces every setting."""
     if not parts.ranges:
         return {}

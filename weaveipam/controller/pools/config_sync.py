@@ -27,7 +27,7 @@ from weaveipam.controller.pools.spec import (
     texts_of,
     without,
 )
-from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED, draining
+from weaveipam.controller.pools.sync import DRAINING, NOT_APPLIED, draining_condition
 from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.protocol.wording import listed
 from weaveipam.errors import ConfigError
@@ -164,7 +164,7 @@ class ConfigSync:
                 may_drain = may_drain and not step.added
                 continue
             if step.leaving and (obstacle := await self._finish_drain(state, name, plan_of)):
-                conditions[name] = draining(step, obstacle)
+                conditions[name] = draining_condition(step, obstacle)
             self._pools.note_draining(name, "configuration", step.leaving if name in conditions else {})
         state.problems = problems
         return conditions

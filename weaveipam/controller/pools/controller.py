@@ -19,15 +19,15 @@ from weaveipam.controller.pools.deletion import (
     RECREATED,
     WHEN_UNUSED,
     PoolDeletions,
+    build_replacement,
     is_marked_for_deletion,
     is_reapplied,
-    recreated,
     with_appliers,
 )
 from weaveipam.controller.pools.index import PoolIndex
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.spec import address_set, camel, object_name, pool_name, ranges_of, spec_of
-from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting, was_applied
+from weaveipam.controller.pools.sync import PoolSync, applied_condition, deleting_condition, was_applied
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.name_pools import are_names
 from weaveipam.core.protocol.wording import listed
@@ -195,7 +195,7 @@ class PoolController:
             await self._sync.write(item, pool, condition)
             return Result(DELETE_S) if drain else DONE
         if obstacle := await self._deletions.delete_pool(pool):
-            await self._sync.write(item, pool, deleting(item, obstacle))
+            await self._sync.write(item, pool, deleting_condition(item, obstacle))
             return Result(DELETE_S)
         await self._deletions.delete_object(item)
         return DONE
@@ -208,7 +208,7 @@ class PoolController:
                 if await is_uninstall(self._manager.client, POOLS, last):
                     self._missing[key] = pool  # the pool gets a new object if weaveipam is reinstalled
                 elif obstacle := await self._deletions.delete_pool(pool):
-                    await self._create(key, pool, recreated(last), obstacle)
+                    await self._create(key, pool, build_replacement(last), obstacle)
             self._deletions.deleted.pop(key, None)
         pool = self._missing.get(key, "")
         if pool in self._pools.tables and not self._index.of(pool):
@@ -228,7 +228,9 @@ class PoolController:
         self._index.note(key, self._objects.objects.get(key))
         item = await self._sync.note_reserved(item, self._reservations.shares.get(pool, ()))
         # Write the status immediately, so that the new object is not mistaken for a user's edit.
-        condition = deleting(item, obstacle) if obstacle else applied_condition(self._sync.table(pool))
+        condition = (
+            deleting_condition(item, obstacle) if obstacle else applied_condition(self._sync.table(pool))
+        )
         item = await self._sync.write(item, pool, condition)
         if obstacle:
             await self._manager.recorder.record(POOLS, item, Event("DeletionWaits", condition.message))

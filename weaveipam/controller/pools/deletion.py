@@ -18,7 +18,7 @@ from weaveipam.client.errors import IncompleteError, RefusedError
 from weaveipam.controller.manager import Manager
 from weaveipam.controller.pool_cache import refusal_of, user_of
 from weaveipam.controller.pools.spec import pool_name
-from weaveipam.controller.pools.status import in_use
+from weaveipam.controller.pools.status import describe_usage
 from weaveipam.controller.pools.usage import PoolCounts
 from weaveipam.core.protocol.keys import is_of_node
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
@@ -87,7 +87,7 @@ class PoolDeletions:
         await self._counts.refresh()
         rows = self._counts.rows.get(pool, ())
         try:
-            if used := in_use(rows):
+            if used := describe_usage(rows):
                 nodes = [node["used"] for row in rows for node in row["nodes"] if node["used"]]
                 if sum(nodes) > len(nodes) + NAMED_MAX:
                     return used  # too many to list, and they cannot all be the nodes' own addresses
@@ -132,7 +132,7 @@ def is_reapplied(item: Object) -> bool:
     )
 
 
-def recreated(item: Object) -> Object:
+def build_replacement(item: Object) -> Object:
     """Returns the replacement for a deleted WeavePool whose pool is still in use."""
     metadata = item["metadata"]
     annotations = {**(metadata.get("annotations") or {}), WHEN_UNUSED: "true", RECREATED: "true"}
@@ -148,7 +148,7 @@ def recreated(item: Object) -> Object:
     }
 
 
-def advice(item: Object, obstacle: str) -> str:
+def pending_deletion_message(item: Object, obstacle: str) -> str:
     """Returns the status message for a WeavePool whose pool cannot be deleted yet."""
     name, is_disabled = item["metadata"]["name"], item["spec"].get("disabled")
     disable = "" if is_disabled else " To stop allocating until then, patch spec.disabled."

@@ -60,7 +60,7 @@ def may_shrink(table: Table) -> bool:
     )
 
 
-def kept_out(table: Table, shared: AddressSet) -> AddressSet:
+def withheld_addresses(table: Table, reservations: AddressSet) -> AddressSet:
     """
     Returns the addresses that an operator has excluded, reserved or preallocated, and the pool's gateways.
 
@@ -72,10 +72,14 @@ def kept_out(table: Table, shared: AddressSet) -> AddressSet:
         address_set(text for entry in entries for text in entry.get(key, ())) for key in _ADDRESS_LISTS
     )
     pool = parse_pool(table)
-    singles = [(kept.family, kept.address) for kept in pool.preallocations]
-    singles += [(part.family, part.gateway) for part in pool.ranges if part.gateway is not None]
+    single_addresses = [
+        (preallocation.family, preallocation.address) for preallocation in pool.preallocations
+    ]
+    single_addresses += [(part.family, part.gateway) for part in pool.ranges if part.gateway is not None]
     return joined(
-        excluded, without(reserved, shared), address_set(format_address(*single) for single in singles)
+        excluded,
+        without(reserved, reservations),
+        address_set(format_address(*single) for single in single_addresses),
     )
 
 
@@ -90,7 +94,7 @@ def has_link_settings(table: Table) -> bool:
     return any(entry.get(key) for entry in range_tables(table["ranges"]) for key in _LINK_SETTINGS)
 
 
-def widened(table: Table, added: AddressSet, shared: AddressSet) -> list[Table]:
+def extend_ranges(table: Table, added: AddressSet, reservations: AddressSet) -> list[Table]:
     """
     Returns a pool's `ranges` extended by the addresses in `added`.
 
@@ -104,7 +108,10 @@ def widened(table: Table, added: AddressSet, shared: AddressSet) -> list[Table]:
         for part in ranges:
             new: AddressSet = {family: (part,)}
             settings = next((found for link, found in links if not without(new, link)), {})
-            lists = {"exclude": texts_of(common(new, gateways)), "reserve": texts_of(common(new, shared))}
+            lists = {
+                "exclude": texts_of(common(new, gateways)),
+                "reserve": texts_of(common(new, reservations)),
+            }
             # Part of a subnet can look like a CIDR, but its first and last addresses are usable. Disabling
             # `set_aside` keeps the daemons from excluding them as network and broadcast addresses.
             entries.append({**settings, "range": format_range(family, part), "set_aside": False, **lists})
@@ -120,7 +127,10 @@ def _coalesce(entries: Iterable[Table]) -> list[Table]:
     for group in groups.values():
         lists = {key: [text for entry in group for text in entry.get(key, ())] for key in _ADDRESS_LISTS}
         texts = texts_of(address_set(entry["range"] for entry in group))
-        found += ({**group[0], "range": text} | _lists_within(lists, address_set([text])) for text in texts)
+        found += (
+            {**group[0], "range": text} | _restrict_address_lists(lists, address_set([text]))
+            for text in texts
+        )
     return found
 
 
@@ -134,10 +144,10 @@ def _link_of(entry: Table) -> AddressSet:
     return {family: (link_of(family, addresses.start, entry.get("prefix_length", 0)),)}
 
 
-def clipped(table: Table, addresses: AddressSet) -> list[Table]:
+def restrict_ranges(table: Table, addresses: AddressSet) -> list[Table]:
     """Returns a pool's `ranges` restricted to the given addresses, with their settings unchanged."""
     return [
-        {**entry, "range": format_range(family, part)} | _lists_within(entry, {family: (part,)})
+        {**entry, "range": format_range(family, part)} | _restrict_address_lists(entry, {family: (part,)})
         for entry in _explicit_entries(table)
         for family, (whole,) in address_set([entry["range"]]).items()
         for part in meeting(addresses.get(family, ()), whole)
@@ -155,7 +165,7 @@ def _explicit_entries(table: Table) -> Iterator[Table]:
         yield explicit
 
 
-def _lists_within(entry: Table, addresses: AddressSet) -> Table:
+def _restrict_address_lists(entry: Table, addresses: AddressSet) -> Table:
     """Returns the `exclude` and `reserve` lists of a range entry, restricted to the given addresses."""
     return {
         key: texts_of(common(address_set(entry[key]), addresses)) for key in _ADDRESS_LISTS if key in entry

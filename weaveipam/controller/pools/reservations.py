@@ -24,7 +24,7 @@ from weaveipam.kube.workqueue import DONE, Result, Topic
 
 RESERVATIONS = Kind("weavereservations", "weaveipam.io", name="WeaveReservation")
 
-USED_S = 60.0
+IN_USE_RETRY_S = 60.0
 """Seconds between two checks of whether reserved addresses are still in use."""
 
 
@@ -162,7 +162,7 @@ class Reservations:
                 return waiting, Result(wait_for=[Topic("reserved", pool)])
         if users := await users_of(self._manager.daemon, wanted.network, wanted.addresses):
             message = f"no other pod gets these addresses, but some are in use: {listed(users)}"
-            return Condition("Ready", is_true=True, reason="InUse", message=message), Result(USED_S)
+            return Condition("Ready", is_true=True, reason="InUse", message=message), Result(IN_USE_RETRY_S)
         message = "only a pod that asks for exactly one of these addresses gets it"
         return Condition("Ready", is_true=True, reason="Reserved", message=message), DONE
 

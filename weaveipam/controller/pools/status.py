@@ -9,7 +9,7 @@ from weaveipam.core.protocol.wording import listed, short_count
 
 COUNTS = ("size", "used", "free", "cooling", "unreachable")
 """The counts that the status reports exactly, for each IP family."""
-SHOWN = ("size", "free")
+ABBREVIATED_COUNTS = ("size", "free")
 """The counts that the status also reports in abbreviated form, in addition to `used`."""
 RANGES_SHOWN = 2
 """The number of ranges that `short_ranges` lists."""
@@ -25,7 +25,7 @@ def counts_of(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """
     rows = sorted(rows, key=lambda row: int(row["family"]))
     status: dict[str, Any] = {
-        name: ",".join(short_count(row[name]) for row in rows) for name in SHOWN if rows
+        name: ",".join(short_count(row[name]) for row in rows) for name in ABBREVIATED_COUNTS if rows
     }
     if rows:
         status["used"] = ",".join(map(_format_used, rows))
@@ -49,7 +49,7 @@ def short_ranges(ranges: Sequence[str]) -> str:
     return ",".join(ranges[:RANGES_SHOWN]) + (f",+{more}" if more > 0 else "")
 
 
-def in_use(rows: Sequence[Mapping[str, Any]]) -> str:
+def describe_usage(rows: Sequence[Mapping[str, Any]]) -> str:
     """Describes how many addresses of a pool are in use on which nodes. Returns "" if none are in use."""
     used: dict[str, int] = {}
     for row in rows:

@@ -30,10 +30,10 @@ from weaveipam.client.errors import RefusedError
 from weaveipam.config.pool_warnings import node_in_pool
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.manager import Manager
-from weaveipam.controller.pool_cache import NOT_READY_REASON, change_waits, refusal_of
+from weaveipam.controller.pool_cache import NOT_READY_REASON, pending_change_condition, refusal_of
 from weaveipam.controller.pools.config_plan import Plan
-from weaveipam.controller.pools.deletion import POOLS, advice
-from weaveipam.controller.pools.derived import KEEP_LABEL, clipped, is_derived, may_shrink
+from weaveipam.controller.pools.deletion import POOLS, pending_deletion_message
+from weaveipam.controller.pools.derived import KEEP_LABEL, is_derived, may_shrink, restrict_ranges
 from weaveipam.controller.pools.edit_plan import after_drain, plan_edit
 from weaveipam.controller.pools.reservations import Reservations
 from weaveipam.controller.pools.reserved_removal import vacate
@@ -152,7 +152,7 @@ class PoolSync:
             # The pool has kept settings that the spec left out, so add them to the spec.
             item = await self._update_spec(item, pool, table)
         if drain_plan and (obstacle := await self._finish_drain(table, drain_plan)):
-            self.drains[key] = draining(drain_plan, obstacle)
+            self.drains[key] = draining_condition(drain_plan, obstacle)
             self._pools.note_draining(pool, "object", drain_plan.leaving)
             self._synced.pop(key, None)
             item = await self._record_draining(item, drain_plan.drain.ranges)
@@ -234,7 +234,7 @@ class PoolSync:
             refusal = await self._explain_rejection(pool, wanted, refusal_of(error))
             condition = Condition("Ready", is_true=False, reason=refusal.reason, message=refusal.message)
             if refusal.reason == NOT_READY_REASON and pool in self._pools.tables:
-                condition = change_waits(refusal.message)
+                condition = pending_change_condition(refusal.message)
                 refusal = Event(condition.reason, condition.message)
             item = await self.write(item, pool, condition)
             await self._recorder.record(POOLS, item, refusal)
@@ -328,7 +328,7 @@ def _omitted_derived_ranges(table: Table, wanted: Table, draining: Collection[st
         and wanted["labels"].get(KEEP_LABEL) != "true"
     ):
         with suppress(ValueError):  # the daemon explains what is wrong
-            return clipped(table, without(addresses_in([table]), addresses_in([wanted])))
+            return restrict_ranges(table, without(addresses_in([table]), addresses_in([wanted])))
     return []
 
 
@@ -362,7 +362,7 @@ def _revision_of(item: Object) -> tuple[str, int]:
     return item["metadata"]["uid"], item["metadata"]["generation"]
 
 
-def draining(plan: Plan, obstacle: str) -> Condition:
+def draining_condition(plan: Plan, obstacle: str) -> Condition:
     """
     Returns the condition for a WeavePool with draining ranges.
 
@@ -389,6 +389,8 @@ def applied_condition(table: Table) -> Condition:
     return Condition("Ready", is_true=True, reason="Ready", message="the cluster has these settings")
 
 
-def deleting(item: Object, obstacle: str) -> Condition:
+def deleting_condition(item: Object, obstacle: str) -> Condition:
     """Returns the condition for a WeavePool that is marked for deletion. `obstacle` says what blocks that."""
-    return Condition("Ready", is_true=True, reason=_DELETING, message=advice(item, obstacle))
+    return Condition(
+        "Ready", is_true=True, reason=_DELETING, message=pending_deletion_message(item, obstacle)
+    )

@@ -14,7 +14,7 @@ from functools import partial
 from weaveipam.client.errors import RefusedError
 from weaveipam.controller.manager import Controller, Manager, Unserved
 from weaveipam.controller.pool_cache import NOT_READY_REASON, refusal_of
-from weaveipam.controller.pools.derived import is_derived, widened
+from weaveipam.controller.pools.derived import extend_ranges, is_derived
 from weaveipam.controller.pools.spec import AddressSet, Table, addresses_in, texts_of, without
 from weaveipam.controller.secondary_networks.cluster import ClusterAccess
 from weaveipam.controller.secondary_networks.imports import unlabelled_imports
@@ -159,7 +159,7 @@ class NadReconciler:
         is_new, reserved = not pool["ranges"], self._cluster.reserved_in(network)
         try:
             if is_new:
-                await pools.create({**pool, "ranges": widened(pool, added, reserved)})
+                await pools.create({**pool, "ranges": extend_ranges(pool, added, reserved)})
             else:
                 await self._widen(name, added, reserved)
         except RefusedError as error:
@@ -178,5 +178,5 @@ class NadReconciler:
             if pool is None or not is_derived(pool):
                 raise RetryError
             await self._cluster.set_ranges(
-                name, widened(pool, without(added, addresses_in([pool])), reserved)
+                name, extend_ranges(pool, without(added, addresses_in([pool])), reserved)
             )

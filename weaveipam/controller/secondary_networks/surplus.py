@@ -15,7 +15,13 @@ from typing import NamedTuple
 from ring.address import Range
 from weaveipam.client.errors import IncompleteError, RefusedError
 from weaveipam.client.results import Allocation
-from weaveipam.controller.pools.derived import assignable_in, clipped, has_link_settings, kept_out, may_shrink
+from weaveipam.controller.pools.derived import (
+    assignable_in,
+    has_link_settings,
+    may_shrink,
+    restrict_ranges,
+    withheld_addresses,
+)
 from weaveipam.controller.pools.spec import (
     AddressSet,
     Table,
@@ -102,7 +108,7 @@ class SurplusCollector:
             remaining = without(addresses_in([pool]), joined(*needed[name]))
             if (
                 remaining
-                and (remaining := without(remaining, self._kept_out(pool)))
+                and (remaining := without(remaining, self._withheld_addresses(pool)))
                 and (remaining := self._keep_one_address(pool, remaining))
             ):
                 surplus[name] = remaining
@@ -113,15 +119,15 @@ class SurplusCollector:
         # An imported pool must stay, because its label records which whereabouts entries were released.
         must_stay = has_link_settings(pool) or (self._has_whereabouts and bool(imported_subnet(pool)))
         usable = assignable_in(pool)
-        must_stay = must_stay or bool(common(self._kept_out(pool), addresses_in([pool])))
+        must_stay = must_stay or bool(common(self._withheld_addresses(pool), addresses_in([pool])))
         if not must_stay or not usable or without(usable, surplus):
             return surplus
         family = min(usable)
         first = usable[family][0].start
         return without(surplus, {family: (Range(first, first + 1),)})
 
-    def _kept_out(self, pool: Table) -> AddressSet:
-        return kept_out(pool, self._cluster.reserved_in(network_of_pool(pool)))
+    def _withheld_addresses(self, pool: Table) -> AddressSet:
+        return withheld_addresses(pool, self._cluster.reserved_in(network_of_pool(pool)))
 
     async def _confirm_surplus(self) -> dict[str, AddressSet]:
         """Recomputes the surplus from a fresh list of NADs, because a cache cannot tell that it is stale."""
@@ -172,7 +178,7 @@ class SurplusCollector:
             if (
                 pool is None
                 or not may_shrink(pool)
-                or not (addresses := without(addresses, self._kept_out(pool)))
+                or not (addresses := without(addresses, self._withheld_addresses(pool)))
             ):
                 return
             remaining = without(addresses_in([pool]), addresses)
@@ -181,7 +187,7 @@ class SurplusCollector:
                     if common(_addresses_of(gateway), addresses):
                         await self._manager.daemon.release(gateway)
                 if remaining:
-                    await self._cluster.set_ranges(name, clipped(pool, remaining))
+                    await self._cluster.set_ranges(name, restrict_ranges(pool, remaining))
                 else:
                     await pools.delete(name)
             except (RefusedError, IncompleteError) as error:

@@ -78,7 +78,7 @@ class AddressTable:
     The state of every address that matters to Services.
 
     An address is free unless a Service uses or wants it, a daemon has allocated it, or it is excluded from
-    automatic assignment (`is_kept_out`).
+    automatic assignment (`is_withheld`).
 
     Args:
         wake: Called with each topic that a change affects.
@@ -220,7 +220,7 @@ class AddressTable:
         for ip in before ^ protected:
             self._update(ip)
 
-    def is_kept_out(self, ip: AddressRange) -> bool:
+    def is_withheld(self, ip: AddressRange) -> bool:
         """Returns whether an address must be skipped for a Service that does not request it explicitly."""
         kept = (self.blocked, self.in_use, self._only_on_request, self.requested.by_address)
         return any(ip in addresses for addresses in kept)
@@ -249,7 +249,7 @@ class AddressTable:
         if not is_used and ip in self.allocated:
             self._on_unused(ip)
         was_used = self._held.pop(ip, None)
-        is_held = is_used or ip in self.allocated or self.is_kept_out(ip) or ip in self.remembered.by_address
+        is_held = is_used or ip in self.allocated or self.is_withheld(ip) or ip in self.remembered.by_address
         if is_held:
             self._held[ip] = is_used
         for source, subrange in self._subranges:

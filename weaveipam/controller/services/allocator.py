@@ -36,11 +36,11 @@ WORKERS = 4
 """The number of addresses that are released concurrently."""
 RETRY_S = 2.0
 """Seconds before a failed operation is retried."""
-MEMBERS_S = 10.0
+OUTAGE_RESYNC_S = 10.0
 """Seconds before a resync, after an operation had to bypass an unreachable daemon."""
-POOLS_S = 0.5
+POOL_SYNC_DELAY_S = 0.5
 """Seconds between a pool change and the reload of all pools, so that one reload covers many changes."""
-BLOCKED_S = 0.05
+DELAY_PER_BLOCKED_S = 0.05
 """Seconds that each blocked address adds to the delay before all blocked addresses are tried again."""
 
 
@@ -71,7 +71,7 @@ class ServiceAllocator:
         self._ledger = ServiceLedger(controller)
         self._leader = LeaderCheck(manager)
         self._fence: Fence | None = None
-        self._resyncs = controller.queue(self._resync, longest_retry_s=MEMBERS_S)
+        self._resyncs = controller.queue(self._resync, longest_retry_s=OUTAGE_RESYNC_S)
         self._resyncs.add_after(None, RESYNC_S)
         self._pool_syncs = controller.queue(self._sync_pools)
         self._pool_syncs.add(None)
@@ -81,15 +81,15 @@ class ServiceAllocator:
         controller.watch_pools(self._pools_changed)
 
     @property
-    def away(self) -> UnavailableAddresses:
+    def unavailable(self) -> UnavailableAddresses:
         """
         The addresses that cannot be assigned now, because their owner is unreachable or no pool has them.
 
         An unreachable owner is no obstacle for addresses that can be entered into the ledger.
         """
-        unavailable = self._allocations.away()
-        if unavailable.ranges and (waiting := without(unavailable.ranges, self._ledger.exclusive())):
-            return unavailable._replace(ranges=joined(waiting, self._unpooled.ranges))
+        unavailable = self._allocations.unavailable()
+        if unavailable.ranges and (not_exclusive := without(unavailable.ranges, self._ledger.exclusive())):
+            return unavailable._replace(ranges=joined(not_exclusive, self._unpooled.ranges))
         return self._unpooled
 
     async def begin(self, fence: Fence) -> None:
@@ -155,7 +155,7 @@ class ServiceAllocator:
         await self._fence.close()
         if not await self._ledger.add(ip):
             return False
-        self._resyncs.add_after(None, MEMBERS_S)  # a short outage does not change the member list
+        self._resyncs.add_after(None, OUTAGE_RESYNC_S)  # a short outage does not change the member list
         return True
 
     async def _release(self, ip: AddressRange) -> None:
@@ -183,7 +183,7 @@ class ServiceAllocator:
             # Another Service can get the address now, and the resync after the daemon's return releases it.
             self._allocations.forget(key)
             self.table.note_allocation(ip, None)
-            self._resyncs.add_after(None, MEMBERS_S)
+            self._resyncs.add_after(None, OUTAGE_RESYNC_S)
             self._enqueue_unallocated()
             return DONE
         return Result(wait_for=[topics.RETRY])
@@ -199,7 +199,7 @@ class ServiceAllocator:
         # Every blocked address costs a request when it is tried again. So retry them soon only if a Service
         # is waiting for an address, and wait longer if there are many.
         is_needed = is_needed or any(topics.address(ip) in awaited for ip in blocked)
-        pause_s = max(RETRY_S, BLOCKED_S * len(blocked)) if is_needed else RESYNC_S
+        pause_s = max(RETRY_S, DELAY_PER_BLOCKED_S * len(blocked)) if is_needed else RESYNC_S
         if self._manager.clock.now() >= self._blocked_at + pause_s:
             self.table.unblock()
         for topic in awaited:
@@ -248,7 +248,7 @@ class ServiceAllocator:
         if names:
             self._narrow_pledges_soon()
         if any(map(self._allocations.depends_on, names)):
-            self._pool_syncs.add_after(None, POOLS_S)
+            self._pool_syncs.add_after(None, POOL_SYNC_DELAY_S)
 
     async def _sync_pools(self, _key: None) -> Result:
         try:

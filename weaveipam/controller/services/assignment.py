@@ -20,7 +20,7 @@ from weaveipam.controller.allocations import UnavailableAddresses
 from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.services import shared_addresses, topics
 from weaveipam.controller.services.address_table import AddressTable
-from weaveipam.controller.services.catalog import Catalog, WaitError, unrestricted
+from weaveipam.controller.services.catalog import Catalog, WaitError, drop_restricted
 from weaveipam.controller.services.service import (
     ADDRESSES,
     ALLOCATED_FROM,
@@ -50,12 +50,12 @@ class ClusterState:
     """The labels of each namespace."""
     nodes: dict[str, Collection[AddressRange]] = field(default_factory=dict)
     """The addresses of each ready node."""
-    away: UnavailableAddresses = field(default=UnavailableAddresses({}))
+    unavailable: UnavailableAddresses = field(default=UnavailableAddresses({}))
     """The addresses that the daemons cannot allocate at the moment."""
 
     def is_unavailable(self, ip: AddressRange) -> bool:
         """Returns whether the daemons are currently unable to allocate an address."""
-        return bool(meeting(self.away.ranges.get(ip.family, ()), ip.addresses))
+        return bool(meeting(self.unavailable.ranges.get(ip.family, ()), ip.addresses))
 
 
 @dataclass(slots=True, kw_only=True)
@@ -64,7 +64,7 @@ class ServicePlan:
 
     addresses: dict[AddressRange, AddressSource | None]
     """The addresses in status order, each with its source, or None if no group or pool has it any more."""
-    ask: tuple[AddressSource, AddressRequest] | None = None
+    external_request: tuple[AddressSource, AddressRequest] | None = None
     """A request to a group's external IPAM. If it fails, the Service keeps its current addresses."""
     is_optional: bool = False
     """Whether the Service counts as served even if the request to the external IPAM fails."""
@@ -86,7 +86,7 @@ class ServicePlan:
         """Records that the new addresses are unavailable, and falls back to the Service's current ones."""
         self.addresses = has
         if self.is_optional:
-            self.ask = None
+            self.external_request = None
         else:
             self.wait = error.event
         # An IPAM that merely lacks the optional second family must not be asked again every few seconds.
@@ -112,9 +112,9 @@ def sources_of(service: Service, catalog: Catalog) -> dict[AddressRange, Address
 def decide(service: Service, state: ClusterState) -> ServicePlan:
     """Returns the plan for a Service of type LoadBalancer."""
     plan = _Decision(service, state).make()
-    if plan.wait and plan.addresses and service.asked and _is_deadlocked(service, state):
+    if plan.wait and plan.addresses and service.specified_addresses and _is_deadlocked(service, state):
         # Break the cycle. The table holds the released addresses for the Services that request them.
-        wanted = parse_ips(service.asked)
+        wanted = parse_ips(service.specified_addresses)
         plan.addresses = {ip: source for ip, source in plan.addresses.items() if ip in wanted}
     return plan
 
@@ -133,10 +133,10 @@ def _is_deadlocked(service: Service, state: ClusterState) -> bool:
         mover = pending.pop()
         if mover.key in moves:
             continue
-        if not (mover.asked and mover.request_changed and mover.is_announced):
+        if not (mover.specified_addresses and mover.request_changed and mover.is_announced):
             return False
         moves[mover.key] = plan = _Decision(mover, state, ignores_holders=True).make()
-        if plan.wait or plan.ask:
+        if plan.wait or plan.external_request:
             return False
         for ip in plan.addresses:
             holders = shared_addresses.blockers(mover, ip, state.table)
@@ -153,7 +153,7 @@ def _drain_warnings(service: Service, plan: ServicePlan) -> Iterator[Event]:
         if source and meeting(source.draining.get(ip.family, ()), ip.addresses):
             command = f"kubectl -n {namespace} annotate service {name} {RE_EVALUATE}=true"
             advice = f"To move the Service to another address: {command}"
-            if service.asked:
+            if service.specified_addresses:
                 advice = "Request another address"
             elif ip in source.preallocated:
                 advice = f"Remove its preallocation, and run: {command}"
@@ -182,14 +182,14 @@ class _Decision:
         }
         plan.addresses = dict(current)
         try:
-            if service.asked:
+            if service.specified_addresses:
                 self._plan_requested(current)
             else:
                 self._plan_automatic(current)
         except WaitError as error:
-            plan.ask = None
+            plan.external_request = None
             plan.fail(error, current)
-        plan.addresses = in_order(plan.addresses, service)
+        plan.addresses = sort_addresses(plan.addresses, service)
         plan.notes += _drain_warnings(service, plan)
         return plan
 
@@ -212,7 +212,7 @@ class _Decision:
                 plan.addresses[ip] = source
         if without_source := [ip for ip, source in missing.items() if source is None]:
             self._request_from_manager(self._manager_for(without_source[0]), addresses=without_source)
-        if missing and service.asks_in_spec:
+        if missing and service.uses_load_balancer_ip:
             message = f"spec.loadBalancerIP is deprecated. Use the annotation {ADDRESSES[0]}"
             plan.notes.append(Event("DeprecationWarning", message, is_warning=False))
         if service.names and any(it and it.name not in service.names for it in missing.values()):
@@ -222,7 +222,7 @@ class _Decision:
     def _requested_addresses(self) -> list[AddressRange]:
         """Returns the addresses that the Service requests, omitting those of other IP families."""
         try:
-            ips = [*dict.fromkeys(map(AddressRange.of, self._service.asked))]
+            ips = [*dict.fromkeys(map(AddressRange.of, self._service.specified_addresses))]
         except ValueError as error:
             message = f"{error}. Write addresses, separated by commas: 192.0.2.9,2001:db8::9"
             raise WaitError("InvalidAddress", message) from None
@@ -247,7 +247,7 @@ class _Decision:
     def _check_available(self, ip: AddressRange, source: AddressSource) -> None:
         """Raises `WaitError` unless the Service can get an address from this source now."""
         self._state.catalog.check_address(ip, self._service)
-        unrestricted([source], self._service, self._state.namespaces.get(self._service.key[0]))
+        drop_restricted([source], self._service, self._state.namespaces.get(self._service.key[0]))
         if source.is_disabled:
             raise WaitError("PoolDisabled", f"{source} is disabled. Enable it, or ask for another address")
         if role := self._table.in_use.get(ip):
@@ -268,7 +268,9 @@ class _Decision:
         """Raises `WaitError` if the Service requests an unused address, but its sharing key has another."""
         bound = [
             shared
-            for shared in shared_addresses.bound(self._service, ip.family, [source], self._table)
+            for shared in shared_addresses.shareable_addresses(
+                self._service, ip.family, [source], self._table
+            )
             # Services that all move to the new address would otherwise wait for each other.
             if any(ip not in other.requested for other in self._table.users(shared).values())
         ]
@@ -312,7 +314,7 @@ class _Decision:
             for family in self._missing_families():
                 self._add_family(family, sources)
         elif not plan.addresses:
-            self._add_one(service.any_family, sources)
+            self._add_one(service.fallback_families, sources)
 
     def _candidates(self) -> Sequence[AddressSource]:
         labels = self._state.namespaces.get(self._service.key[0])
@@ -320,7 +322,7 @@ class _Decision:
 
     def _is_multi_pool(self, source: AddressSource) -> bool:
         """Returns whether the Service gets an address from every range. Its annotation takes priority."""
-        wanted = self._service.switch(MULTI_POOL)
+        wanted = self._service.flag(MULTI_POOL)
         return source.is_multi if wanted is None else wanted
 
     def _is_optional(self, family: Family) -> bool:
@@ -331,7 +333,7 @@ class _Decision:
         """Returns the IP families for which the plan has no address yet."""
         present = {ip.family for ip in self._plan.addresses}
         if not self._families:
-            return [] if present else [self._service.any_family[0]]
+            return [] if present else [self._service.fallback_families[0]]
         return [family for family in self._families if family not in present]
 
     def _still_matching(
@@ -352,7 +354,7 @@ class _Decision:
 
     def _shareable(self, family: Family, sources: Sequence[AddressSource]) -> list[AddressRange]:
         """Returns the addresses that the Service can share through its sharing key."""
-        bound = shared_addresses.bound(self._service, family, sources, self._table)
+        bound = shared_addresses.shareable_addresses(self._service, family, sources, self._table)
         return [ip for ip in bound if not self._is_retired(ip)]
 
     def _is_retired(self, ip: AddressRange) -> bool:
@@ -362,7 +364,7 @@ class _Decision:
         This moves Services out of a draining range, because draining reserves the range. The address stays if
         one of its Services requests it explicitly, or if it is preallocated for one of them.
         """
-        if not self._service.switch(RE_EVALUATE):
+        if not self._service.flag(RE_EVALUATE):
             return False
         source = self._state.catalog.source_of(ip, self._service)
         subrange = source.subrange_of(ip) if source else None
@@ -370,14 +372,14 @@ class _Decision:
             return False
         users = self._table.users(ip).values()
         is_claimed = any(ip in user.requested or source.preallocated.get(ip) == user.name for user in users)
-        return subrange.free_list.is_kept(ip) and not is_claimed
+        return subrange.free_list.is_reserved(ip) and not is_claimed
 
     def _request_from_manager(
         self, source: AddressSource, addresses: Sequence[AddressRange] = (), families: Sequence[Family] = ()
     ) -> None:
         """Adds a request to the plan that asks an external IPAM for specific addresses or IP families."""
         service = self._service
-        if shared := shared_addresses.bound_by_manager(service, families, source, self._table):
+        if shared := shared_addresses.shareable_external_addresses(service, families, source, self._table):
             addresses, families = shared, ()  # the next plan asks for the other family
         for ip in addresses:
             shared_addresses.check(service, ip, self._table)
@@ -385,7 +387,7 @@ class _Decision:
         wanted = AddressRequest(
             service=service.name, sharing_key=service.sharing_key, addresses=texts, families=families
         )
-        self._plan.ask = (source, wanted)
+        self._plan.external_request = (source, wanted)
 
     def _add_family(self, family: Family, sources: Sequence[AddressSource]) -> None:
         """Adds an address of one IP family. If the family is optional, a failure is not an error."""
@@ -419,7 +421,7 @@ class _Decision:
 
     def _add_from_each_range(self, sources: Sequence[AddressSource]) -> None:
         """Adds one address from each range that has one available, as `multiPool` specifies."""
-        families = self._families or self._service.any_family[:1]
+        families = self._families or self._service.fallback_families[:1]
         for source in sources:
             if problem := self._multi_pool_conflict(source):
                 message = f"multiPool cannot be used with {problem}. Set the annotation {MULTI_POOL} to false"
@@ -478,7 +480,7 @@ class _Decision:
     def _may_return_to(self, ip: AddressRange, source: AddressSource) -> bool:
         """Returns whether the Service may get back an address that it had before it was restored."""
         service, subrange = self._service, source.subrange_of(ip)
-        if subrange is None or subrange.free_list.is_kept(ip) or self._table.is_kept_out(ip):
+        if subrange is None or subrange.free_list.is_reserved(ip) or self._table.is_withheld(ip):
             return False
         return not shared_addresses.blockers(service, ip, self._table)
 
@@ -490,11 +492,11 @@ class _Decision:
         offered = [
             ip
             for ip in self._table.offers(key)
-            if not self._table.is_kept_out(ip)
+            if not self._table.is_withheld(ip)
             if self._table.users(ip).keys() == {key}
         ]
         found = [ip for ip in offered if any(ip in subrange for subrange in subranges)]
-        next_free = (subrange.free_list.next(self._state.away.ranges) for subrange in subranges)
+        next_free = (subrange.free_list.next(self._state.unavailable.ranges) for subrange in subranges)
         if ip := next(iter(found), None) or next(filter(None, next_free), None):
             self._plan.addresses[ip] = source
         return ip is not None
@@ -521,7 +523,7 @@ class _Decision:
         node_addresses = (
             (ip, f"the address of the node {node}, which a Service gets only if it requests that address")
             for ip, node in self._table.node_addresses.items()
-            if self._table.is_kept_out(ip)
+            if self._table.is_withheld(ip)
         )
         wanted = (
             (ip, f"held for Service {'/'.join(min(keys))}")
@@ -540,12 +542,12 @@ class _Decision:
         return WaitError("Exhausted", message, *wait_for)
 
     def _not_ready_error(self, *wait_for: Topic) -> WaitError:
-        cause = self._state.away.why
+        cause = self._state.unavailable.why
         message = cause or "the daemons are adding the addresses of the group"
         return WaitError("DaemonsNotReady", message, *wait_for, is_warning=bool(cause))
 
 
-def in_order(
+def sort_addresses(
     addresses: Mapping[AddressRange, AddressSource | None], service: Service
 ) -> dict[AddressRange, AddressSource | None]:
     """Returns the addresses sorted by the Service's IP families, or in their status order if unchanged."""

@@ -137,7 +137,7 @@ class Catalog:
         """Returns whether a Service explicitly requests one of our groups, pools or addresses."""
         if any(self._find(name, service) for name in service.names):
             return True
-        return any(self.source_of(ip, service) for ip in parse_ips(service.asked))
+        return any(self.source_of(ip, service) for ip in parse_ips(service.specified_addresses))
 
     def candidates(
         self, service: Service, namespace: Mapping[str, str] | None, notes: list[Event]
@@ -155,7 +155,7 @@ class Catalog:
         """
         if service.names:
             named = [self.permitted(self._require_source(name, service), service) for name in service.names]
-            return unrestricted(named, service, namespace)
+            return drop_restricted(named, service, namespace)
         if group := self._default_group_for(service.key[0], notes):
             return [self.permitted(group, service)]
         pools = [pool for pool in self.pools.values() if _selects(pool, service, namespace, {})]
@@ -240,7 +240,7 @@ class Catalog:
         return None
 
 
-def unrestricted(
+def drop_restricted(
     requested: Sequence[AddressSource], service: Service, namespace: Mapping[str, str] | None
 ) -> Sequence[AddressSource]:
     """
@@ -272,7 +272,9 @@ def _selects(
     not known yet.
     """
     namespace_selector, service_selector = pool.selectors
-    if not _parse_selector_cached(service_selector).matches({**implied, **service.about.get("labels", {})}):
+    if not _parse_selector_cached(service_selector).matches(
+        {**implied, **service.metadata.get("labels", {})}
+    ):
         return False
     if namespace_selector and namespace is None:
         topic = topics.namespace(service.key[0])

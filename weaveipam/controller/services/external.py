@@ -17,7 +17,7 @@ from weaveipam.controller.free_list import AddressRange
 from weaveipam.controller.manager import Controller
 from weaveipam.controller.services.address_table import AddressTable
 from weaveipam.controller.services.catalog import WaitError
-from weaveipam.controller.services.external_clients import ManagerClients
+from weaveipam.controller.services.external_clients import ExternalIpamClients
 from weaveipam.controller.services.service import ALLOCATED_FROM, Service, parse_ips
 from weaveipam.controller.services.sources import GrpcPool, NetBoxTenant
 from weaveipam.errors import ConfigError
@@ -36,7 +36,7 @@ from weaveipam.kube.workqueue import Result, Topic, WorkQueue
 
 RETRY_S = 2.0
 """Seconds before an IPAM that has failed is tried again."""
-TURN_S = 0.01
+RELEASE_PAUSE_S = 0.01
 """Seconds between two releases, which give a waiting Service the chance to send its request."""
 CHANGED_S, FAILED_S, COUNT_S = 2.0, 10.0, 60.0
 """Seconds until an IPAM's usage is fetched again: after a change, after a failure, and otherwise."""
@@ -54,7 +54,7 @@ class ExternalGroup:
         controller: Controller,
         name: str,
         settings: NetBoxTenant | GrpcPool,
-        clients: ManagerClients,
+        clients: ExternalIpamClients,
         services: Informer,
         queue: WorkQueue[Key],
         table: AddressTable,
@@ -136,10 +136,10 @@ class ExternalGroup:
             # Including `full` preserves the Service's position among those that wait for a free address.
             raise BusyError(self._idle, self._failing, full)
         try:
-            async with self._exclusive_client() as manager:
+            async with self._exclusive_client() as client:
                 await prepare()
                 self.cleared.discard(key)
-                ips = list(parse_ips(await manager.allocate(wanted)))
+                ips = list(parse_ips(await client.allocate(wanted)))
         except ManagerUnavailableError as error:
             raise WaitError("ManagerFailed", str(error), self._idle, self._failing) from None
         except ManagerError as error:
@@ -180,21 +180,21 @@ class ExternalGroup:
                 await self._resync()
             if not self._is_deleted and self._clock.now() >= self._usage_update_at:
                 self._usage_update_at = self._clock.now() + COUNT_S
-                async with self._exclusive_client() as manager:
-                    self.usage = await manager.usage()
+                async with self._exclusive_client() as client:
+                    self.usage = await client.usage()
         except (ManagerError, ApiError, ConfigError) as error:
             self._manager.log.manager_failed(self.name, error)
             self.failure = str(error)
             return Result(RETRY_S)
         if self.backlog:
-            return Result(TURN_S)
+            return Result(RELEASE_PAUSE_S)
         self.failure = ""
         return None
 
     async def _resync(self) -> None:
         """Schedules the release of addresses that leaked, for example while no controller was running."""
-        async with self._exclusive_client() as manager:
-            for name, texts in (await manager.holders()).items():
+        async with self._exclusive_client() as client:
+            for name, texts in (await client.holders()).items():
                 # `name` is NAMESPACE/NAME.
                 key = name.partition("/")[::2]
                 if extra := set(parse_ips(texts)) - set(self._addresses_of(key)):
@@ -213,8 +213,8 @@ class ExternalGroup:
     async def _release(self, key: Key) -> None:
         ips = self.backlog.pop(key)
         try:
-            async with self._exclusive_client() as manager:
-                await self._send_release(manager, key, ips)
+            async with self._exclusive_client() as client:
+                await self._send_release(client, key, ips)
         except (ManagerError, ApiError, ConfigError):
             self.backlog.setdefault(key, set()).update(ips)  # requeue it last, so that it blocks no others
             raise
@@ -229,7 +229,7 @@ class ExternalGroup:
             self.cleared.add(key)
             self._queue.wake(Topic("cleared", key))
 
-    async def _send_release(self, manager: Manager, key: Key, ips: Collection[AddressRange]) -> None:
+    async def _send_release(self, client: Manager, key: Key, ips: Collection[AddressRange]) -> None:
         """Releases the addresses that the IPAM holds for a Service, but that the Service no longer has."""
         if not await self._manager.still_leads():
             raise ApiError("another controller is the leader")
@@ -238,16 +238,16 @@ class ExternalGroup:
             # Release each address individually, because the Service may now have one of them from another
             # group of the same tenant. NetBox does not know which Services have the addresses that PureLB
             # assigned, so the table is checked for those.
-            listed = parse_ips((await manager.holders()).get(name, ()))
+            listed = parse_ips((await client.holders()).get(name, ()))
             ips = {*listed, *(ip for ip in ips if not table.users(ip))}
-        elif not table.offers(key) and not (service and self.given(service)):
-            await manager.release(name)
+        elif not table.offers(key) and not (service and self.addresses_from_ipam(service)):
+            await client.release(name)
             return
         for ip in ips:
             if ip not in self._addresses_of(key):
-                await manager.release(name, ip.address)
+                await client.release(name, ip.address)
 
-    def given(self, service: Service) -> list[AddressRange]:
+    def addresses_from_ipam(self, service: Service) -> list[AddressRange]:
         """Returns the addresses in a Service's status that came from this IPAM."""
         managed = service.managed
         if not managed and service.annotations.get(ALLOCATED_FROM) == self.name:

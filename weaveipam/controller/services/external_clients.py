@@ -17,20 +17,20 @@ from weaveipam.integrations.address_manager import Manager, ManagerError, Manage
 from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
 
 SECRETS = Kind("secrets")
-SECRET, SECRET_KEY = "netbox-client", "user-token"
+TOKEN_SECRET, TOKEN_SECRET_KEY = "netbox-client", "user-token"
 """The name of the Secret that contains a NetBox API token, and the token's key in that Secret."""
-VARIABLE = "NETBOX_USER_TOKEN"
+TOKEN_ENV_VAR = "NETBOX_USER_TOKEN"  # noqa: S105 - a name, not a password
 """The environment variable with the token to use if the controller's own namespace has no such Secret."""
 
 
-class ManagerClients:
+class ExternalIpamClients:
     """A cache with one client for each external IPAM."""
 
     def __init__(self, client: Client, namespace: str) -> None:
         """Creates an empty cache. `namespace` is the namespace in which the controller runs."""
         self._client = client
         self._namespace = namespace
-        self._managers: dict[NetBoxTenant | GrpcPool, Manager] = {}
+        self._clients: dict[NetBoxTenant | GrpcPool, Manager] = {}
         self._tokens: dict[str, str] = {}
         """The NetBox API token for each namespace."""
 
@@ -43,7 +43,7 @@ class ManagerClients:
         """
         if isinstance(settings, NetBoxTenant):
             self._tokens[settings.namespace] = await self._read_token(settings.namespace)
-        if settings not in self._managers:
+        if settings not in self._clients:
             try:
                 client = (
                     await self._create_netbox_client(settings)
@@ -52,13 +52,13 @@ class ManagerClients:
                 )
             except ManagerError as error:
                 raise ManagerUnavailableError(str(error)) from None
-            self._managers.setdefault(settings, client)
-        return self._managers[settings]
+            self._clients.setdefault(settings, client)
+        return self._clients[settings]
 
     async def close(self) -> None:
         """Closes all clients."""
-        for manager in self._managers.values():
-            await manager.close()
+        for client in self._clients.values():
+            await client.close()
 
     async def _create_netbox_client(self, settings: NetBoxTenant) -> Manager:
         from weaveipam.integrations.netbox.reserved import ReservedAddresses  # noqa: PLC0415 - few clusters need it
@@ -83,14 +83,15 @@ class ManagerClients:
         """
         token = ""
         with suppress(NotFoundError):
-            data = (await self._client.get(SECRETS, SECRET, namespace)).get("data") or {}
-            token = base64.b64decode(data.get(SECRET_KEY, "")).decode(errors="replace").strip()
+            data = (await self._client.get(SECRETS, TOKEN_SECRET, namespace)).get("data") or {}
+            token = base64.b64decode(data.get(TOKEN_SECRET_KEY, "")).decode(errors="replace").strip()
         if not token and namespace == self._namespace:
-            token = os.environ.get(VARIABLE, "").strip()
+            token = os.environ.get(TOKEN_ENV_VAR, "").strip()
         if not token:
             raise ManagerUnavailableError(
                 "there is no token for NetBox. Create it: "
-                f"kubectl -n {namespace} create secret generic {SECRET} --from-literal={SECRET_KEY}=TOKEN"
+                f"kubectl -n {namespace} create secret generic {TOKEN_SECRET} "
+                f"--from-literal={TOKEN_SECRET_KEY}=TOKEN"
             )
         return token
 

@@ -17,8 +17,8 @@ from weaveipam.controller.services.allocator import ServiceAllocator
 from weaveipam.controller.services.assignment import ClusterState
 from weaveipam.controller.services.catalog import Catalog
 from weaveipam.controller.services.external import ExternalGroup
-from weaveipam.controller.services.external_clients import ManagerClients
-from weaveipam.controller.services.service import Service, parse_ips, reduced
+from weaveipam.controller.services.external_clients import ExternalIpamClients
+from weaveipam.controller.services.service import Service, parse_ips, reduce_service
 from weaveipam.controller.services.settings import ServiceSettings
 from weaveipam.controller.services.sources import AddressSource, source_from_pool
 from weaveipam.controller.shared_kinds import ALL_NAMESPACES, ALL_NODES
@@ -43,7 +43,7 @@ class Inventory:
         queue: WorkQueue[Key],
         allocator: ServiceAllocator,
     ) -> None:
-        self.services = controller.informer(Source(SERVICES, reduced))
+        self.services = controller.informer(Source(SERVICES, reduce_service))
         self.groups = controller.informer(Source(settings.groups)) if settings.groups else None
         self.state = ClusterState(table=allocator.table)
         self.externals: dict[str, ExternalGroup] = {}
@@ -55,7 +55,7 @@ class Inventory:
         self._settings = settings
         self._queue = queue
         self._allocator = allocator
-        self._clients = ManagerClients(controller.manager.client, controller.manager.namespace)
+        self._clients = ExternalIpamClients(controller.manager.client, controller.manager.namespace)
         controller.cleanup.push_async_callback(self._clients.close)
         self._sources: dict[str, AddressSource | None] = {}
         """The source for each pool that has been needed so far, or None if it cannot serve Services."""
@@ -84,7 +84,7 @@ class Inventory:
                 if name not in self._sources and (source := self._source_of(name)):
                     catalog.named[name] = source
                     self.state.table.use(catalog.sources())
-        self.state.away = self._allocator.away
+        self.state.unavailable = self._allocator.unavailable
         return self.state
 
     def note_members(self, members: Iterable[Mapping[str, Any]]) -> None:

@@ -35,7 +35,7 @@ from weaveipam.kube.service_ledger import NAME, PLEDGE, RANGES, UNRECORDED, Ledg
 
 UNRECORDED_MAX = 10_000
 """The maximum number of addresses in the ledger. They take at most 400 kB of a ConfigMap's 1 MiB."""
-MEMBERS_S = 2.0
+MEMBER_CACHE_S = 2.0
 """Seconds for which the member list is cached, so that one request serves many Services."""
 
 
@@ -171,7 +171,7 @@ class ServiceLedger:
 
     async def _read_members(self) -> None:
         daemon, now = self._manager.daemon, self._manager.clock.now()
-        if now < self._required_at + MEMBERS_S:
+        if now < self._required_at + MEMBER_CACHE_S:
             return
         members = [it for it in await daemon.members() if not it["removed"] and it["state"] != "left"]
         # Only the ring lists a daemon's earlier identities, and members that gossip has forgotten.

@@ -22,11 +22,11 @@ from weaveipam.kube.service_classes import how_to_serve
 from weaveipam.kube.service_status import FOREIGN_STATUS
 
 REASON = "TwoControllers"
-FIRST_S = 2.0
+INITIAL_BACKOFF_S = 2.0
 """The initial backoff between two writes of the addresses, in seconds."""
-LONGEST_S = 300.0
+MAX_BACKOFF_S = 300.0
 """The maximum backoff between two writes of the addresses, in seconds."""
-CALM_S = 600.0
+CONTEST_EXPIRY_S = 600.0
 """Seconds for which our addresses must stay in the status before the other controller counts as gone."""
 SHOWN_MAX = 3
 """The maximum number of foreign addresses in a message. K3s writes the addresses of all nodes."""
@@ -82,7 +82,10 @@ class Contests:
     def wrote(self, key: Key, now: float) -> None:
         """Records that our addresses were restored or the new ones adopted, and doubles the backoff."""
         contest = self._contests.setdefault(key, _Contest(now, 0.0))
-        contest.written_at, contest.pause_s = now, min(max(2 * contest.pause_s, FIRST_S), LONGEST_S)
+        contest.written_at, contest.pause_s = (
+            now,
+            min(max(2 * contest.pause_s, INITIAL_BACKOFF_S), MAX_BACKOFF_S),
+        )
 
     def judge(self, service: Service, now: float) -> Verdict:
         """Returns the verdict for a Service that this controller serves. `now` is in seconds."""
@@ -95,19 +98,21 @@ class Contests:
             # A status that is cleared once proves nothing, because the API server does that when the
             # Service's type changes.
             if contest is None and not _foreign_addresses(service):
-                return Verdict(after_s=CALM_S)
+                return Verdict(after_s=CONTEST_EXPIRY_S)
             contest = self._contests.setdefault(service.key, _Contest(now, 0.0))
             if _foreign_addresses(service) or not contest.message:
                 contest.message = _contest_message(service)
             remaining_s = contest.written_at + contest.pause_s - now
-            return Verdict(contest.message, remaining_s > 0, remaining_s if remaining_s > 0 else CALM_S)
-        if contest and (remaining_s := contest.written_at + CALM_S - now) > 0:
+            return Verdict(
+                contest.message, remaining_s > 0, remaining_s if remaining_s > 0 else CONTEST_EXPIRY_S
+            )
+        if contest and (remaining_s := contest.written_at + CONTEST_EXPIRY_S - now) > 0:
             return Verdict(contest.message, after_s=remaining_s)
         self.forget(service.key)
         return Verdict()
 
 
-def overtaken(service: Service) -> Event:
+def served_by_other_event(service: Service) -> Event:
     """Returns the event for a Service that another controller served while it awaited our addresses."""
     other = f"another controller ({service.writer})" if service.writer else "another controller"
     message = (
@@ -117,7 +122,7 @@ def overtaken(service: Service) -> Event:
     return Event(REASON, message)
 
 
-def foreign_status(service: Service, obstacle: Event | None) -> Event:
+def foreign_status_event(service: Service, obstacle: Event | None) -> Event:
     """
     Returns the event that explains why a Service keeps another controller's addresses, and what to do.
 
@@ -136,14 +141,17 @@ def foreign_status(service: Service, obstacle: Event | None) -> Event:
     return Event(FOREIGN_STATUS, message)
 
 
-def unserved_class(service: Service, catalog: Catalog) -> Event | None:
+def unserved_class_event(service: Service, catalog: Catalog) -> Event | None:
     """
     Returns the warning for a Service whose load balancer class this controller does not serve.
 
     The result is None unless the Service has or requests one of our addresses, groups or pools.
     """
-    if service.ingress or service.asked:
-        is_ours = any(catalog.source_of(ip, service) for ip in service.addresses or parse_ips(service.asked))
+    if service.ingress or service.specified_addresses:
+        is_ours = any(
+            catalog.source_of(ip, service)
+            for ip in service.addresses or parse_ips(service.specified_addresses)
+        )
     else:
         is_ours = any(name in catalog.groups or name in catalog.pools for name in service.names)
     message = (

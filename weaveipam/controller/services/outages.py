@@ -55,7 +55,7 @@ class Outages:
         """Forgets a Service that was deleted or is no longer served."""
         self._marked.discard(key)
 
-    def complete(self, service: Service, plan: ServicePlan) -> None:
+    def add_to_plan(self, service: Service, plan: ServicePlan) -> None:
         """Adds the outage condition and its events to a Service's plan."""
         condition = condition_of(service.item, NOT_ANNOUNCED)
         event = self._outage_event(plan, condition)

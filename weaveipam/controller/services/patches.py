@@ -60,8 +60,8 @@ def metadata_change(service: Service, plan: ServicePlan) -> Object:
         for key, text in service.annotations.items()
         if key not in _ADDRESS_ANNOTATIONS and not key.startswith(_PURELB_ANNOUNCING_PREFIX)
     }
-    labels = {key: text for key, text in service.about.get("labels", {}).items() if key != LABEL}
-    if plan.wait is None and service.switch(RE_EVALUATE):
+    labels = {key: text for key, text in service.metadata.get("labels", {}).items() if key != LABEL}
+    if plan.wait is None and service.flag(RE_EVALUATE):
         del annotations[RE_EVALUATE]
     if plan.addresses:
         labels[LABEL] = "true"
@@ -70,13 +70,13 @@ def metadata_change(service: Service, plan: ServicePlan) -> Object:
         annotations[ANNOTATION] = service.annotations[
             ANNOTATION
         ]  # a restored Service may arrive before its pool
-    before = {"annotations": service.annotations, "labels": service.about.get("labels", {})}
+    before = {"annotations": service.annotations, "labels": service.metadata.get("labels", {})}
     return difference(before, {"annotations": annotations, "labels": labels})
 
 
 def _annotations(service: Service, plan: ServicePlan) -> dict[str, str]:
     before = service.annotations
-    entries = _announced(service, plan)
+    entries = _announcement_entries(service, plan)
     names = ", ".join(dict.fromkeys(source.name for source in plan.addresses.values() if source))
     annotations = {
         ALLOCATED_BY: BRAND,
@@ -94,7 +94,7 @@ def _served_request(service: Service, plan: ServicePlan) -> str:
     return service.served_request if plan.wait else service.request
 
 
-def _announced(service: Service, plan: ServicePlan) -> list[Announced]:
+def _announcement_entries(service: Service, plan: ServicePlan) -> list[Announced]:
     """Returns how nodes announce each address. An address whose source was deleted keeps its old entry."""
     before = (
         {entry.address: entry for entry in announced_by(service.item)}
@@ -130,7 +130,7 @@ def status_change(service: Service, plan: ServicePlan, *, is_served: bool) -> Ob
     return change
 
 
-def unannounced_change(service: Service) -> Object:
+def stop_announcing_change(service: Service) -> Object:
     """Returns the status patch that makes nodes stop announcing a Service, which keeps its addresses."""
     record = condition_of(service.item, RECORD)
     if record.get("status") != "True":
@@ -145,7 +145,7 @@ def _conditions(service: Service, plan: ServicePlan) -> Iterator[Condition]:
     reason, message = plan.wait[:2] if plan.wait else ("Assigned", f"the Service has {texts}")
     yield Condition(CONDITION, plan.wait is None, reason, message)
     if plan.addresses:
-        yield Condition(RECORD, True, "Assigned", text_of(_announced(service, plan)))
+        yield Condition(RECORD, True, "Assigned", text_of(_announcement_entries(service, plan)))
         yield Condition(REQUEST_RECORD, True, "Assigned", _served_request(service, plan))
     if announcers := next((it.announcers for it in plan.addresses.values() if it and it.announcers), None):
         yield Condition(ANNOUNCERS, True, "Assigned", json.dumps(announcers, separators=(",", ":")))
@@ -178,8 +178,8 @@ def managed_change(
     if text != service.annotations.get(MANAGED):
         change["annotations"] = {MANAGED: text}
     # The API server refuses new finalizers for an object that is being deleted.
-    if finalizer != service.has_finalizer and not (finalizer and "deletionTimestamp" in service.about):
-        others = [name for name in service.about.get("finalizers", ()) if name != FINALIZER]
+    if finalizer != service.has_finalizer and not (finalizer and "deletionTimestamp" in service.metadata):
+        others = [name for name in service.metadata.get("finalizers", ()) if name != FINALIZER]
         change["finalizers"] = [*others, FINALIZER] if finalizer else others
     return change
 

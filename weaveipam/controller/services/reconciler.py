@@ -25,13 +25,13 @@ from weaveipam.controller.manager import Manager
 from weaveipam.controller.services import other_controllers, patches, shared_addresses, topics
 from weaveipam.controller.services.address_table import PREFIX
 from weaveipam.controller.services.allocator import ServiceAllocator
-from weaveipam.controller.services.assignment import DRAINING, ServicePlan, decide, in_order, sources_of
+from weaveipam.controller.services.assignment import DRAINING, ServicePlan, decide, sort_addresses, sources_of
 from weaveipam.controller.services.catalog import WaitError
 from weaveipam.controller.services.external import BusyError
 from weaveipam.controller.services.inventory import Inventory
 from weaveipam.controller.services.outages import Outages
 from weaveipam.controller.services.repair_budget import RepairBudget
-from weaveipam.controller.services.service import CONTESTED, Service, parse_ips, reduced
+from weaveipam.controller.services.service import CONTESTED, Service, parse_ips, reduce_service
 from weaveipam.controller.services.settings import ServiceSettings
 from weaveipam.kube.client import NotFoundError, Object
 from weaveipam.kube.events import REPEAT_S, Event
@@ -92,7 +92,7 @@ class ServiceReconciler:
         remaining = latest.addresses if latest else ()
         if before and (lost := set(before.addresses) - set(remaining)):
             for external in self._externals.values():
-                if to_release := lost.intersection(external.given(before)):
+                if to_release := lost.intersection(external.addresses_from_ipam(before)):
                     external.release_later(key, to_release)
         self._table.note(key, latest, offers)
 
@@ -142,7 +142,7 @@ class ServiceReconciler:
 
     def _is_served(self, service: Service) -> bool:
         """Returns whether this controller is responsible for the Service's addresses."""
-        if not service.is_load_balancer or "deletionTimestamp" in service.about:
+        if not service.is_load_balancer or "deletionTimestamp" in service.metadata:
             return False
         return service.class_name in self._classes
 
@@ -152,7 +152,7 @@ class ServiceReconciler:
             return False
         found = sources_of(service, self._inventory.state_for(service).catalog)
         ours = {ip for ip, source in found.items() if source}
-        if requested := parse_ips(service.asked):
+        if requested := parse_ips(service.specified_addresses):
             # ServiceLB writes the nodes' addresses, whatever the Service requests. A pool may contain them.
             ours -= self._table.node_addresses.keys() - requested
         return not ours
@@ -171,8 +171,10 @@ class ServiceReconciler:
                 return await self._serve(cleared)
         self.observe(service.key, offers=())
         if condition_of(service.item, ASSIGNED).get("reason") not in {None, FOREIGN_STATUS}:
-            await self._recorder.record(SERVICES, service.item, other_controllers.overtaken(service))
-        event = other_controllers.foreign_status(service, plan.wait)
+            await self._recorder.record(
+                SERVICES, service.item, other_controllers.served_by_other_event(service)
+            )
+        event = other_controllers.foreign_status_event(service, plan.wait)
         status = patches.status_change(
             service.without_addresses(), ServicePlan(addresses={}, wait=event), is_served=True
         )
@@ -186,7 +188,7 @@ class ServiceReconciler:
     def _needs_cleanup(service: Service) -> bool:
         """Returns whether a Service that we no longer serve has our addresses, conditions or finalizer."""
         if service.is_load_balancer:
-            is_terminating = service.has_finalizer and "deletionTimestamp" in service.about
+            is_terminating = service.has_finalizer and "deletionTimestamp" in service.metadata
             return is_terminating or service.is_replaced or _is_overtaken(service)
         return service.is_marked or service.has_finalizer or patches.has_condition(service)
 
@@ -202,11 +204,11 @@ class ServiceReconciler:
         if not service.class_name or service.class_name in self._classes:
             return DONE
         # If we served its class before, the addresses stay in the status for the next controller to adopt.
-        if status := patches.unannounced_change(service):
+        if status := patches.stop_announcing_change(service):
             service = await self._patch(service, {"status": status}, "status")
-        if LABEL in service.about.get("labels", ()) and self._may_repair(service):
+        if LABEL in service.metadata.get("labels", ()) and self._may_repair(service):
             service = await self._patch(service, {"metadata": {"labels": {LABEL: None}}})
-        event = other_controllers.unserved_class(service, self._inventory.state.catalog)
+        event = other_controllers.unserved_class_event(service, self._inventory.state.catalog)
         if event is None:
             return Result(wait_for=[topics.CATALOG])
         await self._recorder.record(SERVICES, service.item, event)
@@ -224,7 +226,7 @@ class ServiceReconciler:
         if planned is None:
             return Result(0, wait_for=None)  # requeue: the next addresses may be free
         service, plan = planned
-        self._outages.complete(service, plan)
+        self._outages.add_to_plan(service, plan)
 
         # If another controller keeps overwriting the status, back off instead of fighting it in a hot loop.
         verdict = self._contests.judge(service, self._clock.now())
@@ -243,7 +245,7 @@ class ServiceReconciler:
         if service.sharing_key:
             await self._warn_of_sharing_conflicts(service, plan)
         retry_s = await self._allocate_existing(service, plan)
-        if plan.ask and not plan.wait:
+        if plan.external_request and not plan.wait:
             return _result(plan, 0)  # a dual-stack Service may need a second request to its manager
         delays_s = [delay_s for delay_s in (retry_s, verdict.after_s) if delay_s]
         if any(note.reason == DRAINING for note in plan.notes):
@@ -269,7 +271,7 @@ class ServiceReconciler:
             try:
                 if not await self._allocate_new(service, plan, new):
                     continue
-                if plan.ask:
+                if plan.external_request:
                     service = await self._request_from_manager(service, plan, new)
             except WaitError as error:
                 service = self._refreshed(service)
@@ -299,7 +301,7 @@ class ServiceReconciler:
     async def _allocate_new(self, service: Service, plan: ServicePlan, ips: Sequence[AddressRange]) -> bool:
         """Allocates the offered addresses at the daemons. Returns False if others must be selected."""
         for ip in ips:
-            if any(ip in other.addresses for other in shared_addresses.others(service, ip, self._table)):
+            if any(ip in other.addresses for other in shared_addresses.other_users(service, ip, self._table)):
                 continue  # a shared address is already in use, so joining it needs no daemon
             try:
                 await self._allocator.allocate(service, ip, plan.addresses[ip])
@@ -316,15 +318,15 @@ class ServiceReconciler:
         self, service: Service, plan: ServicePlan, offers: Sequence[AddressRange]
     ) -> Service:
         """Adds addresses from the group's manager to the plan. Raises as `ExternalGroup.allocate` does."""
-        assert plan.ask is not None, "the caller has checked it"
-        source, wanted = plan.ask
+        assert plan.external_request is not None, "the caller has checked it"
+        source, wanted = plan.external_request
         external = self._externals[source.name]
 
         async def mark() -> None:
             # Runs before the request, so that a later leader knows where to release if the response is lost.
             nonlocal service
             service = await self._record_managers(
-                service, {source.name: external.given(service), **service.managed}
+                service, {source.name: external.addresses_from_ipam(service), **service.managed}
             )
 
         ips = await external.allocate(service.key, wanted, mark)
@@ -336,7 +338,7 @@ class ServiceReconciler:
             message = f"the manager of {source} returned an address that is in use. {error}"
             raise WaitError(error.event.reason, message, *error.topics) from None
         self.observe(service.key, [*offers, *ips])
-        plan.addresses = in_order({**plan.addresses, **dict.fromkeys(ips, source)}, service)
+        plan.addresses = sort_addresses({**plan.addresses, **dict.fromkeys(ips, source)}, service)
         managed = service.managed
         return await self._record_managers(
             service, {**managed, external.name: [*{*managed[external.name], *ips}]}
@@ -379,7 +381,7 @@ class ServiceReconciler:
                 marks[source.name] = (*marks.get(source.name, ()), ip)
         for name, marked in marks.items():
             used = [ip for ip in marked if plan.has(ip, name)]
-            is_needed = bool(used) or bool(plan.ask and plan.ask[0].name == name)
+            is_needed = bool(used) or bool(plan.external_request and plan.external_request[0].name == name)
             external = self._externals.get(name)
             if is_needed:
                 managed[name] = used
@@ -463,7 +465,7 @@ class ServiceReconciler:
         """Applies a merge patch and returns the updated Service. Raises if the Service has changed."""
         item = await self._services.patch(service.item, change, part)
         self.observe(service.key)
-        return Service(reduced(item))
+        return Service(reduce_service(item))
 
 
 def _result(plan: ServicePlan, after_s: float | None = None) -> Result:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from weaveipam.kube.informer import Key
 
 REPAIRS_MAX = 6
-CALM_S = 3600.0
+BUDGET_RESET_S = 3600.0
 """Seconds after its last repair at which a Service's budget is reset."""
 
 
@@ -27,7 +27,7 @@ class RepairBudget:
     def spend(self, key: Key, now: float) -> bool:
         """Returns whether one more repair is allowed, and counts it if so."""
         count, last_at = self._repairs.get(key, (0, now))
-        if now - last_at >= CALM_S:
+        if now - last_at >= BUDGET_RESET_S:
             count = 0
         if count >= REPAIRS_MAX:
             return False

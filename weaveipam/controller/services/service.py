@@ -3,7 +3,7 @@ Reads from a Service object which addresses it requests, and which it has.
 
 A Service requests addresses through our own annotations, or through those of PureLB, MetalLB, Cilium or
 kube-vip. The controller records each assignment in status conditions, which users cannot write, and copies it
-to annotations. `reduced` discards all other fields, so that the informer's cache stays small.
+to annotations. `reduce_service` discards all other fields, so that the informer's cache stays small.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ DENIED = "NamespaceDenied", "PoolRestricted"
 _FAMILIES = {"IPv4": Family.V4, "IPv6": Family.V6}
 
 
-def reduced(item: Object) -> Object:
+def reduce_service(item: Object) -> Object:
     """
     Returns a Service object with only the fields that `Service` reads.
 
@@ -122,15 +122,15 @@ def _pick(fields: Mapping[str, Any], keys: Iterable[str]) -> Object:
 class Service:
     """A read-only view of one version of a Service object."""
 
-    __slots__ = ("about", "addresses", "annotations", "is_replaced", "item", "key", "spec")
+    __slots__ = ("addresses", "annotations", "is_replaced", "item", "key", "metadata", "spec")
 
     def __init__(self, item: Object) -> None:
-        """Wraps a Service object, which must be a result of `reduced`."""
+        """Wraps a Service object, which must be a result of `reduce_service`."""
         self.item = item
         self.key: Key = key_of(item)
-        self.about: Object = item["metadata"]
+        self.metadata: Object = item["metadata"]
         self.spec: Object = item.get("spec") or {}
-        self.annotations: Mapping[str, str] = self.about.get("annotations") or {}
+        self.annotations: Mapping[str, str] = self.metadata.get("annotations") or {}
         written = self.written
         assigned = (
             parse_ips(entry.address for entry in service_status.recorded(item))
@@ -199,7 +199,7 @@ class Service:
     @property
     def has_finalizer(self) -> bool:
         """Whether the Service has our finalizer, so that its deletion waits for this controller."""
-        return FINALIZER in self.about.get("finalizers", ())
+        return FINALIZER in self.metadata.get("finalizers", ())
 
     @property
     def families(self) -> tuple[Family, ...]:
@@ -207,7 +207,7 @@ class Service:
         return tuple(_FAMILIES[name] for name in self.spec.get("ipFamilies", ()) if name in _FAMILIES)
 
     @property
-    def any_family(self) -> tuple[Family, Family]:
+    def fallback_families(self) -> tuple[Family, Family]:
         """
         The order in which to try IP families if `families` is empty.
 
@@ -222,7 +222,7 @@ class Service:
         return ports
 
     @property
-    def asked(self) -> list[str]:
+    def specified_addresses(self) -> list[str]:
         """The specific addresses that the Service requests, as the user wrote them."""
         foreign = _split_commas(self._first_annotation(FOREIGN_ADDRESSES))
         return self._primary_addresses or [text for text in foreign if text not in _DHCP_PLACEHOLDERS]
@@ -234,8 +234,8 @@ class Service:
     @property
     def requested(self) -> tuple[AddressRange, ...]:
         """The addresses that other Services must not get automatically: `externalIPs` and requested ones."""
-        asked = self.asked if self._may_hold else ()
-        return parse_ips([*self.spec.get("externalIPs", ()), *asked])
+        specified = self.specified_addresses if self._may_hold else ()
+        return parse_ips([*self.spec.get("externalIPs", ()), *specified])
 
     @property
     def previous(self) -> tuple[AddressRange, ...]:
@@ -244,7 +244,7 @@ class Service:
 
         They come from an annotation, so users can forge them.
         """
-        if self.addresses or self.asked or not self.is_load_balancer:
+        if self.addresses or self.specified_addresses or not self.is_load_balancer:
             return ()
         try:
             entries = json.loads(self.annotations.get(service_status.ANNOTATION, "[]"))
@@ -277,7 +277,7 @@ class Service:
         ]
 
     @property
-    def asks_in_spec(self) -> bool:
+    def uses_load_balancer_ip(self) -> bool:
         """Whether the requested address comes from the deprecated field `spec.loadBalancerIP`."""
         return "loadBalancerIP" in self.spec and not self._first_annotation(ADDRESSES)
 
@@ -305,7 +305,7 @@ class Service:
             return ["*"]
         return [self.key[0], *_split_commas(self._first_annotation(CROSS_NAMESPACE))]
 
-    def switch(self, annotation: str) -> bool | None:
+    def flag(self, annotation: str) -> bool | None:
         """Returns whether a Boolean annotation is `true`, or None if it is not set."""
         text = self.annotations.get(annotation, "").strip().lower()
         return text == "true" if text else None
@@ -316,7 +316,7 @@ class Service:
         return self._digest(self.sharing_key)
 
     def _digest(self, sharing_key: str) -> str:
-        chosen = [self._primary_addresses, self.names, sharing_key, self.switch(MULTI_POOL)]
+        chosen = [self._primary_addresses, self.names, sharing_key, self.flag(MULTI_POOL)]
         return hashlib.sha256(json.dumps(chosen).encode()).hexdigest()[:12]
 
     @property
@@ -334,7 +334,7 @@ class Service:
     @property
     def request_changed(self) -> bool:
         """Whether the request has changed since the addresses were assigned, or re-evaluation is forced."""
-        return bool(self.switch(RE_EVALUATE)) or self.served_request != self.request
+        return bool(self.flag(RE_EVALUATE)) or self.served_request != self.request
 
     @property
     def managed(self) -> dict[str, tuple[AddressRange, ...]]:

@@ -22,12 +22,12 @@ from weaveipam.controller.services.sources import AddressSource, GrpcPool
 from weaveipam.kube.events import Event
 
 
-def others(service: Service, ip: AddressRange, table: AddressTable) -> Iterator[Service]:
+def other_users(service: Service, ip: AddressRange, table: AddressTable) -> Iterator[Service]:
     """Returns the other Services that use an address."""
     return (other for other in table.users(ip).values() if other.key != service.key)
 
 
-def bound(
+def shareable_addresses(
     service: Service, family: Family, sources: Sequence[AddressSource], table: AddressTable
 ) -> list[AddressRange]:
     """Returns the addresses in these sources that a Service can share through its sharing key, sorted."""
@@ -37,12 +37,12 @@ def bound(
         for ip in table.shared(key)
         if ip.family is family
         and any(source.subrange_of(ip) for source in sources)
-        and any(other.sharing_key == key for other in others(service, ip, table))
+        and any(other.sharing_key == key for other in other_users(service, ip, table))
         and _can_join(service, ip, table)
     )
 
 
-def bound_by_manager(
+def shareable_external_addresses(
     service: Service, families: Sequence[Family], group: AddressSource, table: AddressTable
 ) -> list[AddressRange]:
     """
@@ -54,7 +54,7 @@ def bound_by_manager(
     found = {
         ip.family: ip
         for ip in sorted(table.shared(service.sharing_key), reverse=True)
-        if ip.family in families and any(group.name in it.managed for it in others(service, ip, table))
+        if ip.family in families and any(group.name in it.managed for it in other_users(service, ip, table))
         if isinstance(group.manager, GrpcPool) or _can_join(service, ip, table)
     }
     return sorted(found.values())
@@ -65,7 +65,7 @@ def _can_join(service: Service, ip: AddressRange, table: AddressTable) -> bool:
     ports = set(service.ports)
     return all(
         ports.isdisjoint(other.ports) and _namespaces_allow_sharing(service, other)
-        for other in others(service, ip, table)
+        for other in other_users(service, ip, table)
     )
 
 
@@ -79,7 +79,7 @@ def _namespaces_allow_sharing(first: Service, second: Service) -> bool:
 
 def check(service: Service, ip: AddressRange, table: AddressTable) -> None:
     """Raises `WaitError` if another Service uses an address and cannot share it with this Service."""
-    for other in others(service, ip, table):
+    for other in other_users(service, ip, table):
         if error := _sharing_error(service, other, ip):
             raise error
 
@@ -105,18 +105,20 @@ def _sharing_error(service: Service, other: Service, ip: AddressRange) -> WaitEr
 
 def blockers(service: Service, ip: AddressRange, table: AddressTable) -> list[Service]:
     """Returns the other Services that use an address and cannot share it with this Service."""
-    return [other for other in others(service, ip, table) if _sharing_error(service, other, ip)]
+    return [other for other in other_users(service, ip, table) if _sharing_error(service, other, ip)]
 
 
 def must_leave(service: Service, ip: AddressRange, table: AddressTable) -> bool:
     """Returns whether a Service must give up an address in its status because it is a duplicate IP."""
-    return any(_yields_to(service, other, ip, table) for other in others(service, ip, table))
+    return any(_yields_to(service, other, ip, table) for other in other_users(service, ip, table))
 
 
 def displaced_by(service: Service, table: AddressTable) -> Iterator[Service]:
     """Yields the other Services that must give up an address because this Service has it."""
     for ip in service.addresses:
-        yield from (other for other in others(service, ip, table) if _yields_to(other, service, ip, table))
+        yield from (
+            other for other in other_users(service, ip, table) if _yields_to(other, service, ip, table)
+        )
 
 
 def _yields_to(service: Service, other: Service, ip: AddressRange, table: AddressTable) -> bool:
@@ -134,7 +136,7 @@ def _yields_to(service: Service, other: Service, ip: AddressRange, table: Addres
 
     def rank(user: Service) -> tuple[bool, bool, str, str]:
         is_allocated = table.allocated.get(ip) == key_for(user, ip)
-        return not is_allocated, user.request_changed, user.about.get("creationTimestamp", ""), user.name
+        return not is_allocated, user.request_changed, user.metadata.get("creationTimestamp", ""), user.name
 
     return rank(other) < rank(service)
 
@@ -162,7 +164,7 @@ def local_conflicts(service: Service, table: AddressTable) -> Iterator[Event]:
     competing = (
         other
         for ip in (service.addresses if wants_local(service) else ())
-        for other in others(service, ip, table)
+        for other in other_users(service, ip, table)
         if _is_local(other) and other.spec.get("selector") != service.spec.get("selector")
     )
     if found := next(competing, None):

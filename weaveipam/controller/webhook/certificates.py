@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-VALID = timedelta(days=90)
+VALIDITY = timedelta(days=90)
 RENEW_BEFORE = timedelta(days=30)
 """How long before its expiry a certificate is renewed."""
 SKEW = timedelta(hours=1)
@@ -32,7 +32,7 @@ class Certificate(NamedTuple):
     key: str
 
 
-def create(hosts: Iterable[str], now: datetime, valid: timedelta = VALID) -> Certificate:
+def create(hosts: Iterable[str], now: datetime, valid: timedelta = VALIDITY) -> Certificate:
     """Creates a server certificate for the given host names or IP addresses."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "weaveipam-webhook")])
@@ -55,7 +55,7 @@ def create(hosts: Iterable[str], now: datetime, valid: timedelta = VALID) -> Cer
     return Certificate(certificate.public_bytes(Encoding.PEM).decode(), secret.decode())
 
 
-def is_good(certificate: str, hosts: Iterable[str], now: datetime) -> bool:
+def is_usable(certificate: str, hosts: Iterable[str], now: datetime) -> bool:
     """Returns whether a certificate is for exactly these hosts, and is not yet due for renewal."""
     try:
         found = x509.load_pem_x509_certificate(certificate.encode())

@@ -16,7 +16,7 @@ import base64
 import binascii
 from urllib.parse import urlsplit
 
-from weaveipam.controller.webhook.certificates import Certificate, create, is_good, join_valid
+from weaveipam.controller.webhook.certificates import Certificate, create, is_usable, join_valid
 from weaveipam.kube.client import Client, ConflictError, ForbiddenError, Kind, NotFoundError, Object
 from weaveipam.system.clock import Clock
 
@@ -66,7 +66,7 @@ class SharedCertificate:
         data = secret.get("data") or {}
         stored = Certificate(_decode_base64(data.get(_PUBLIC, "")), _decode_base64(data.get(_KEY, "")))
         now = self._clock.wall()
-        if stored.key and is_good(stored.public, hosts, now):
+        if stored.key and is_usable(stored.public, hosts, now):
             return stored
         newest = create(hosts, now)
         data = {**data, _PUBLIC: _encode_base64(newest.public), _KEY: _encode_base64(newest.key)}

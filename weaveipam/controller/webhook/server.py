@@ -106,10 +106,10 @@ class Webhook:
             self._log.failed("webhook", error)
             # The API server then applies the webhook's `failurePolicy`.
             raise web.HTTPInternalServerError(text="the log of weaveipam-controller has the reason") from None
-        return web.json_response(_answer(uid, decision))
+        return web.json_response(_build_response(uid, decision))
 
 
-def _answer(uid: str, decision: Decision) -> dict[str, Any]:
+def _build_response(uid: str, decision: Decision) -> dict[str, Any]:
     """Returns the AdmissionReview that carries a decision."""
     response: dict[str, Any] = {"uid": uid, "allowed": not decision.refusal}
     if decision.refusal:

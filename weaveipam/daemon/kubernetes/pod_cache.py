@@ -32,7 +32,7 @@ from weaveipam.kube.client import (
 )
 from weaveipam.kube.informer import Informer, Key, Source
 from weaveipam.kube.objects import condition_of
-from weaveipam.kube.watch import FIRST_S, LONGEST_S
+from weaveipam.kube.watch import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 from weaveipam.system.clock import Backoff
 
 WAIT_S = 2.0
@@ -180,7 +180,7 @@ class PodCache:
     async def _prefetch_namespaces(self) -> None:
         while True:
             name, since = await self._prefetch_queue.get()
-            await self._read_namespace(name, since, Backoff(FIRST_S, LONGEST_S).next_s)
+            await self._read_namespace(name, since, Backoff(INITIAL_BACKOFF_S, MAX_BACKOFF_S).next_s)
 
     def pods(self) -> tuple[Pod, ...]:
         """

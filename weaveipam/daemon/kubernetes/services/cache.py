@@ -49,7 +49,7 @@ from weaveipam.kube.service_status import (
     kube_proxy_skip_label,
     ports_of,
 )
-from weaveipam.kube.watch import LONGEST_S, Changes, follow
+from weaveipam.kube.watch import MAX_BACKOFF_S, Changes, follow
 from weaveipam.system import files
 
 FILE_NAME = "announced-services"
@@ -218,7 +218,9 @@ class ServiceCache:
                 self.trouble, self.is_refused = f"{advice}{error}", is_refusal
                 self._changed()
             if is_refusal and not self._is_disabled:
-                if now - last_at > LONGEST_S:  # the previous denial is too old to count as the same series
+                if (
+                    now - last_at > MAX_BACKOFF_S
+                ):  # the previous denial is too old to count as the same series
                     first_at = now
                 last_at = now
                 if now - first_at >= self._refused_s:
@@ -233,7 +235,7 @@ class ServiceCache:
                         is_listed = True
                         self.trouble, self.is_refused, self._is_disabled = "", False, False
                         self._changed()
-            await asyncio.sleep(LONGEST_S if (kind, fields) == queries[-1] else 0)
+            await asyncio.sleep(MAX_BACKOFF_S if (kind, fields) == queries[-1] else 0)
 
     def _note_services(self, changes: Changes) -> None:
         announced = [item for item in changes.items if "service" in item]

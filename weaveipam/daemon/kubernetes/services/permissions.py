@@ -19,7 +19,7 @@ from weaveipam.kube.client import ApiError, Client, ForbiddenError, Kind
 from weaveipam.kube.informer import Informer, Source
 from weaveipam.kube.objects import only_identity
 from weaveipam.kube.service_status import SERVICES
-from weaveipam.kube.watch import FIRST_S, LONGEST_S
+from weaveipam.kube.watch import INITIAL_BACKOFF_S, MAX_BACKOFF_S
 
 BINDINGS = Kind("clusterrolebindings", "rbac.authorization.k8s.io")
 BINDING = "weaveipam-announce"
@@ -59,7 +59,7 @@ class ServicePermissions:
 
     async def run(self) -> None:
         """Repeats the access review until cancelled."""
-        pause_s, was_allowed = FIRST_S, None
+        pause_s, was_allowed = INITIAL_BACKOFF_S, None
         with self._binding.subscribed(lambda _: self._changed.set()):
             async with asyncio.TaskGroup() as group:
                 while True:
@@ -72,17 +72,17 @@ class ServicePermissions:
                         pause_s = min(pause_s, UNWATCHED_S)
                     except (ApiError, ConfigError) as error:
                         self._failed(error)
-                        pause_s = min(pause_s, LONGEST_S)
+                        pause_s = min(pause_s, MAX_BACKOFF_S)
                     else:
                         is_watched = self._binding.synced.is_set()
                         is_confirmed = is_watched and is_allowed == bool(self._binding.objects)
                         await self._answered(is_allowed, is_confirmed)
                         if is_allowed != was_allowed:
-                            pause_s = FIRST_S
+                            pause_s = INITIAL_BACKOFF_S
                         was_allowed = is_allowed
                         longest_s = WATCHED_S if is_watched else UNWATCHED_S
                         pause_s = longest_s if is_confirmed else min(pause_s, longest_s)
-                    pause_s = FIRST_S if await self._wait_for_change(pause_s) else GROWTH * pause_s
+                    pause_s = INITIAL_BACKOFF_S if await self._wait_for_change(pause_s) else GROWTH * pause_s
 
     async def _watch_binding(self, group: asyncio.TaskGroup) -> None:
         """Starts to watch the binding once that is permitted, and waits briefly for the initial list."""

@@ -1,8 +1,9 @@
 """
 The interface through which the controller gets Service addresses from an external IPAM.
 
-The external IPAM is called an address manager here. The operations are those of PureLB's external service
-groups, and they are implemented for gRPC servers (`grpc.external`) and for NetBox (`netbox.reserved`).
+Messages and exception names call the external IPAM an *address manager*. The operations are those of PureLB's
+external service groups, and they are implemented for gRPC servers (`grpc.external`) and for NetBox
+(`netbox.reserved`).
 """
 
 from __future__ import annotations

@@ -13,9 +13,13 @@ from typing import NamedTuple, TypeAlias
 from weaveipam.routing.model import Address, Prefix
 
 MASQUERADE, FORWARD = "WEAVEIPAM-MASQ", "WEAVEIPAM-FORWARD"
+"""The chains that masquerade pod traffic to other hosts, and that accept forwarded pod traffic."""
 FROM_NODE = "WEAVEIPAM-FROM-NODE"
+"""The chain that masquerades this host's own packets to remote pods."""
 THIS_NODE, OTHER_NODES, SERVICES = "WEAVEIPAM-THIS-NODE", "WEAVEIPAM-OTHER-NODES", "WEAVEIPAM-SERVICES"
+"""The chains that close ports: to pods on this node and on other nodes, and on Service addresses."""
 MOVED = "WEAVEIPAM-MOVED"
+"""The chain that forwards open connections to the node that previously had their Service address."""
 HOST_PORTS = "WEAVEIPAM-HOST-PORTS"
 """
 Not a real chain: its rules must return from the parent chain, so they are inlined at the top of the parent.
@@ -38,6 +42,7 @@ POD_DEVICES = "veth"
 
 _ICMP: Mapping[int, str] = {4: "icmp", 6: "ipv6-icmp"}
 _LAST_HOP: Mapping[int, str] = {4: "-m ttl --ttl-lt 2", 6: "-m hl --hl-lt 2"}
+"""The match for a packet whose TTL or hop limit is about to run out, by IP version."""
 _REPLIES = "-m conntrack --ctdir REPLY -j RETURN"
 """A rule that lets replies pass, because a client can have any source port, including one that we block."""
 _PORTS_MAX = 15

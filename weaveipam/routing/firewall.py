@@ -94,6 +94,7 @@ class Firewall:
         # Running iptables for every chain would account for a third of an idle node's CPU time.
         if current == self._last_applied:
             return
+        # The chains for which the inputs are known. Only these may be removed as unwanted.
         decidable = {
             name
             for name in PARENTS
@@ -144,6 +145,7 @@ class Firewall:
         # The host may have switched to the other iptables variant since this process started.
         self._iptables = of_host()
         _install_chain(self._iptables, chain)
+        # Forget the listing of the chain's previous rules. The first two fields identify a chain.
         self._listings = {known: text for known, text in self._listings.items() if known[:2] != chain[:2]}
         self._listings[chain] = _list_chain(self._iptables, chain)
         self._log(

@@ -60,9 +60,10 @@ def _keep_advertisements(settings: Path, uplinks: Collection[int]) -> list[str]:
     """
     Sets `accept_ra = 2` on the devices that rely on router advertisements.
 
-    Returns the names of those changed.
+    Returns the names of the devices whose setting was changed.
     """
     routes = [line.split() for line in _read(Path("/proc/thread-self/net/ipv6_route")).splitlines()]
+    # Column 8 holds a route's flags in hexadecimal, and the last column is its device.
     devices = {route[-1] for route in routes if int(route[8], 16) & _RTF_ADDRCONF}
     devices.update(name for index, name in socket.if_nameindex() if index in uplinks)
     changed = []

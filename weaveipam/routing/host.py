@@ -84,7 +84,7 @@ class Host:
         self._swept = False
         """Whether our leftover routes in other routing tables have been removed."""
         self._cached_plan: tuple[View, Sequence[KernelRoute], Collection[NodeRoute]] | None = None
-        """The last plan, after the view and the kernel routes from which it was computed."""
+        """The view and the kernel routes from which the last plan was computed, followed by that plan."""
         self.services: Collection[Prefix] = ()
         """The prefixes of this node's `remote` (BGP) Service addresses, which the next `follow` exports."""
         self.devices: frozenset[int] = frozenset()

@@ -31,6 +31,7 @@ class EchoFormat(NamedTuple):
         """Returns the sequence number and data of a received echo reply, or None for any other packet."""
         # Raw IPv4 sockets deliver the IP header too, but raw IPv6 sockets do not.
         has_ip_header = self.protocol == socket.IPPROTO_ICMP and packet
+        # The low four bits of the first byte are the IPv4 header's length, in units of 4 bytes.
         message = packet[(packet[0] & 0xF) * 4 :] if has_ip_header else packet
         if len(message) < HEADER.size or message[0] != self.reply_type:
             return None

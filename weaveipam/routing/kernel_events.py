@@ -97,7 +97,7 @@ class RouteEvents(_Subscription):
         """
         Consumes the pending notifications.
 
-        Returns why routes over `devices` may be missing, or "" if none are.
+        Returns why our routes over `devices` may need repair, or "" if no notification suggests that.
         """
         reason = ""
         for change in self._drain():
@@ -111,6 +111,7 @@ class RouteEvents(_Subscription):
         return reason
 
     def _notify_pods(self, kind: int, entry: bytes) -> None:
+        """Calls the pod callback if a notification may affect the route or gateway of a local pod."""
         if kind in {RTM_NEWROUTE, RTM_DELROUTE} and may_be_route(entry):
             self._note_pods([entry])
         # The kernel sends no notification for the IPv4 routes that a device loses when it goes down or loses

@@ -211,6 +211,7 @@ def parsed(data: bytes) -> Iterator[Entry]:
     while position + HEADER.size <= len(data):
         length, kind, flags, sequence, port = HEADER.unpack_from(data, position)
         yield kind, flags, sequence, port, data[position + HEADER.size : position + length]
+        # Messages are padded to a multiple of 4 bytes.
         position += length + -length % 4
 
 

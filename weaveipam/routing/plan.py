@@ -1,4 +1,9 @@
-"""Plans the routes that a node needs, and the order in which to change them. This module performs no I/O."""
+"""
+Plans the routes that a node needs, and the order in which to change them. This module performs no I/O.
+
+The planner describes the pools as *stretches*, which are address ranges with one next hop each, and
+`prefixes` then converts the stretches to as few routes as possible.
+"""
 
 from __future__ import annotations
 

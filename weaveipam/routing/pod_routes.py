@@ -1,11 +1,11 @@
 """
 Restores the routes to this host's pods, and their gateway addresses, if another program deletes them.
 
-Only entries that have been observed in the kernel are restored, and only while their device exists. The CNI
-plugins tear down a pod by deleting its device, so nothing is restored for a pod that is being deleted. Nor
-can a pod request a route.
+Each such route or address is a *part* of a pod's link (see `pod_links`). Only parts that have been observed
+in the kernel are restored, and only while their device exists. The CNI plugins tear down a pod by deleting
+its device, so nothing is restored for a pod that is being deleted. A pod has no way to request a route.
 
-The observed entries are saved in a file for the next routes process, so none of this depends on the daemon.
+The observed parts are saved in a file for the next routes process, so none of this depends on the daemon.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from weaveipam.routing.pod_links import Part, pod_device, read_parts, routes_of
 from weaveipam.system.log import PlainLog
 
 NAME = "pod-routes.json"
-"""The name of the file of observed entries, in the directory of the daemon's socket."""
+"""The name of the file of observed parts, in the directory of the daemon's socket."""
 PAUSE_S = 1.0
 """The minimum seconds between repairs, because the other program may immediately delete the routes again."""
 RECURS_S = 3600.0
@@ -41,7 +41,7 @@ class PodRoutes:
     """The routes and gateway addresses of this host's pods. All times are seconds on the monotonic clock."""
 
     def __init__(self, socket: str, log: PlainLog) -> None:
-        """Takes the path of the daemon's socket, next to which the observed entries are saved."""
+        """Takes the path of the daemon's socket, next to which the observed parts are saved."""
         self.due_at = 0.0
         """When `keep` is next due, or infinity while nothing has changed."""
         self._path = Path(socket).with_name(NAME)
@@ -111,6 +111,7 @@ class PodRoutes:
             if part in before or any(part.address in prefix for prefix in self._prefixes)
         ]
         names = {device: pod_device(device) for device in {part.device for part in (*before, *ours)}}
+        # A device that has a different name now belongs to another pod, although its index is the same.
         kept = [part for part, name in before.items() if names[part.device] == name]
         latest = {part.address if part.is_route else part: part for part in (*kept, *ours)}
         return {part: name for part in latest.values() if (name := names[part.device])}

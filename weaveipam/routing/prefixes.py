@@ -33,6 +33,7 @@ def range_of(prefix: Prefix) -> Range:
 
 def prefix_of(family: Family, block: Range) -> Prefix:
     """Returns the prefix of an aligned block of addresses."""
+    # The size is a power of two, so its bit length is one more than the number of host bits.
     length = family.bits - block.size.bit_length() + 1
     network = IPv4Network if family is Family.V4 else IPv6Network
     return network((block.start, length))
@@ -158,11 +159,14 @@ def _trees(stretches: Iterable[Stretch[Hop]], bits: Mapping[Hop, int]) -> list[_
         while start < stop:
             size = 1 << (stop - start).bit_length() - 1  # the largest block that fits and is aligned
             if start & size - 1:
+                # The block is not aligned, so shrink it to the lowest set bit of its start.
                 size = start & -start
             node: _Node = (start, size, hops, None)
             start += size
             while roots:
                 left = roots[-1]
+                # Siblings have the same size, are adjacent, and together form an aligned block. Fields 0, 1
+                # and 2 of a node are its start, size and candidates.
                 if left[1] != node[1] or left[0] & left[1] or left[0] + left[1] != node[0]:
                     break  # the two blocks are not siblings
                 # ORTC: the parent's candidates are those that both halves share, or else those of either

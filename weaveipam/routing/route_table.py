@@ -38,6 +38,7 @@ _DST, _OIF, _GATEWAY, _PRIORITY, _PREFSRC, _TABLE, _VIA = 1, 4, 5, 6, 7, 15, 18
 _ROUTE = struct.Struct("=BBBBBBBBI")
 """`rtmsg`: family, destination and source prefix lengths, TOS, table, protocol, scope, type and flags."""
 _PROTOCOL_OFFSET = 5
+"""The byte offset of the protocol in an `rtmsg`."""
 _HEADER_TABLE_MAX = 255
 _PLACEHOLDER = IPv4Address(0)
 """

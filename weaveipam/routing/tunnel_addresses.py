@@ -22,6 +22,7 @@ from weaveipam.system.log import PlainLog
 TTL_S = 30 * 86400
 """The TTL of the allocation in seconds, after which the address of a vanished node becomes free."""
 RENEWAL_S = 3600.0
+"""Seconds between renewals of the allocations."""
 _PAUSE_S = 5.0
 """Seconds to wait before retrying a failed allocation."""
 

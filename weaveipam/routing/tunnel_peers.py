@@ -104,6 +104,7 @@ class TunnelPeers:
             return node
         mac = mac_of(node)
         gateway = _STAND_INS[int.from_bytes(mac) % _STAND_INS.num_addresses]
+        # If another node's MAC address hashes to the same stand-in, take the next free one.
         while self._taken.setdefault(gateway.packed, mac) != mac:
             gateway += 1
         return gateway

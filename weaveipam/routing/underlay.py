@@ -26,7 +26,9 @@ _PEER, _LOCAL, _METRIC = 1, 2, 9
 _LINK_SCOPE = 253
 """Addresses with this scope or a higher one are reachable only from the same link."""
 _ROUTE_BYTES = 12
+"""The size of an `rtmsg`, after which a route's attributes begin."""
 _GATEWAY, _PRIORITY = 5, 6
+"""`RTA_*` attribute numbers."""
 _MAIN_TABLE = 254
 _LOOPBACK, _POINT_TO_POINT, _NO_ARP = 0x8, 0x10, 0x80
 """`IFF_*` flags."""
@@ -48,7 +50,8 @@ class DeviceState(NamedTuple):
         """
         Whether the device is on a layer 2 segment.
 
-        Only there does a packet go to the gateway of its route. A VPN considers nothing but the destination.
+        Only on such a device is a packet delivered to the gateway of its route. A VPN device ignores the
+        gateway, and forwards by destination address.
         """
         return not self.flags & (_LOOPBACK | _POINT_TO_POINT | _NO_ARP)
 
@@ -166,6 +169,7 @@ def default_routes(netlink: Netlink) -> Iterator[dict[int, bytes]]:
     """Yields the attributes of each default route, IPv4 before IPv6, and otherwise by ascending metric."""
     for family in FAMILIES.values():
         request = Request(RTM_GETROUTE, {"family": family, "table": _MAIN_TABLE})
+        # Byte 1 of an `rtmsg` is the prefix length, and byte 4 is the table.
         entries = netlink.read(request, lambda entry: entry[1] == 0 and entry[4] == _MAIN_TABLE)
         routes = [attributes(entry, _ROUTE_BYTES) for entry in entries]
         yield from sorted(routes, key=lambda values: struct.unpack("=I", values.get(_PRIORITY, bytes(4))))

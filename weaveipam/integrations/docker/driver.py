@@ -128,6 +128,12 @@ class Driver:
         return {}
 
     async def _request_address(self, call: Document) -> Document:
+        """
+        Handles `RequestAddress`, for a gateway, an auxiliary address or a container.
+
+        A container gets the address that it specifies, or else its previous address, or else any free one. A
+        request is *anonymous* if it has neither a MAC address nor a container name.
+        """
         subnet, options, text = _subnet(call), _options(call), _field(call, "Address", str)
         address = ip_address(text) if text else None
         del self._offers[subnet.pool_id]
@@ -241,6 +247,7 @@ class Driver:
         return None
 
     async def _allocate(self, subnet: Subnet, mac: str, name: str) -> IPAddress:
+        """Allocates any free address in the subnet that is not a gateway or an auxiliary address."""
         while True:
             allocation = await self._client.allocate(
                 new_key(mac),
@@ -259,6 +266,7 @@ class Driver:
             await self._gateways.protect_address(pool, address)
 
     async def _claim(self, subnet: Subnet, mac: str, name: str, address: IPAddress, *, static: bool) -> None:
+        """Allocates a specific address. `static` means that the user requested it with `--ip`."""
         wait_s = None if static else WAIT_S
         pool = await self._client.pool(subnet.pool)
         if address in pool.gateways or self._gateways.has(subnet.network, address):

@@ -30,7 +30,7 @@ LISTED_AFTER_S = 0.3
 
 class Reconciler:
     """
-    The reconciliation loop. A round changes nothing unless both dockerd and the daemon have responded.
+    The reconciliation loop. A round starts to make changes only after dockerd and the daemon have responded.
 
     Args:
         name: The driver's name, as passed to `--ipam-driver`.

@@ -35,7 +35,9 @@ No valid value is longer, and the daemon cannot parse very long URLs.
 """
 
 _DUAL = 10
+"""The value of the schema's family enum that requests one address of each family."""
 _COUNTS = ("size", "used", "cooling", "free", "set_apart", "unreachable")
+"""The address counts of a pool. They are sent as strings, because IPv6 counts can exceed 64 bits."""
 
 
 def served(daemon: InternalClient, watchers: Watchers) -> ServiceImplementation:
@@ -60,6 +62,7 @@ class _Calls:
         body, left_s = document_of(request), time_left_s()
         if request.family == _DUAL:
             body["family"] = "dual"
+        # Give the daemon the remaining time minus the margin, but at least half of the remaining time.
         wait_s = None if left_s is None else min(max(left_s - MARGIN_S, left_s / 2), WAIT_S_MAX)
         return _fields("Allocation", await self._daemon.document(operations.allocation(body, wait_s)))
 

@@ -103,6 +103,7 @@ class LostClaims:
                 report(Report.warning("grpc-claims-unchecked", detail=failure))
 
     async def _check_claims(self) -> None:
+        """Deletes expired claims if that is due, and checks the claims of instances that may have changed."""
         now = time.monotonic()
         is_due = now - self._swept_at >= SWEEP_S
         if is_due and self._expires:
@@ -129,6 +130,7 @@ class LostClaims:
             raise refusal.with_traceback(None)
 
     async def _notify_stale(self, instance: InstanceName) -> None:
+        """Notifies the watchers of an instance's lost claims, and drops any watcher whose queue is full."""
         before = {key: tracked for key, tracked in self._tracked.items() if key[0] == instance}
         for holding in await self._planner.stale([tracked.holding for tracked in before.values()]):
             key = (holding.instance, holding.owner)

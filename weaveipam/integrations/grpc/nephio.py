@@ -29,6 +29,7 @@ from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import GROUP, VERSION, Holding, Instance
 
 NEVER = "never"
+"""The `expiryTime` of a claim that does not expire."""
 
 
 def served(planner: Planner, lost: LostClaims, *, expires: bool) -> ServiceImplementation:

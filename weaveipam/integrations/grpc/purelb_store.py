@@ -70,7 +70,8 @@ class ServiceStore:
             sharing_key: The Service's sharing key, if any. It affects only new addresses.
 
         Raises:
-            RefusedError: the allocation failed. The Service keeps its addresses, and gets no new ones.
+            RefusedError: the allocation failed. The Service keeps its current addresses, and any new ones are
+                released again if the daemons allow that.
         """
         async with self._lock("service", holder.keys.pool, holder.namespace, holder.name):
             return await _run_to_completion(self._allocate(holder, wanted, sharing_key))

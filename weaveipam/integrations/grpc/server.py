@@ -16,6 +16,7 @@ from weaveipam.errors import ConfigError
 from weaveipam.system.files import remove_stale_socket
 
 PATH_BYTES_MAX = 107
+"""The longest path of a Unix socket on Linux."""
 
 
 def listen_unix(server: grpc.aio.Server, path: Path, group: int | None) -> None:

@@ -153,6 +153,7 @@ def _find_header(lines: Sequence[str]) -> int | None:
 
     A title such as `IP addresses` can look like a header too, so the candidate with the most columns wins.
     """
+    # `hosts` counts the lines with a host address so far. A candidate with a separator beats one without.
     best, best_width, hosts = None, (False, 0), 0
     for index, line in enumerate(lines):
         if found := _parse_header("", line):
@@ -237,6 +238,7 @@ def _parse_row(where: str, header: _Header, line: str, following: Iterator[str])
         raise ValueError(f"several headings in {header.where} mention an address; name the right one ip")
     if any(cells[len(columns.names) :]) and (header.separator or len(columns.names) - 1 in columns.used):
         raise ValueError(f"the line has more cells than {header.where} has headings; check the quotes")
+    # Collect the address and key cells. A comment in an unquoted cell ends the row.
     values: dict[int, str] = {}
     for index, cell in enumerate(cells):
         if index in columns.used:
@@ -328,6 +330,7 @@ def _parse_pair(where: str, fields: list[str], *, is_key_first: bool = False) ->
 
 def _entries(where: str, texts: list[str], key: str) -> list[SourceEntry]:
     """Returns an entry for each address in `texts`. If `key` is empty, each gets `imported/ADDRESS`."""
+    # Lenient decoding has turned invalid bytes into these surrogates.
     if any("\udc80" <= character <= "\udcff" for character in "".join([*texts, key])):
         raise ValueError("the line is not UTF-8; save the file as UTF-8")
     addresses = [address for text in texts for address in _expand_block(text)]

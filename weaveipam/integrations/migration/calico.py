@@ -87,6 +87,7 @@ class _UsedAddress(NamedTuple):
     where: str
     address: Address
     attribute: Object
+    """The block's entry in `attributes` for the address, which has its handle and its owner."""
     node: str
     """The node that uses the address, or empty if there is none, as for a Service address."""
 

@@ -96,8 +96,8 @@ class SpecKeys(NamedTuple):
     """The known keys in the `spec` of one kind of object."""
 
     read: tuple[str, ...]
-    harmless: tuple[str, ...] = ()
     """The keys that the importer reads."""
+    harmless: tuple[str, ...] = ()
     """The keys that are valid, but do not affect addresses."""
 
 

@@ -74,9 +74,11 @@ def decode(content: bytes) -> Value:
 class _Stream:
     content: bytes
     at: int = 0
+    """The offset of the next byte to read."""
     types: dict[int, _Type] = field(default_factory=lambda: dict(_PREDEFINED_TYPES))
 
     def value(self) -> Value:
+        """Reads the type definitions at the start of the stream, and returns the value that follows them."""
         while True:
             size_bytes = self.unsigned()
             end = self.at + size_bytes
@@ -110,6 +112,7 @@ class _Stream:
         raise self.format_error(f"type {kind} is not defined, or not supported")
 
     def _read_fields(self, fields: tuple[tuple[str, int], ...], depth: int) -> dict[str, Value]:
+        """Reads a struct. Each field starts with the increase in its field number, and 0 ends it."""
         found: dict[str, Value] = {}
         number = -1
         while step := self.unsigned():
@@ -144,6 +147,7 @@ class _Stream:
         return int.from_bytes(self.take(count), "big")
 
     def signed(self) -> int:
+        # The lowest bit indicates that the remaining bits are complemented.
         folded = self.unsigned()
         return ~(folded >> 1) if folded & 1 else folded >> 1
 

@@ -252,6 +252,7 @@ def _buggy_addresses(addresses: Range) -> list[Range]:
     if addresses.size > BUGGY_BLOCKS_MAX * _BLOCK:
         text = format_range(Family.V4, addresses)
         raise FormatError(f"{text} is too large for avoidBuggyIPs. Make it a /12 or smaller")
+    # Each address that ends in .0 forms one range with the .255 just before it.
     zeros = range(addresses.start - addresses.start % _BLOCK, addresses.stop + 1, _BLOCK)
     return [found for zero in zeros if (found := addresses.meet(Range(max(zero - 1, 0), zero + 1)))]
 

@@ -421,6 +421,7 @@ def _merge_pools(
     used: RangeIndex[SourceEntry] = RangeIndex()
     for entry in sorted(entries, key=lambda entry: entry.address):
         used.add(*as_range(entry.address), entry)
+    # Larger ranges sort first, so a pool that starts before the end of the previous one lies inside it.
     ends: dict[tuple[str, Family], int] = {}
     for pool in sorted(pools, key=lambda pool: (pool.family, pool.range.start, -pool.range.size)):
         if pool.range.start < ends.get((pool.network, pool.family), 0):

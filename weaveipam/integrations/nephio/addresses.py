@@ -3,7 +3,9 @@ Allocates, updates and releases the addresses of k8s-ipam claims, on behalf of t
 
 A claim usually has an address of its own. If its selector matches no prefix, but does match another claim's
 static address, it gets a *reference* instead: a dummy allocation whose label records the selected address. A
-static address cannot be released while references to it exist. The parameter `held` is always the address or
+static address cannot be released while references to it exist.
+
+The parameter `plan` is always a snapshot of the network instance's prefixes, and `held` is the address or
 reference that a claim currently has.
 """
 
@@ -72,7 +74,11 @@ async def update(
 
 
 async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> Address:
-    """Allocates an address, or a reference to one, for a claim that has no allocation."""
+    """
+    Allocates an address, or a reference to one, for a claim that has no allocation.
+
+    A dynamic claim gets its previous address (its hint) back if possible.
+    """
     stored = _allocation_labels(claim, labels)
     if claim.static is not None:
         return await _allocate_at(store, plan, claim, stored, claim.static.ip)
@@ -161,6 +167,8 @@ async def record_gateway(
         return
     host, recorded = str(int(held.ip) - int(around[0].block[0])), around[0].labels.get(names.GATEWAY)
     is_gateway = held.labels.get(GATEWAY_LABEL) == "true" and not is_releasing
+    # Write the label only if it changes: a gateway is recorded if there is none yet, and the record is
+    # removed if it points to this address, which is not the gateway any more.
     if recorded == (None if is_gateway else host):
         await store.label(around[0], names.GATEWAY, host if is_gateway else None)
 

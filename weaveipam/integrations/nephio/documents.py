@@ -1,8 +1,9 @@
 """
 Parses and validates k8s-ipam's NetworkInstance, IPPrefix and IPClaim documents.
 
-k8s-ipam ignores unknown fields, but this parser rejects them, because a typo could silently select a
-different address.
+A *static* claim specifies its prefix or address, whereas a *dynamic* claim lets the planner choose. k8s-ipam
+ignores unknown fields, but this parser rejects them, because a typo could silently select a different
+address.
 
 Source: nokia/k8s-ipam, apis/resource/ipam/v1alpha1 and pkg/backend/ipam/validator_functions.go.
 """
@@ -58,6 +59,7 @@ _SPEC = (
 )
 _RETIRED_SPEC = ("networkInstanceRef", "network")
 _HINTS = ("prefix", "allocatedPrefix")
+"""The status fields that can contain a claim's previous result."""
 _FAMILIES = {"ipv4": 4, "ipv6": 6}
 _BITS = {4: 32, 6: 128}
 
@@ -169,7 +171,7 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
 
 
 def is_query(document: object) -> bool:
-    """Returns whether a document in a package is an IPClaim that only does a lookup. Raises PlanError."""
+    """Returns whether a document is an IPClaim that is annotated as a lookup. Raises PlanError."""
     top = DocumentFields(document)
     return kind_of(document) == CLAIM and ACTION in top.part("metadata").part("annotations").values
 
@@ -210,6 +212,7 @@ def _static_claim(claim: Claim, prefix: Interface, length: int | None) -> Claim:
 
 
 def _check_static(kind: PrefixKind, prefix: Interface, *, creates: bool) -> None:
+    """Raises PlanError if a specific prefix is invalid for its kind. `creates` is the `createPrefix` flag."""
     if prefix.network.num_addresses == 1:
         if kind is PrefixKind.AGGREGATE:
             raise invalid(f"An aggregate cannot be the single address {prefix}. Write a shorter prefix.")
@@ -245,6 +248,8 @@ def _dynamic_claim(claim: Claim, length: int | None) -> Claim:
         )
     if Requirement("nephio.org/address-family", Operator.IN, ("ipv6",)) in claim.selector.requirements:
         claim = replace(claim, family=claim.family or 6)  # Nephio specifies the family only in the selector
+    # If no family is specified, a length above 32 implies IPv6, and a shorter one leaves the family open. A
+    # full-length prefix is a single address.
     family = claim.family or (4 if length <= _BITS[4] else 6)
     if length > _BITS[family]:
         raise invalid(f"An IPv4 prefix cannot have the length {length}. Set spec.prefixLength to 32 or less.")
@@ -265,6 +270,7 @@ def _group(document: Mapping[str, Any]) -> str:
 
 
 def _first_group_labels(top: DocumentFields) -> dict[str, str]:
+    """Returns the labels of a document in `FIRST_GROUP`, which has them in several places."""
     spec = top.part("spec")
     network = {"nephio.org/network-name": spec.text("network")} if spec.text("network") else {}
     return network | top.part("metadata").labels("labels") | spec.labels("labels")

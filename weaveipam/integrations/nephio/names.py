@@ -1,8 +1,9 @@
 """
 Defines the names, keys and labels under which the daemons store k8s-ipam resources.
 
-An instance is stored as a network, a prefix as a pool, and an address as an allocation with a cluster-wide
-key. Stored data depends on these formats, so they must not change.
+A network instance is stored as a network, a prefix as a pool, and an address as an allocation with a
+cluster-wide key. An *owner* is the identity of a claim (see `values.Owner`). Stored data depends on these
+formats, so they must not change.
 """
 
 from __future__ import annotations
@@ -192,6 +193,7 @@ def _pack(texts: Mapping[str, str]) -> dict[str, str]:
 
 
 def _unpack(labels: Mapping[str, str], name: str) -> str:
+    """Decodes the string that `_pack` stored under `name`. Returns "" if it is missing or damaged."""
     encoded = "".join(takewhile(bool, (labels.get(f"{name}.{number}", "") for number in count())))
     try:
         return labels.get(name) or base64.b32decode(encoded + "=" * (-len(encoded) % 8)).decode()

@@ -1,8 +1,9 @@
 """
 Decides where a k8s-ipam claim can be placed, and whether its current allocation still satisfies it.
 
-A dynamic claim allocates from its *sources*: the prefixes of a suitable kind that match its selector. This
-module performs no I/O, and reports rejections as PlanError.
+A dynamic claim, which does not specify its prefix or address, allocates from its *sources*: the prefixes of a
+suitable kind that match its selector. A claim's *hint* is its previous result, and the *plan* is a snapshot
+of the network instance's prefixes. This module performs no I/O, and reports rejections as PlanError.
 """
 
 from __future__ import annotations
@@ -67,6 +68,7 @@ def parent_of_address(
 
 
 def _parent(plan: InstancePlan, block: Block, what: str, allowed: Sequence[PrefixKind]) -> PlanPrefix:
+    """Returns a block's direct parent. Raises PlanError if there is none, or its kind is not `allowed`."""
     around, kinds = plan.around(block), " or ".join(allowed)
     if not around:
         raise PlanError(

@@ -87,7 +87,8 @@ class Planner:
         """
         Returns the owner's prefix or address if it satisfies the claim, and otherwise allocates a new one.
 
-        A new allocation replaces the old one. If the claim is rejected, the owner keeps what it had.
+        A new allocation replaces the old one. The claim is checked before the old allocation is released, and
+        if it still fails afterwards, the planner tries to restore the old allocation.
 
         Args:
             claim: The result of `documents.read_claim`.

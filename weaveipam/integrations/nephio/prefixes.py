@@ -1,7 +1,8 @@
 """
 Creates, updates and deletes the prefixes of k8s-ipam claims, on behalf of the planner.
 
-Each prefix is stored as a pool. The parameter `held` is always the prefix that a claim currently has.
+Each prefix is stored as a pool. The parameter `plan` is always a snapshot of the network instance's prefixes,
+and `held` is the prefix that a claim currently has.
 """
 
 from __future__ import annotations
@@ -85,6 +86,7 @@ async def _choose_block(store: PlanStore, plan: InstancePlan, claim: Claim) -> B
 
 
 async def _create_at(store: PlanStore, plan: InstancePlan, claim: Claim, new: PlanPrefix) -> PlanPrefix:
+    """Creates the prefix `new`, and moves the parent's addresses that lie inside it to the new prefix."""
     placement.check_prefix(plan, claim, new.block)
     outer = plan.around(new.block)[:1]
     found = (await store.addresses(plan.instance, new.block)).complete() if outer else []
@@ -117,6 +119,7 @@ async def delete(store: PlanStore, plan: InstancePlan, held: PlanPrefix) -> None
     can_be_selected = any(names.STATIC in address.labels for address in inside) or any(
         prefix.own_gateway for prefix in nested
     )
+    # References to the deleted addresses must go too, so the list has to be complete if any can exist.
     if records.unanswered and can_be_selected:
         records = await store.claims(plan.instance)
         records.complete()

@@ -1,9 +1,10 @@
 """
 The planner's storage layer, which maps instances, prefixes and addresses to daemon requests.
 
-An instance is stored as a network, a prefix as a pool, and an address as a durable allocation. Pools are
-cached, and refreshed incrementally. Allocations are spread over the daemons and are listed on demand, so a
-list can be incomplete while a daemon is unreachable.
+A network instance is stored as a network, a prefix as a pool, and an address as a durable allocation. Pools
+are cached as one *plan* (a snapshot of the prefixes) per instance, and refreshed incrementally. Allocations
+are spread over the daemons and are listed on demand, so a list can be incomplete while a daemon is
+unreachable.
 """
 
 from __future__ import annotations
@@ -115,6 +116,7 @@ class PlanStore:
     def _apply(self, changes: PoolChanges) -> None:
         """Caches the changed pools, and updates the plans of their networks."""
         gone = [*self._networks] if changes["complete"] else changes["deleted"]
+        # The old and the new versions of the changed pools, by network.
         changed: dict[str, tuple[list[_KnownPool], list[_KnownPool]]] = {}
         for name in (*gone, *(pool["name"] for pool in changes["pools"])):
             if network := self._networks.pop(name, ""):
@@ -173,6 +175,7 @@ class PlanStore:
             found = [(await self.addresses(instance, block)).complete() for block in _ALL_ADDRESSES]
             unique = {(address.key, address.node): address for addresses in found for address in addresses}
             await self.release(instance, list(unique.values()))
+        # Delete inner prefixes before outer ones, and the internal pools, which have no kind, last.
         nested = sorted(_prefixes(pools.values()), key=lambda prefix: order(prefix.block), reverse=True)
         for name in [prefix.pool for prefix in nested] + sorted(
             name for name in pools if not pools[name].kind

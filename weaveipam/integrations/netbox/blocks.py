@@ -143,4 +143,5 @@ def _block_size_setting(key: str, source: Source, pool: Document) -> int | None:
     lengths = [int(text[1:]) for text in pool["definition"].get(key, ())]
     if not lengths:
         return None
+    # The setting lists one prefix length for both families, or the IPv4 length followed by the IPv6 length.
     return 1 << max(0, bits - (lengths[0] if bits == Family.V4.bits else lengths[-1]))

@@ -49,7 +49,7 @@ class DeniedError(ManagerError):
 
 
 class RejectedError(ManagerError):
-    """NetBox rejected one request, and changed nothing."""
+    """NetBox responded to one request with a client error, so other requests may still succeed."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)

@@ -1,8 +1,9 @@
 """
 Derives from the cluster's allocations the records that the mirror should keep in NetBox.
 
-Each allocated address becomes an IP address record, and each allocated block a prefix record. The record's
-description identifies the address's *user*: a pod, a Service, a sticky name or an allocation key.
+Each allocated address becomes an IP address record, and each allocated block a prefix record. A record's
+description starts with the cluster's *mark* (see `marks`), and identifies the address's *user*: a pod, a
+Service, a sticky name or an allocation key.
 """
 
 from __future__ import annotations
@@ -115,6 +116,7 @@ def _entries(
 
 
 def _user_of(allocation: Allocation) -> str:
+    """Describes who uses an allocation. `_USER` must be able to parse the result."""
     labels = allocation.labels
     if SHARING_LABEL in labels:
         return f"Services with the sharing key {labels[SHARING_LABEL]}"

@@ -1,9 +1,10 @@
 """
 Prevents NetBox and a pool from allocating the same address in a block that the pool took from NetBox.
 
-In each round, the guard surveys the pool's blocks in NetBox. It reserves in the pool any address that another
-NetBox client has recorded (a *foreign* address), restores the records that stop NetBox from offering the
-pool's addresses, and reports the addresses that both sides have already allocated.
+A *block* is a child prefix of the NetBox prefix from which the pool grows (its *source*). In each round, the
+guard surveys the pool's blocks in NetBox. It reserves in the pool any address that another NetBox client has
+recorded (a *foreign* address), restores the records that stop NetBox from offering the pool's addresses, and
+reports the addresses that both sides have already allocated.
 """
 
 from __future__ import annotations
@@ -84,6 +85,7 @@ class Guard:
         ranges = await self._netbox.records(
             RANGES, {"family": int(self._family)}, lambda record: vrf_of(record) == vrf
         )
+        # Other clients can use addresses through address records, IP ranges, or prefixes inside a block.
         others = [record for record in ranges if not self._mark.is_on(record)]
         children = (
             child

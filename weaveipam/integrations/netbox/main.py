@@ -62,6 +62,7 @@ class Synchronizer:
         self._supplies: list[BlockSupplier] = []
         self._guards: list[Guard] = []
         self._listing_s = {"source": 0.0, "mirror": 0.0, "guard": 0.0}
+        """The seconds that each part spent on listing in its last round, which extend its next pause."""
         self._pool_lock = asyncio.Lock()
         """Held while a pool's ranges are read, modified and written back."""
         self.mirror = Mirror(config, netbox, daemon, "")
@@ -113,6 +114,7 @@ class Synchronizer:
             await self.mirror.read_netbox()
             found += await self.mirror.differences()
             found += [Discrepancy("no-pool", "", "", problem) for problem in self._unknown_pools()]
+        # The first three fields (kind, address and VRF) identify a discrepancy.
         listed = {difference[:3] for difference in found}
         for guard in self._guards:
             if pool := pools.by_name.get(guard.source.pool):
@@ -175,6 +177,7 @@ class Synchronizer:
     async def _run_sources(self) -> list[Problem]:
         """Runs the sources in the configured order, so a pool uses a second prefix once the first is full."""
         problems: list[Problem] = []
+        # The error for each pool and IP version whose last source is full.
         full: dict[tuple[str, int], str] = {}
         pools = await read_pools(self._daemon)
         for supply in self._supplies:
@@ -198,6 +201,7 @@ class Synchronizer:
         return [*dict.fromkeys(problems), *(Problem("low", why) for why in full.values())]
 
     async def _run_guards(self) -> list[Problem]:
+        """Surveys each source's blocks, reserves other clients' addresses, and repairs the protection."""
         problems: list[Problem] = []
         advice: list[str] = []
         unknown_blocks: list[Discrepancy] = []

@@ -2,8 +2,9 @@
 Mirrors the cluster's allocations to NetBox, as IP address and prefix records.
 
 The mirror has no queue. Each round compares the allocations with a cached copy of the NetBox records that
-have this cluster's mark, and the differences are the *backlog*. A round without changes therefore sends
-nothing to NetBox. Records are compared by *place*, which is their kind, VRF and address.
+have this cluster's *mark*, a tag in their description (see `marks`). The differences are the *backlog*, so a
+round without changes writes nothing to NetBox. Records are compared by *place*, which is their kind, VRF and
+address.
 """
 
 from __future__ import annotations
@@ -66,7 +67,9 @@ class Mirror:
         self.hold = ""
         """The reason why deletions are on hold, or empty if the list of allocations is complete."""
         self.unknown_pools: list[str] = []
+        """The configured names of pools to mirror that do not exist."""
         self.written = dict.fromkeys(("created", "changed", "deleted"), 0)
+        """The number of records written so far, by kind of change."""
 
     async def read_cluster(self) -> None:
         """Lists the allocations of all members, and puts deletions on hold if the list may be incomplete."""
@@ -127,6 +130,7 @@ class Mirror:
         self._interrupted.clear()
 
     def _writable(self) -> list[RecordPlace]:
+        """Returns the backlog, without the deletions while those are on hold."""
         return [place for place in self.backlog() if place in self._wanted or not self.hold]
 
     def _current_id(self, place: RecordPlace) -> int | None:
@@ -181,6 +185,7 @@ class Mirror:
             self._stored.setdefault(place, {})[record["id"]] = RecordContent.of_record(path, record)
 
     async def _write(self, batch: Sequence[RecordPlace], records: Mapping[int, Record]) -> None:
+        """Deletes, updates and creates the records of one batch. `records` are its current records, by ID."""
         requests: dict[str, list[tuple[RecordPlace, Record]]] = {"DELETE": [], "PATCH": [], "POST": []}
         for place in batch:
             wanted, stored = self._wanted.get(place), self._stored.get(place, {})

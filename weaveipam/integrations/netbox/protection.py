@@ -107,6 +107,7 @@ class Protection:
         self._unseen = {gateway for gateway in self._unseen if not meeting(addresses, gateway)}
         populated = self._addresses_of(record for record in ranges if not is_open(record))
         unrecorded = subtract(gateways, union([*addresses, *populated]))
+        # Only the beginning of a very large block fits into an IP range.
         heads = [Range(block.start, min(block.stop, block.start + RANGE_SIZE_MAX)) for block in blocks]
         covered = self._addresses_of(ranges)  # NetBox rejects ranges that overlap
         return Exposure(

@@ -1,12 +1,13 @@
 """
-Grows a pool by taking blocks from a NetBox prefix. One such pairing is called a source.
+Grows a pool by taking blocks from a NetBox prefix. The pairing of a pool and a prefix is called a source.
 
-A block is a child prefix, which gets this cluster's mark in the request that creates it. Any marked block
-that is missing from the pools is added before another block is taken, so a crash between the two steps
-neither loses a block nor takes two.
+A block is a child prefix, which gets this cluster's mark (a tag in its description) in the request that
+creates it. Any marked block that is missing from the pools is added before another block is taken, so a crash
+between the two steps neither loses a block nor takes two.
 
-A block is first protected in NetBox, then searched for addresses that other clients have recorded, and only
-then added to the pool. NetBox and the pool therefore never both consider an address free.
+A block is first *protected*, so that NetBox stops offering its addresses (see `protection`). It is then
+searched for addresses that other clients have recorded, and only then added to the pool. Unless NetBox
+rejects the protection, NetBox and the pool therefore never both consider an address free.
 """
 
 from __future__ import annotations
@@ -78,7 +79,7 @@ class BlockSupplier:
     def __init__(
         self, source: Source, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient, cluster: str
     ) -> None:
-        """Initializes the supply. `cluster` is the cluster name that appears in the records' marks."""
+        """Initializes the supplier. `cluster` is the cluster name that appears in the records' marks."""
         self.source = source
         self.cluster = cluster
         self._config = config
@@ -221,7 +222,7 @@ class BlockSupplier:
         return blocks.ranges_in({blocks.gateway_of(self.source, _range(block))} - {"none"}, self._family)
 
     async def _read_block(self, block: Record, vrf: str) -> BlockContents:
-        """Protects a block. If NetBox rejects a record, the block is still used, and the guard warns."""
+        """Reads the records that affect a block, and determines which of its addresses other clients use."""
 
         def is_in_vrf(record: Record) -> bool:
             return vrf_of(record) == vrf

@@ -1,10 +1,11 @@
 """
 Creates IP address records inside this cluster's populated ranges, without unprotecting the ranges.
 
-NetBox rejects a new address inside a populated range, but since 4.4.9 it accepts an update of an existing
+A *populated* range is an IP range with `mark_populated`, whose addresses NetBox does not offer to other
+clients. NetBox rejects a new address inside such a range, but since 4.4.9 it accepts an update of an existing
 record. So a record is created with a staging address, and a second request sets its real address. If the
-process crashes between the two requests, the staged record has the mirror's mark but no allocation, so the
-mirror deletes it as stale.
+process crashes between the two requests, the staged record has no allocation, so the mirror deletes it as
+stale.
 """
 
 from __future__ import annotations

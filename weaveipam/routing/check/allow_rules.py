@@ -18,6 +18,7 @@ NODES = "NETWORK_OF_THE_NODES"
 """A placeholder in a command, which the operator must replace with the CIDR of the nodes."""
 _FAMILIES = {4: "ip", 6: "ip6"}
 _SEGMENT_LENGTHS = {4: 24, 6: 64}
+"""The assumed prefix length of a node's subnet, by IP version."""
 _PRIVATE_LENGTH_MIN = 8
 
 
@@ -99,6 +100,7 @@ def for_gossip(drop: Drop, packet: Packet, nodes: Collection[Address]) -> str:
 def _private_network(nodes: Collection[Address]) -> str:
     """Returns the smallest CIDR that covers the subnets of `nodes`, or `NODES` if it is not private."""
     first, last = min(nodes, key=int), max(nodes, key=int)
+    # The common prefix of the lowest and the highest address ends at the first bit in which they differ.
     length = min(first.max_prefixlen - (int(first) ^ int(last)).bit_length(), _SEGMENT_LENGTHS[first.version])
     network = ip_network((first, length), strict=False)
     return str(network) if network.is_private and length >= _PRIVATE_LENGTH_MIN else NODES

@@ -26,6 +26,7 @@ _POD = Device(f"{POD_DEVICES}0a1b2c3d", (1 << 31) - 1)
 _POD_PORT = 49732
 """An arbitrary port, for which no firewall is expected to have a rule."""
 _PREFIXES_MAX = 8
+"""The most pool prefixes for which pod-to-pod packets are traced. The largest prefixes are chosen."""
 NODES_MAX = 3
 """The most nodes whose packets are traced through the firewalls."""
 _CONNTRACK_FULL_RATIO = 0.95

@@ -23,6 +23,7 @@ from weaveipam.routing.services.probe_sockets import ProbeSockets
 from weaveipam.routing.underlay import read_link
 
 _PROBES, _GAP_S = 2, 0.06
+"""The number of probes for each address, and the seconds to wait for a response to each."""
 _LINK_BYTES, _HARDWARE = 16, 1
 """The size of `ifinfomsg`, and the attribute number `IFLA_ADDRESS`."""
 
@@ -51,6 +52,7 @@ def find_duplicates(nodes: Collection[Address | None]) -> list[Duplicate]:
 
 
 def _probe(address: Address, device: str) -> set[Duplicate]:
+    """Sends ARP probes for an address on a device, and returns the hosts that respond."""
     with closing(ProbeSockets(device, address.version)) as sockets:
         for _ in range(_PROBES):
             sockets.ask(address)

@@ -17,9 +17,11 @@ from weaveipam.routing.netlink import FAMILIES
 SMALL_BYTES = 84
 """The default packet size of `ping`, including the IPv4 header."""
 _PAUSE_S = 0.25
+"""The most seconds to wait for replies before the requests are repeated."""
 _SAMPLES = 2
 """How many replies to time for each echo. One is not enough, because the first packet may wait for ARP."""
 _TOKEN_BYTES = 8
+"""The length of the random token in each request, which distinguishes our replies from all others."""
 _PACKET_BYTES_MAX = 1 << 16
 _BUFFER_BYTES = 1 << 20
 _PMTUDISC_PROBE = 3

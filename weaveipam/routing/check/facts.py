@@ -38,6 +38,7 @@ _FIB_MATCH = {4: 0x3000, 6: 0x2000}
 Flags that request the matching route itself, by IP version. IPv4 needs an extra flag to report the table.
 """
 _LOCAL = 2
+"""The route type `RTN_LOCAL`, which marks an address of this host."""
 _BLOCKED = frozenset({errno.EINVAL, errno.EACCES})
 """
 The errors for `blackhole` and `prohibit` routes. Our own routes without a node are `unreachable` instead.
@@ -45,6 +46,7 @@ The errors for `blackhole` and `prohibit` routes. Our own routes without a node 
 _ARP_BY_DEVICE = (1, 2, 8)
 """The `arp_ignore` values with which a device does not respond for the addresses of other devices."""
 _ATTEMPTS = 3
+"""How many times to read the nftables rules, which fails if they change meanwhile."""
 
 
 def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu: int) -> Facts:
@@ -98,6 +100,7 @@ def _peer_routes(netlink: Netlink, view: View) -> dict[Address, RouteLookup]:
     own = view.nodes.get(view.name)
     source = own if own is not None and look_up(netlink, own).is_local else None
     others = [node for node in view.nodes.values() if node is not None and node != own]
+    # Take evenly spaced nodes from the list.
     sample = others[:: len(others) // NODES_MAX or 1][:NODES_MAX]
     paths = {node: look_up(netlink, node, source) for node in sample}
     return {

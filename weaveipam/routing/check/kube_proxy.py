@@ -34,8 +34,11 @@ _MASQUERADE = re.compile(r"! -([si]) (\S+) .*-j KUBE-MARK-MASQ$", re.MULTILINE)
 _SERVICE_CHAIN = re.compile(r"-j (KUBE-SV[CL]-\w+)$", re.MULTILINE)
 _TABLE = "kube-proxy"
 _NOT_EQUAL, _NETWORK_HEADER = 1, 1
+"""`NFT_CMP_NEQ` and `NFT_PAYLOAD_NETWORK_HEADER`."""
 _INTERFACE_INDEX, _INTERFACE_NAME = 4, 6
+"""`NFT_META_IIF` and `NFT_META_IIFNAME`."""
 _SOURCE_OFFSET = {4: 12, 6: 8}
+"""The offset of the source address in the IP header, by IP version."""
 _ADDRESS_BYTES = {4: 4, 6: 16}
 
 
@@ -164,6 +167,8 @@ def _find_in_chain(version: int, chain: str) -> Detector | None:
 
 def _parse_rule(version: int, rule: Sequence[Expression]) -> Detector | None:
     """Returns the detector in a rule's `saddr !=` or `iif !=` match, or None if it has no such match."""
+    # A match consists of a load, an optional `bitwise` whose attribute 4 is the mask, and a `cmp` whose
+    # attributes 2 and 3 are the operator and the value.
     load, mask = Expression("", {}), b""
     for expression in rule:
         name, values = expression
@@ -178,6 +183,7 @@ def _parse_rule(version: int, rule: Sequence[Expression]) -> Detector | None:
 
 def _parse_match(version: int, load: Expression, mask: bytes, value: bytes) -> Detector | None:
     """Returns the detector that a comparison implements, or None if it compares something else."""
+    # Attribute 2 selects the header of a `payload` or the key of a `meta`, and attribute 3 is the offset.
     key = number(load.values.get(2, b""))
     if (load.name, key) == ("payload", _NETWORK_HEADER) and number(load.values[3]) == _SOURCE_OFFSET[version]:
         # A prefix of whole bytes is encoded as a shorter value, without a mask.

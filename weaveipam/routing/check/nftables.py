@@ -2,7 +2,10 @@
 Reads the nftables ruleset over netlink, because the container image has no `nft` binary.
 
 This module reads only the chains that a packet enters, and looks up set elements individually, so the size of
-kube-proxy's ruleset does not matter. Attribute numbers are from `linux/netfilter/nf_tables.h`.
+kube-proxy's ruleset does not matter.
+
+A netlink object is a mapping from attribute numbers to values. The numbers are from
+`linux/netfilter/nf_tables.h`, and attribute 1 is the table's name in every request and top-level object.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ _INET = 1
 _FAMILY_NAMES: Mapping[int, str] = {_INET: "inet", 2: "ip", 10: "ip6"}
 _HOOKS: Mapping[int, Hook] = {1: "input", 2: "forward", 3: "output"}
 _DORMANT = 1
+"""The flag of a table that is disabled."""
 _SKIPPED = frozenset({"nat", "mangle", "raw", "kube-proxy"})
 """Tables that are not firewalls, and that may be large or change often."""
 _RECEIVE_BYTES_MAX = 1 << 16
@@ -68,6 +72,7 @@ class Nftables:
             self._refresh_bases(connection, afresh=afresh)
             for name, base in self._bases:
                 table = _Table(connection, name)
+                # Chain attributes: 3 is the name, and 5 is the policy, where 0 means drop.
                 chain = table.ask(_GET_CHAIN, _string_attribute(3, base))[0]
                 hook, policy_drops = _hook(chain), not number(chain.get(5, b"\1"))
                 for packet in packets:
@@ -80,6 +85,8 @@ class Nftables:
         return found
 
     def _refresh_bases(self, connection: _Connection, *, afresh: bool) -> None:
+        """Lists the base chains again if a table has changed, or if `afresh` is set."""
+        # Table attributes: 2 holds the flags, 3 the object count, and 4 the handle.
         tables = {
             _TableId(family, text(table[1])): table.get(3, b"") + table.get(4, b"")
             for family, table in connection.ask(_GET_TABLE, 0, b"", _DUMP)
@@ -125,6 +132,8 @@ def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, N
         for _, values in connection.ask(
             _GET_ELEMENT, FAMILIES[version], _string_attribute(1, table) + _string_attribute(2, name), _DUMP
         ):
+            # Attribute 3 lists the elements. The chain name is nested in attribute 2 at each level: the
+            # element's data, the data's verdict, and the verdict's chain.
             for element in _items(values.get(3, b"")):
                 verdict = attributes(attributes(element.get(2, b""), 0).get(2, b""), 0)
                 yield text(verdict.get(2, b""))
@@ -132,6 +141,7 @@ def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, N
 
 def _hook(chain: Mapping[int, bytes]) -> Hook | None:
     """Returns the hook of a base chain of type `filter`, or None for any other chain."""
+    # Attribute 7 is the chain's type, and attribute 4 contains the hook number.
     return _HOOKS.get(number(attributes(chain[4], 0)[1])) if chain.get(7) == b"filter\0" else None
 
 
@@ -188,6 +198,7 @@ class _Table:
 
     def rules(self, chain: str) -> Sequence[Sequence[Expression]]:
         if chain not in self._rules:
+            # Attribute 4 of a rule lists its expressions, each with a name (1) and its own attributes (2).
             self._rules[chain] = [
                 [
                     Expression(text(part[1]), attributes(part.get(2, b""), 0))
@@ -199,6 +210,7 @@ class _Table:
 
     def key_bytes(self, name: str) -> int:
         if name not in self._key_bytes:
+            # Set attributes: 2 is the name, and 5 is the key length.
             self._key_bytes[name] = number(self.ask(_GET_SET, _string_attribute(2, name))[0][5])
         return self._key_bytes[name]
 

@@ -30,7 +30,9 @@ _CONDITIONS = frozenset({"limit", "quota", "match", "dynset", "connlimit", "objr
 _LOADS = frozenset({"fib", "rt", "exthdr", "hash", "numgen", "socket", "xfrm", "byteorder", "osf"})
 """Expressions that load values that are not modelled here."""
 _REGISTER_BYTES, _REGISTERS_BYTES = 16, 80
+"""The size of one full register, and of all registers together."""
 _FIRST_SHORT_REGISTER = 8
+"""The number of the first 4-byte register. Lower numbers refer to 16-byte registers."""
 _CONNECTION: Mapping[int, bytes] = {0: struct.pack("=I", 8), 2: bytes(4)}
 """The conntrack values of a test packet, by `NFT_CT_*` key: the state `new`, and a status without NAT."""
 _UNKNOWN: Bytes = (None,) * _REGISTER_BYTES
@@ -120,6 +122,7 @@ class _Evaluation:
         return None
 
     def _other(self, name: str) -> bool | None:
+        """Handles an expression that has no method of its own."""
         if name in _LOADS:
             self._registers = [None] * _REGISTERS_BYTES
         elif name in _CONDITIONS:
@@ -129,8 +132,10 @@ class _Evaluation:
         return True
 
     def _meta(self, values: Mapping[int, bytes]) -> bool:
+        """Loads the packet's metadata with the key in attribute 2 into the register in attribute 1."""
         packet = self._packet
         version = packet.source.version
+        # The keys are `protocol`, `iif`, `oif`, `iifname`, `oifname`, `nfproto` and `l4proto`.
         known = {
             1: b"\x08\x00" if version == min(FAMILIES) else b"\x86\xdd",
             4: struct.pack("=I", packet.incoming.number),
@@ -143,11 +148,15 @@ class _Evaluation:
         return self._store(values.get(1), known.get(number(values[2]), _UNKNOWN))
 
     def _connection(self, values: Mapping[int, bytes]) -> bool:
+        """Loads the conntrack value with the key in attribute 2 into the register in attribute 1."""
         return self._store(values.get(1), _CONNECTION.get(number(values[2]), _UNKNOWN))
 
     def _payload(self, values: Mapping[int, bytes]) -> bool:
+        """Loads part of a packet header. Attributes 1 to 4 are the register, header, offset and length."""
         packet, start, size = self._packet, number(values[3]), number(values[4])
         protocol, addresses = _PROTOCOLS[packet.protocol], packet.source.packed + packet.destination.packed
+        # Only the protocol, the addresses and the ports are known. Header 1 is IP, and header 2 is TCP or
+        # UDP.
         network: dict[int, Bytes] = {
             4: (*_UNKNOWN[:9], protocol, None, None, *addresses),
             6: (*_UNKNOWN[:6], protocol, None, *addresses),
@@ -157,6 +166,7 @@ class _Evaluation:
         return self._store(values.get(1), [*found, *[None] * (size - len(found))])
 
     def _bitwise(self, values: Mapping[int, bytes]) -> bool:
+        """Computes `source & mask ^ xor`. Attributes 1 to 5 are the source, target, length, mask and xor."""
         size = number(values[3])
         source = self._load(values[1], size)
         if source is None or number(values.get(6, b"")):  # a shift rather than a mask
@@ -165,16 +175,24 @@ class _Evaluation:
         return self._store(values[2], [byte & mask ^ flip for byte, mask, flip in parts])
 
     def _compare(self, values: Mapping[int, bytes]) -> bool | None:
+        """Compares a register with a constant. Attributes 1 to 3 are the register, operator and constant."""
         wanted = data(values[3])
         found = self._load(values[1], len(wanted))
         return None if found is None else bool(_COMPARISONS[number(values[2])](found, wanted))
 
     def _range(self, values: Mapping[int, bytes]) -> bool | None:
+        """Tests a range. Attributes 1 to 4 are the register, a negation flag, and the two bounds."""
         first, last = data(values[3]), data(values[4])
         found = self._load(values[1], len(first))
         return None if found is None else (first <= found <= last) != bool(number(values[2]))
 
     def _lookup(self, values: Mapping[int, bytes]) -> bool | None:
+        """
+        Looks up a register's value in a set or map.
+
+        Attributes 1 to 3 are the set's name, the source register and, for a map, the target register. Bit 0
+        of attribute 5 negates the result.
+        """
         name, target = text(values[1]), values.get(3)
         key = self._load(values[2], self._table.key_bytes(name))
         if key is None:
@@ -188,6 +206,7 @@ class _Evaluation:
         return (element is not None) != bool(number(values.get(5, b"")) & 1)
 
     def _immediate(self, values: Mapping[int, bytes]) -> bool:
+        """Writes the constant in attribute 2 to the register in attribute 1. Register 0 takes a verdict."""
         if number(values[1]):
             return self._store(values[1], data(values[2]))
         verdict = attributes(attributes(values[2], 0)[2], 0)

@@ -36,6 +36,7 @@ REPLY_TIMEOUT_S = 3.0
 _SIZES_S = 0.6
 """Seconds to wait for replies when smaller packet sizes are tried."""
 _ALLOCATE_S = 2
+"""Seconds that the daemon may take to allocate a temporary address."""
 _HOST_SCOPE = 254
 
 

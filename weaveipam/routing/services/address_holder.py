@@ -4,6 +4,9 @@ Adds, renews and removes the Service addresses that the daemon has elected this 
 A *local* (layer 2) address goes on one node's interface to the address's segment, after `claims` has probed
 for it there. A *remote* (BGP) address goes on a dummy device. Every address has a limited lifetime in the
 kernel, so it disappears if this process stops renewing it.
+
+The *node profile* is the report of this host's links and problems on which the daemon bases its election. The
+result of the election for one address is a `Choice`.
 """
 
 from __future__ import annotations
@@ -129,6 +132,7 @@ class AddressHolder:
         """
         by_address = {choice.address: choice for choice in choices}
         held, reported = self.held(), ({*self._failures}, dict(self._claims.conflicts))
+        # Forget the failures that have expired, or whose address no Service has any more.
         self._failures = {
             address: failure
             for address, failure in self._failures.items()
@@ -237,6 +241,7 @@ class AddressHolder:
         return [network.prefixlen for network in (link.networks if link else ()) if address in network]
 
     def _remote_place(self, choice: Choice, device: int) -> DeviceAddress:
+        """Returns where to put a remote address: on the dummy `device`, with a safe prefix length."""
         interface = ip_interface((choice.address, choice.length or choice.address.max_prefixlen))
         networks = (network for link in self.interfaces.links.values() for network in link.networks)
         if any(interface.network.overlaps(network) for network in networks):
@@ -248,6 +253,7 @@ class AddressHolder:
         """Probes for local addresses that are arriving or leaving, and returns what the host may hold now."""
         links = self.interfaces.links
         used = [place for place, held in self._present.held.items() if held.is_usable]
+        # An address is probed on the link where it belongs or, if it is leaving, on the link where it is.
         link_of = {place.interface.ip: links.get(place.device) for place in (*used, *places)}
         local = [
             choices[address] for address in link_of if address in choices and not choices[address].is_remote
@@ -354,6 +360,7 @@ class AddressHolder:
         self._log.update_all("address", reports)
 
     def _note_announced(self, assigned: DeviceAddress, choice: Choice, now: float) -> None:
+        """Starts gratuitous ARP and logs the announcement, unless the address is announced already."""
         if assigned in self._announced:
             return
         self._announced.add(assigned)

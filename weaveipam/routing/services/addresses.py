@@ -73,7 +73,10 @@ def read_all(netlink: Netlink) -> HostAddresses:
         OSError: the kernel rejects the request.
     """
     found = HostAddresses([], {})
+    # The remaining lifetime of each Service address, whether it is usable, and how many of the host's own
+    # addresses the kernel lists before it.
     states: dict[DeviceAddress, tuple[int, bool, int]] = {}
+    # Field 3 of the header is the scope, where 0 means global. Field 2 holds the flags.
     for entry in netlink.read(Request(RTM_GETADDR, {}), lambda entry: IFADDR.unpack_from(entry)[3] == 0):
         assigned = assigned_of(entry)
         if is_service_address(entry):
@@ -89,6 +92,7 @@ def read_all(netlink: Netlink) -> HostAddresses:
         on_device = (
             by_device.get(assigned.device, []) if isinstance(assigned.interface, IPv4Interface) else []
         )
+        # Compare with the host's first address in the same subnet or, if there is none, on the same device.
         rivals = [entry for entry in on_device if assigned.interface.ip in entry[1]] or on_device
         found.held[assigned] = HeldAddress(left_s, is_usable, bool(rivals) and rivals[0][0] >= position)
     return found

@@ -1,9 +1,11 @@
 """
 Decides when this host adds or removes a `local` (layer 2) Service address. This module performs no I/O.
 
-The daemon's election determines where an address belongs, and ARP or NDP probes show where it actually is. A
-*conflict* means that another host responds for the address. Conflicts are reported to the daemon, whose next
-response takes them into account.
+The daemon's election determines which node should have an address, and ARP or NDP probes show which host
+actually has it. The host probes in *rounds* of a few packets, and normally adds an address only after a round
+without a response. A *conflict* means that another host did respond. Conflicts are part of the node profile,
+the status report that this host sends to its daemon, so the daemon's next election results take them into
+account.
 """
 
 from __future__ import annotations
@@ -24,9 +26,9 @@ ROUND_PAUSE_S = (0.5, 5.0)
 """The minimum and maximum seconds between rounds. The pause grows with the time since the first round."""
 PATIENCE_S = 2.6
 """
-Seconds for which the current holder may fail to respond before this host takes over.
+Seconds for which the node that has an address may fail to respond before this host takes the address over.
 
-This does not apply to pools with `fast_failover`.
+This grace period does not apply to pools with `fast_failover`.
 """
 OVERLAP_S = 2.0
 """The minimum seconds for which a node keeps an address that is moving, while the next node announces it."""
@@ -37,12 +39,15 @@ class _Probe:
     """The state of the probing for one address."""
 
     began_at: float
+    """When the first round began."""
     due_at: float
+    """When the next probe is due, or the wait for the last probe's response ends."""
     is_held: bool
+    """Whether this host has the address."""
     sent: int = 0
     """The number of probes sent in the current round."""
     unanswered_at: float = math.inf
-    """When the first probe since the last response was sent."""
+    """When the first probe since the last response was sent, or infinity if none has been sent since."""
     is_free: bool = False
     """Whether the probes have shown that no other host has the address."""
 
@@ -63,7 +68,7 @@ class Steps(NamedTuple):
 
 
 class Claims:
-    """The state of the local addresses that this host holds or is elected for."""
+    """The probing and handover state of the local addresses that this host has, or is elected to announce."""
 
     def __init__(self) -> None:
         self._probes: dict[Address, _Probe] = {}
@@ -89,7 +94,7 @@ class Claims:
         Records the responses to probes, and returns what the host must do next.
 
         Args:
-            choices: The daemon's response to a profile that contained the current `conflicts`.
+            choices: The daemon's election results. They must take the current `conflicts` into account.
             held: The addresses that the host has.
             unprobed: The addresses for which the host must not or cannot send probes.
             responses: The MAC address that has responded for each address since the last call.
@@ -114,6 +119,7 @@ class Claims:
         unverified = {key for key, probe in self._probes.items() if not (probe.is_free or probe.is_held)}
         hold = {choice.address for choice in choices if choice.here} - (unverified - reported)
         uncontested = self._probes.keys() - self.conflicts.keys()
+        # A moving address stays until its overlap ends, and beyond that until the next node responds for it.
         overlaps = {key: until for key, until in self._leaving.items() if now < until}
         return Steps(
             ask,
@@ -124,11 +130,13 @@ class Claims:
         )
 
     def _needs_probing(self, choice: Choice, held: Collection[Address]) -> bool:
+        """Returns whether to probe an address: before it is added, and later if another host may have it."""
         if choice.address in held:
             return choice.rechecks or choice.address in self.conflicts or choice.address in self._leaving
         return choice.device is not None
 
     def _probe_of(self, address: Address, held: Collection[Address], now: float) -> _Probe:
+        """Returns the probing state of an address, which starts over if the host has lost the address."""
         probe = self._probes.get(address)
         if probe is None or (probe.is_held and address not in held):
             probe = _Probe(now, now, is_held=False)
@@ -139,17 +147,23 @@ class Claims:
         """Advances the probing for one address, and returns whether to send a probe now."""
         probe = self._probes[choice.address]
         if probe.sent and response is not None:
+            # Another host has the address, which ends the round.
             self.conflicts[choice.address] = response
             probe.is_free, probe.unanswered_at = False, math.inf
         elif now < probe.due_at:
+            # The last probe may still get a response, or the pause between rounds is not over.
             return False
         elif probe.sent < PROBES:
+            # The round continues with its next probe.
             probe.sent, probe.due_at = probe.sent + 1, now + GAP_S
             probe.unanswered_at = min(probe.unanswered_at, now)
             return True
         elif not _waits_for_holder(choice, probe) or now >= probe.unanswered_at + PATIENCE_S:
+            # The whole round got no response, and no grace period is running.
             self.conflicts.pop(choice.address, None)
             probe.is_free = True
+        # The round has ended. The pause is 1% of the time spent probing so far, so that a long conflict
+        # causes less traffic. An uncontested address that stays on this host gets the longest pause.
         is_settled = probe.is_free and probe.is_held and choice.here
         pause_s = (
             ROUND_PAUSE_S[1]
@@ -161,5 +175,5 @@ class Claims:
 
 
 def _waits_for_holder(choice: Choice, probe: _Probe) -> bool:
-    """Returns whether to allow the current holder `PATIENCE_S`, so that a short outage moves no address."""
+    """Returns whether the grace period applies, which keeps a short outage from moving an address."""
     return bool(choice.node) and not (choice.here or choice.is_fast or probe.is_held)

@@ -1,6 +1,9 @@
 """
 The announcer's loop, which reports this node's profile to the daemon and applies the election results.
 
+The *node profile* describes the host's links, address conflicts and probe results. From the profiles of all
+nodes, the daemon elects the node that announces each Service address.
+
 Addresses are renewed only after the daemon has responded. A node without its daemon does not learn of
 changes, so its addresses must expire, and other nodes then take them over.
 """

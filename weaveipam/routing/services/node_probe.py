@@ -2,8 +2,9 @@
 Probes the kernels of other nodes, to detect nodes that have lost power or no longer receive IP packets.
 
 A kernel responds even while its processes are busy or stopped. ARP or NDP probes show whether a node is up,
-and pings show whether it receives IP packets. `segment_watch` decides which nodes to probe and when, and
-`probe_sockets` sends the packets.
+and pings show whether it receives IP packets. A node that stops responding to ARP or NDP becomes *quiet* and
+then *silent*, and a node that only stops responding to pings is *deaf*. `segment_watch` decides which nodes
+to probe and when, and `probe_sockets` sends the packets.
 """
 
 from __future__ import annotations
@@ -27,11 +28,13 @@ class Target(NamedTuple):
     """An interface of another node, or a gateway, to probe. `WatchedLink` in the API documents the fields."""
 
     node: str
+    """The node's name, or an empty string for a gateway."""
     address: Address
     hardware: str
     device: str
     source: Address
     is_needed: bool = True
+    """Whether this host must detect the target's failure. If not, the target only serves as a witness."""
     is_fast: bool = False
 
 
@@ -88,6 +91,7 @@ class NodeProbes:
         return due_at
 
     def _run_channel(self, channel: Channel, targets: Mapping[Address, Target], now: float) -> float:
+        """Runs a channel's next round of probes if it is due, and returns the time of the following round."""
         if channel not in self._channels:
             self._channels[channel] = SegmentWatch(), self._open_prober(channel)
         watch, prober = self._channels[channel]
@@ -135,6 +139,7 @@ class NodeProbes:
             self._log(Report.info("node-drops-packets", **fields))
         for device in {*after.isolated}.difference(before.isolated):
             self._log(Report.info("segment-silent", device=device))
+        # A node counts once when it stops responding, and again when it goes from quiet to silent.
         silences = before.silences + len(lost) + len({*after.silent}.intersection(before.quiet))
         self._responding, self.probe_results = responding, after._replace(silences=silences)
 

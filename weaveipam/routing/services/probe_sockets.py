@@ -36,6 +36,7 @@ _IPV6, _SOLICITATION, _ICMP6_FILTER = 0x86DD, 135, 1
 _SOLICITED = IPv6Address("ff02::1:ff00:0").packed[:13]
 """The solicited-node multicast prefix (RFC 4291, section 2.7.1). The target's last three bytes follow it."""
 _TARGET, _OPTIONS = slice(8, 24), 24
+"""The position of the target address, and the offset of the options, in a neighbour advertisement."""
 _SOURCE_OPTION, _HARDWARE_OPTION = bytes((1, 1)), bytes((2, 1))
 _ATTACH_FILTER = 26
 _ONLY_REPLIES = ((0x28, 0, 0, 6), (0x15, 0, 1, REPLY), (0x06, 0, 0, ARP_PACKET.size), (0x06, 0, 0, 0))
@@ -184,6 +185,7 @@ class ProbeSockets:
                 self._listener = stack.enter_context(
                     socket.socket(socket.AF_INET6, kind, socket.IPPROTO_ICMPV6)
                 )
+                # The ICMPv6 filter has one bit per message type. Block all types except advertisements.
                 blocked = [0xFFFFFFFF] * 8
                 blocked[NEIGHBOUR_ADVERTISEMENT >> 5] ^= 1 << (NEIGHBOUR_ADVERTISEMENT & 31)
                 self._listener.setsockopt(socket.IPPROTO_ICMPV6, _ICMP6_FILTER, struct.pack("=8I", *blocked))
@@ -218,6 +220,7 @@ class ProbeSockets:
             group = _SOLICITED + address.packed[13:]
             body = address.packed + (b"" if source.is_unspecified else _SOURCE_OPTION + self._hardware)
             packet = _solicitation(source.packed, address.packed if hardware else group, body)
+            # An IPv6 multicast MAC address is 33:33 followed by the group's last four bytes (RFC 2464).
             broadcast = b"\x33\x33" + group[12:]
         with suppress(ValueError):  # a malformed MAC address from a damaged profile: that node never responds
             self._send(packet, bytes.fromhex(hardware.replace(":", "")) or broadcast)
@@ -253,6 +256,7 @@ def _solicitation(source: bytes, receiver: bytes, body: bytes) -> bytes:
 
 def _hardware_in(options: bytes) -> str:
     """Returns the MAC address in a neighbour advertisement's options, or an empty string if it has none."""
+    # Each option starts with its type and its length in units of 8 bytes. A length of 0 is invalid.
     while options[1:2].strip(b"\0"):
         if options.startswith(_HARDWARE_OPTION):
             return options[2:8].hex(":")

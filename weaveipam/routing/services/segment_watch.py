@@ -91,7 +91,7 @@ class SegmentWatch:
 
     @property
     def is_isolated(self) -> bool:
-        """Whether several neighbours stopped responding together and none was left. See also `RETURN_MS`."""
+        """Whether this host seems isolated, because all neighbours stopped responding. See `RETURN_MS`."""
         return self._isolated_ms > 0
 
     @property
@@ -143,6 +143,8 @@ class SegmentWatch:
         is_alone = not any(address in answered for address in self._watched)
         # Before a takeover, the gateway shows which side of a partition this host is on.
         probes_gateway = self.has_lost_gateway or bool(self._waited_for(last_ms // 2, last_ms))
+        # Watched nodes are probed in every round. A witness is probed only if its response is needed now, if
+        # it has just missed a probe, or if its periodic probe is due.
         self._probed = [
             address
             for address, state in self._neighbours.items()
@@ -155,6 +157,7 @@ class SegmentWatch:
         for address in self._probed:
             self._neighbours[address].asked_at = now
         waits = [self._neighbours[address].waited_ms for address in self.responding if is_counted]
+        # Pause until the nearest mark that any neighbour's waiting time will reach.
         self._pause_ms = min(mark - wait for wait in (0, *waits) for mark in pace.marks_ms if mark > wait)
         self.due_at = now + self._pause_ms / 1000
         return self._probed
@@ -167,6 +170,7 @@ class SegmentWatch:
         because this host may be isolated or its probes filtered.
         """
         neighbours, pace = self._neighbours, self._pace
+        # The neighbours that should have responded, because they did before and are not silent yet.
         expected = {
             address
             for address, state in neighbours.items()
@@ -177,6 +181,7 @@ class SegmentWatch:
         is_sole_survivor = (
             self._alone_ms > ALONE_MS and self.gateway not in expected and not pace.may_be_filtered
         )
+        # If several neighbours fail together, the fault is more likely on this host's side.
         if none_responded and not is_sole_survivor and len(neighbours if self.is_isolated else expected) > 1:
             self._isolated_ms = min(self._isolated_ms + self._pause_ms, RETURN_MS)
             return False

@@ -92,8 +92,9 @@ class Filler:
         """
         Looks up each resource's current allocation, and returns the resources that may proceed.
 
-        A claim fails if its name already has an address that its status does not show, because that address
-        may belong to another package.
+        A claim in a file fails if its name already has an address that its status does not show, because that
+        address may belong to a claim of the same name in other files. On standard input, this only causes a
+        note.
         """
         for resource in resources:
             claim = self._claims[resource]

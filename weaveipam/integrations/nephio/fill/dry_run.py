@@ -1,8 +1,8 @@
 """
 Implements `weaveipam fill --dry-run`, which predicts the planner's results.
 
-A dry run makes real claims under temporary names, called trials, and deletes them afterwards. It changes
-nothing that other clients have allocated or depend on.
+A dry run makes real claims under temporary names, called trials, and deletes them afterwards. It does not
+modify existing claims, but its trials occupy free addresses while it runs.
 """
 
 from __future__ import annotations

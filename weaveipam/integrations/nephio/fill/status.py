@@ -20,6 +20,7 @@ from weaveipam.integrations.nephio.fill.tree import TextError, TextNode
 from weaveipam.integrations.nephio.values import RETIRED_CLAIM
 
 _OWN_FIELDS = ("prefix", "allocatedPrefix", "gateway")
+"""The status fields that this command writes. All others are preserved."""
 
 
 def write(checkout: Checkout, *, save: bool) -> None:
@@ -28,6 +29,8 @@ def write(checkout: Checkout, *, save: bool) -> None:
     for resource in checkout.resources:
         if resource.is_claim:
             claims[resource.file].append(resource)
+    # A kpt package is a directory with a Kptfile. Each claim's condition goes into the nearest Kptfile above
+    # it.
     packages = {
         file.path.parent: file
         for file, documents in checkout.documents.items()

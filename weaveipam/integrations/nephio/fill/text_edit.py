@@ -96,6 +96,7 @@ class _Splicer:
         self._newline = found[0] if found and found[0][0] in "\r\n" else "\n"
         first, _ = next(iter(resource.entries.values()))
         self._is_json = bool(resource.style) and first.style == '"'
+        # Take the indentation step from the first nested mapping that starts on its own line.
         self._indent_step = "  "
         for key, value in resource.entries.values():
             inner = next(iter(value.entries.values()), (key,))[0]
@@ -177,11 +178,14 @@ class _Splicer:
         """Returns the edit that removes the key `name`. `gone` lists all keys that the mapping loses."""
         key, value = node.entries[name]
         if not node.style and self._begins_line(key) and key.line > 1:
+            # The entry has lines of its own, so remove them together with the preceding line break.
             start = self._line_start(key.start)
             start -= 2 if self._text.endswith("\r\n", 0, start) else 1
             return _Edit(start, self._line_end(value.end), "")
         names = list(node.entries)
         position = names.index(name)
+        # Otherwise remove the entry with the separator before it or, if that is not possible, the one after
+        # it.
         if node.style and set(names[:position]) - set(gone):
             return _Edit(node.entries[names[position - 1]][1].end, value.end, "")
         return _Edit(key.start, node.entries[names[position + 1]][0].start, "")

@@ -23,7 +23,7 @@ from simulations.simulator.world import Layout, World
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated, Release
 from weaveipam.core.protocol.requests.status import GetRing, RingView
 from weaveipam.core.protocol.values import RingId
-from weaveipam.routing.prefixes import Stretch, aggregated, joined
+from weaveipam.routing.prefixes import Stretch, aggregate, merge_adjacent
 
 NODES = 8
 POOL = "10.32.0.0/22"
@@ -116,5 +116,5 @@ def _count_ranges_and_routes(world: World, machine: Machine) -> tuple[int, int]:
         world.timeline.run(world.now + 0.001)
     ring = machine.show(GetRing(RingId("default", Family.V4)))
     assert isinstance(ring, RingView)
-    owned = joined(Stretch(run.start, run.stop, run.owner.name) for run in ring.runs)
-    return len(owned), len([*aggregated(owned, sorted({part.hop for part in owned}))])
+    owned = merge_adjacent(Stretch(run.start, run.stop, run.owner.name) for run in ring.runs)
+    return len(owned), len([*aggregate(owned, sorted({part.hop for part in owned}))])

@@ -22,7 +22,7 @@ from weaveipam.config.routes import RoutesConfig
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.main import RoutesLoop
 from weaveipam.routing.model import Address, RoutedPool
-from weaveipam.routing.owners import OwnersWatch, resolve, rest_s
+from weaveipam.routing.owners import OwnersWatch, idle_time_s, resolve
 from weaveipam.routing.state import read_state
 from weaveipam.routing.tunnel_addresses import TunnelAddresses, key_of
 from weaveipam.system.log import PlainLog
@@ -91,7 +91,7 @@ def test_all_pools_include_new_ones(daemon: tuple[str, Callable[[], None]]) -> N
 
 def test_a_busy_cluster_takes_a_fifth_of_a_core() -> None:
     """After an expensive change the next one waits longer, but not so long that pods notice it."""
-    assert [rest_s(worked_s) for worked_s in (0.0, 0.001, 0.2, 2.0)] == [0.0, 0.004, 0.8, 1.0]
+    assert [idle_time_s(worked_s) for worked_s in (0.0, 0.001, 0.2, 2.0)] == [0.0, 0.004, 0.8, 1.0]
 
 
 def test_a_slow_name_server_holds_up_nothing() -> None:

@@ -14,7 +14,7 @@ from ring.address import Family, Range, blocks, parse_cidr
 from ring.changes import divide
 from ring.ring import Peer
 from weaveipam.routing.model import Address, NodeRoute, Piece, RoutedPool, View
-from weaveipam.routing.plan import changes, wanted
+from weaveipam.routing.plan import changes, plan_routes
 from weaveipam.routing.prefixes import prefix_of, range_of
 
 FIRST = {Family.V4: int(IPv4Address("10.0.0.0")), Family.V6: int(IPv6Address("fd00::"))}
@@ -96,7 +96,7 @@ def _pairs(seed: int) -> Iterator[tuple[frozenset[NodeRoute], View]]:
     """Existing routes and the next response."""
     rng = Random(seed)
     for _ in range(30):
-        yield wanted(_view(rng)), _view(rng)
+        yield plan_routes(_view(rng)), _view(rng)
 
 
 def _expected(view: View, before: Table, family: Family, at: int) -> Address | str | None:
@@ -128,7 +128,7 @@ def test_every_address_has_the_node_that_has_it(seed: int) -> None:
     Those of a lost member do not change.
     """
     for there, view in _pairs(seed):
-        table = _table(wanted(view, there))
+        table = _table(plan_routes(view, there))
         for family, at in PLACES:
             assert _expected(view, _table(there), family, at) == _found(table, family, at)
 
@@ -137,7 +137,7 @@ def test_every_address_has_the_node_that_has_it(seed: int) -> None:
 def test_no_address_has_a_third_node_while_routes_change(seed: int) -> None:
     """After each step, an address leads to its old or its new node."""
     for old, view in _pairs(seed):
-        new = wanted(view, old)
+        new = plan_routes(view, old)
         table, after = _table(old), _table(new)
         allowed = {place: {_found(table, *place), _found(after, *place)} for place in PLACES}
         for change in changes(old, new):
@@ -154,7 +154,7 @@ def test_a_daemon_that_does_not_know_changes_nothing(seed: int) -> None:
     """If the daemon does not know the owners, all routes stay."""
     for there, view in _pairs(seed):
         unaware = replace(view, known=False, pools=(), owned=(), lent=())
-        assert there == wanted(unaware, there)
+        assert there == plan_routes(unaware, there)
         assert not changes(there, there)
 
 
@@ -179,7 +179,7 @@ def _shared(pool: str, count: int, *, owned: bool = True) -> View:
 
 def test_three_nodes_need_seven_routes() -> None:
     """A cluster of three nodes needs the seven routes that docs/design/details.md lists."""
-    routes = wanted(_shared("10.32.0.0/16", 3))
+    routes = plan_routes(_shared("10.32.0.0/16", 3))
     assert {
         "10.32.0.0/16": None,
         "10.32.64.0/18": "192.0.2.12",
@@ -193,13 +193,15 @@ def test_three_nodes_need_seven_routes() -> None:
 
 def test_pools_bring_routes_and_take_them_along() -> None:
     """A new pool is unreachable until its addresses have owners. A deleted one has no routes."""
-    new = wanted(_shared("10.32.0.0/16", 3, owned=False))
+    new = plan_routes(_shared("10.32.0.0/16", 3, owned=False))
     assert {NodeRoute(ip_network("10.32.0.0/16"), None)} == new
     shared = _shared("10.32.0.0/16", 3)
-    assert frozenset() == wanted(replace(shared, pools=(), owned=()), wanted(shared))
+    assert frozenset() == plan_routes(replace(shared, pools=(), owned=()), plan_routes(shared))
 
 
 def test_a_plan_costs_as_the_ring(steps: Callable[[Callable[[], object]], int]) -> None:
     """The cost of a plan grows in proportion to the ring, not with its square."""
     few, many = (_shared("10.0.0.0/8", count) for count in (100, 800))
-    assert steps(lambda: wanted(many, wanted(many))) < 1.5 * 8 * steps(lambda: wanted(few, wanted(few)))
+    assert steps(lambda: plan_routes(many, plan_routes(many))) < 1.5 * 8 * steps(
+        lambda: plan_routes(few, plan_routes(few))
+    )

@@ -15,7 +15,14 @@ from simulations.testbeds.hosts.place import within
 from weaveipam.core.protocol.reports import Level
 from weaveipam.routing.kernel_events import RouteEvents
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.pod_routes import LASTING_S, NAME, PAUSE_S, RECURS_S, SHOWN_S, PodRoutes
+from weaveipam.routing.pod_routes import (
+    FINDING_TTL_S,
+    NAME,
+    PAUSE_S,
+    RECURRENCE_WINDOW_S,
+    REPORT_DELAY_S,
+    PodRoutes,
+)
 from weaveipam.system.log import PlainLog
 
 pytestmark = pytest.mark.root
@@ -99,7 +106,7 @@ def test_what_is_deleted_comes_back(node: Node, commands: list[str]) -> None:
 
     assert node.keep() == BOTH
     assert 2 == node.ip("address show dev veth1").count("scope global")
-    assert [] == node.findings(LASTING_S)
+    assert [] == node.findings(REPORT_DELAY_S)
 
 
 def test_a_route_that_is_deleted_at_once_comes_back(node: Node) -> None:
@@ -133,7 +140,7 @@ def test_a_deleted_pod_gets_nothing_back(node: Node) -> None:
     node.restart()
 
     assert {} == node.keep()
-    assert [] == node.findings(LASTING_S)
+    assert [] == node.findings(REPORT_DELAY_S)
 
 
 def test_an_address_stays_with_its_last_pod(node: Node) -> None:
@@ -153,21 +160,21 @@ def test_routes_of_others_are_left_alone(node: Node) -> None:
     node.ip("route del 10.99.0.7", "route del 10.32.0.77", "route replace 10.32.0.7 dev eth0 proto static")
 
     assert BOTH | {"10.32.0.7": "eth0"} == node.keep()
-    assert [] == node.findings(LASTING_S)
+    assert [] == node.findings(REPORT_DELAY_S)
 
 
 def test_a_deletion_that_recurs_is_a_finding(node: Node) -> None:
     """Repeated deletions are a finding for some minutes, and cannot keep the process busy."""
-    for now in (0, RECURS_S):
+    for now in (0, RECURRENCE_WINDOW_S):
         node.ip("route del 10.32.0.7")
         assert (BOTH, []) == (node.keep(now), node.findings(now))
     node.ip("route del 10.32.0.7")
-    assert node.keep(RECURS_S) != BOTH
+    assert node.keep(RECURRENCE_WINDOW_S) != BOTH
 
-    assert node.keep(RECURS_S + PAUSE_S) == BOTH
-    (finding,) = node.findings(RECURS_S + SHOWN_S)
+    assert node.keep(RECURRENCE_WINDOW_S + PAUSE_S) == BOTH
+    (finding,) = node.findings(RECURRENCE_WINDOW_S + FINDING_TTL_S)
     assert finding.startswith("pod-routes-deleted: ")
-    assert [] == node.findings(RECURS_S + PAUSE_S + SHOWN_S)
+    assert [] == node.findings(RECURRENCE_WINDOW_S + PAUSE_S + FINDING_TTL_S)
 
 
 def test_a_device_that_stays_down_is_a_finding(node: Node) -> None:
@@ -176,11 +183,11 @@ def test_a_device_that_stays_down_is_a_finding(node: Node) -> None:
     node.ip("link set veth1 down")
     node.keep()
     assert [] == node.findings(0)
-    assert {"ip link set veth1 up"} == {text.partition("Run: ")[2] for text in node.findings(LASTING_S)}
+    assert {"ip link set veth1 up"} == {text.partition("Run: ")[2] for text in node.findings(REPORT_DELAY_S)}
 
     node.ip("link set veth1 up")
-    assert node.keep(LASTING_S) == BOTH
-    assert not any(text.startswith("pod-cut-off") for text in node.findings(2 * LASTING_S))
+    assert node.keep(REPORT_DELAY_S) == BOTH
+    assert not any(text.startswith("pod-cut-off") for text in node.findings(2 * REPORT_DELAY_S))
 
 
 def test_a_route_that_was_never_seen_is_a_finding(node: Node) -> None:
@@ -191,5 +198,5 @@ def test_a_route_that_was_never_seen_is_a_finding(node: Node) -> None:
     node.restart()
     node.keep()
 
-    (finding,) = node.findings(LASTING_S)
+    (finding,) = node.findings(REPORT_DELAY_S)
     assert finding.startswith("pod-cut-off: the pod behind veth1 has no IPv6 route")

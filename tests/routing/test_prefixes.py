@@ -8,7 +8,7 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
-from weaveipam.routing.prefixes import Stretch, aggregated, flattened, joined, overlay
+from weaveipam.routing.prefixes import Stretch, aggregate, flatten, merge_adjacent, overlay
 
 BITS = 5
 HOPS = "abc"
@@ -44,7 +44,7 @@ def _mapped(stretches: list[Stretch[str]]) -> list[str | None]:
 @given(_prefixes)
 def test_flattened_prefixes_say_the_same(prefixes: list[Stretch[str]]) -> None:
     """Flattened prefixes are sorted and disjoint, and each address keeps the target of its longest prefix."""
-    flat = flattened(prefixes)
+    flat = flatten(prefixes)
     assert all(stretch.stop <= other.start for stretch, other in pairwise(flat))
     assert all(stretch.start < stretch.stop for stretch in flat)
     assert _mapped(prefixes) == _mapped(flat)
@@ -53,7 +53,7 @@ def test_flattened_prefixes_say_the_same(prefixes: list[Stretch[str]]) -> None:
 @given(_maps, _maps)
 def test_what_is_laid_over_wins(below: list[str | None], above: list[str | None]) -> None:
     """For addresses in both tables, the overlaid table wins. No address is added."""
-    laid = overlay(joined(_stretches(below)), joined(_stretches(above)))
+    laid = overlay(merge_adjacent(_stretches(below)), merge_adjacent(_stretches(above)))
     expected = [upper or lower if lower else None for lower, upper in zip(below, above, strict=True)]
     assert expected == _mapped(laid)
 
@@ -61,7 +61,7 @@ def test_what_is_laid_over_wins(below: list[str | None], above: list[str | None]
 @given(_maps)
 def test_aggregated_prefixes_are_right_and_the_fewest(hops: list[str | None]) -> None:
     """Aggregation keeps each address's target, adds no address, and gives the smallest possible table."""
-    found = list(aggregated(_stretches(hops), HOPS))
+    found = list(aggregate(_stretches(hops), HOPS))
     assert hops == _mapped(found)
     assert len({(stretch.start, stretch.stop) for stretch in found}) == len(found)
     assert _fewest(tuple(hops)) == len(found)

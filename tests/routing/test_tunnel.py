@@ -78,10 +78,10 @@ def test_a_route_through_the_tunnel_is_read_as_it_was_set(host: str, text: str, 
             keep_addresses(netlink, device, sources.values())
             assert tunnel_addresses(netlink, device) == set(sources.values())
             remotes = TunnelPeers(netlink, device, plan.node.version)
-            assert remotes.keep({plan.node + 3}, others=False) > 0
-            assert remotes.keep(nodes, others=False) > 0
+            assert remotes.keep({plan.node + 3}, keep_others=False) > 0
+            assert remotes.keep(nodes, keep_others=False) > 0
             remotes = TunnelPeers(netlink, device, plan.node.version)
-            assert remotes.keep(nodes, others=False) == 0
+            assert remotes.keep(nodes, keep_others=False) == 0
             for node in nodes:
                 hop = hop_through(device, node, prefix.version, sources[prefix.version])
                 netlink.demand(set_route(prefix, hop, MARK))
@@ -108,9 +108,9 @@ def test_no_two_nodes_share_a_gateway(host: str) -> None:
     def change() -> None:
         with Netlink() as netlink:
             device, _ = keep_device(netlink, replace(PLANS[1], mtu=1200))
-            TunnelPeers(netlink, device, 6, has_ipv6=False).keep(nodes, others=False)
+            TunnelPeers(netlink, device, 6, has_ipv6=False).keep(nodes, keep_others=False)
             remotes = TunnelPeers(netlink, device, 6, has_ipv6=False)
-            assert remotes.keep(reversed(nodes), others=False) == 0
+            assert remotes.keep(reversed(nodes), keep_others=False) == 0
             assert [remotes.node_behind(remotes.ipv4_gateway(node)) for node in nodes] == nodes
 
     within(host, change)

@@ -108,8 +108,8 @@ def _row(resource: Resource) -> dict[str, Any]:
     return {
         "where": resource.where,
         "kind": resource.document["kind"],
-        "namespace": resource.about("namespace"),
-        "name": resource.about("name"),
+        "namespace": resource.metadata_field("namespace"),
+        "name": resource.metadata_field("name"),
         "prefix": fields.get("prefix"),
         "gateway": fields.get("gateway"),
         "outcome": resource.outcome,
@@ -121,7 +121,8 @@ def _report_problems(checkout: Checkout) -> None:
     """Prints the notes on standard error, and raises `Failure` if there are problems."""
     notes, problems = list(checkout.notes), []
     for resource in checkout.resources:
-        subject = f"{resource.where}: {resource.kind} {resource.about('namespace')}/{resource.about('name')}"
+        full_name = f"{resource.metadata_field('namespace')}/{resource.metadata_field('name')}"
+        subject = f"{resource.where}: {resource.kind} {full_name}"
         if resource.problem is not None:
             problems.append(f"{subject}: {resource.problem}")
         elif resource.outcome == "unknown":

@@ -54,7 +54,7 @@ class Usage:
     """Human-readable descriptions of the pool's address ranges."""
 
 
-class Manager(ABC):
+class ExternalIpam(ABC):
     """
     One pool of an external address manager.
 

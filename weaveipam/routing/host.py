@@ -25,7 +25,7 @@ from weaveipam.routing.forwarding import keep_forwarding
 from weaveipam.routing.ipv6 import why_no_ipv6
 from weaveipam.routing.model import Address, NodeRoute, Prefix, RoutedPool, View
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.plan import wanted
+from weaveipam.routing.plan import plan_routes
 from weaveipam.routing.prefixes import prefix_of
 from weaveipam.routing.route_table import MAIN_TABLE, Hop, KernelRoute, RouteMark, RouteTable, marked_tables
 from weaveipam.routing.tunnel import (
@@ -160,13 +160,13 @@ class Host:
             keep_addresses(
                 self._netlink, hops.tunnel, {*sources, *tunnel_addresses(self._netlink, hops.tunnel)}
             )
-            remotes.keep(far, others=True)
+            remotes.keep(far, keep_others=True)
         present = self._table.read(hops.tunnel)
         routes = self._plan_routes(view, present, remotes)
         refused = self._table.settle(present, routes, hops.hop, why)
         if remotes is not None:
             tunnelled = {route.node for route in routes if route.node is not None and hops.hop(route).device}
-            remotes.keep(far | tunnelled, others=False)
+            remotes.keep(far | tunnelled, keep_others=False)
             keep_addresses(self._netlink, hops.tunnel, sources)
         return refused
 
@@ -181,7 +181,7 @@ class Host:
             ]
             gc.disable()  # otherwise the collector spends half of the time traversing the planner's trees
             try:
-                self._cached_plan = view, present, wanted(view, before)
+                self._cached_plan = view, present, plan_routes(view, before)
             finally:
                 gc.enable()
         return self._cached_plan[2]

@@ -20,13 +20,15 @@ from pyroute2.netlink.rtnl import (
     RTMGRP_LINK,
 )
 
-from weaveipam.routing.netlink import HOST_LENGTHS, Entry, parsed
+from weaveipam.routing.netlink import HOST_LENGTHS, Entry, split_messages
 from weaveipam.routing.pod_links import may_be_gateway, may_be_route
 from weaveipam.routing.underlay import is_service_address
 
 _LINK_GROUPS = RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR
 _INDEX = struct.Struct("=4xi")
 """The device index in link and address messages."""
+_PROTOCOL_OFFSET = 5
+"""The byte offset of the protocol number in route messages."""
 _RECEIVE_BYTES_MAX = 1 << 16
 
 
@@ -46,7 +48,7 @@ class _Subscription(socket.socket):
         """Yields the pending notifications. None means that some were lost because the buffer overflowed."""
         while True:
             try:
-                yield from parsed(self.recv(_RECEIVE_BYTES_MAX))
+                yield from split_messages(self.recv(_RECEIVE_BYTES_MAX))
             except BlockingIOError:
                 return
             except OSError:
@@ -69,8 +71,10 @@ class LinkEvents(_Subscription):
         for change in self._drain():
             if change is None:
                 is_changed = True
-            elif _INDEX.unpack_from(change[-1])[0] in devices:
-                is_changed |= change[0] != RTM_NEWADDR or not is_service_address(change[-1])
+                continue
+            kind, _, _, _, entry = change
+            if _INDEX.unpack_from(entry)[0] in devices:
+                is_changed |= kind != RTM_NEWADDR or not is_service_address(entry)
         return is_changed
 
 
@@ -123,11 +127,13 @@ class RouteEvents(_Subscription):
         """Returns why a notification requires a reconciliation, or an empty string if it does not."""
         if kind in {RTM_NEWROUTE, RTM_DELROUTE}:
             # Ignore routes with other protocols, such as those that come and go with each pod.
-            return "a route was changed by another program" if entry[5] == self._protocol else ""
+            is_ours = entry[_PROTOCOL_OFFSET] == self._protocol
+            return "a route was changed by another program" if is_ours else ""
         index = _INDEX.unpack_from(entry)[0]
         if kind in {RTM_NEWLINK, RTM_DELLINK}:
             return "a network device has changed" if index in devices else ""
         if kind in {RTM_NEWADDR, RTM_DELADDR} and not is_service_address(entry):
-            has_neighbours = entry[1] < HOST_LENGTHS.get(entry[0], 0)
+            family, prefix_length = entry[:2]
+            has_neighbours = prefix_length < HOST_LENGTHS.get(family, 0)
             return "an address of this host has changed" if has_neighbours or index in devices else ""
         return ""

@@ -1,9 +1,9 @@
 """
 The data types of the routes process: routes, route changes, and the daemon's routing view.
 
-`owners.read(document)` converts the daemon's JSON response to a `View`. `plan.wanted(view, before)` plans the
-routes for that view, where `before` are the kernel's current routes. `plan.changes(before, wanted)` returns
-the order in which routes are installed and deleted.
+`owners.read(document)` converts the daemon's JSON response to a `View`. `plan.plan_routes(view, before)`
+plans the routes for that view, where `before` are the kernel's current routes. `plan.changes(old, new)`
+returns the order in which routes are installed and deleted.
 """
 
 from __future__ import annotations

@@ -202,10 +202,10 @@ class Netlink(socket.socket):
                     yield kind, flags, payload
 
     def _receive(self) -> Iterator[Entry]:
-        return parsed(self.recv(_RECEIVE_BYTES_MAX))
+        return split_messages(self.recv(_RECEIVE_BYTES_MAX))
 
 
-def parsed(data: bytes) -> Iterator[Entry]:
+def split_messages(data: bytes) -> Iterator[Entry]:
     """Splits a received datagram into netlink messages."""
     position = 0
     while position + HEADER.size <= len(data):

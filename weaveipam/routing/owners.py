@@ -98,7 +98,7 @@ class OwnersWatch:
                 cpu_s = time.process_time() - began_s
                 began_s += cpu_s
                 # Changes during the pause are coalesced, so the daemon has to build only one response.
-                time.sleep(rest_s(cpu_s))
+                time.sleep(idle_time_s(cpu_s))
             else:
                 began_s = time.process_time()
 
@@ -118,7 +118,7 @@ def gossip_ports(document: Any) -> frozenset[int]:
     return frozenset(int(text.rpartition(":")[2]) for text in endpoints if text) - {0}
 
 
-def rest_s(worked_s: float) -> float:
+def idle_time_s(worked_s: float) -> float:
     """Returns the seconds to pause before the next request, given the CPU time spent on the last view."""
     return min(_IDLE_RATIO * worked_s, _IDLE_S_MAX)
 

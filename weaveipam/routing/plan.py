@@ -13,7 +13,7 @@ from typing import Final, Literal, TypeAlias
 
 from ring.address import Family, Range, union
 from weaveipam.routing.model import Address, NodeRoute, Piece, RouteChange, View
-from weaveipam.routing.prefixes import Stretch, aggregated, flattened, overlay, prefix_of, range_of
+from weaveipam.routing.prefixes import Stretch, aggregate, flatten, overlay, prefix_of, range_of
 
 
 class _Unknown(Enum):
@@ -28,7 +28,7 @@ _Hop: TypeAlias = Address | Literal[_Unknown.UNKNOWN] | None
 """A next hop: another node's address, `_UNKNOWN`, or None if the addresses are local or have no owner."""
 
 
-def wanted(view: View, before: Collection[NodeRoute] = ()) -> frozenset[NodeRoute]:
+def plan_routes(view: View, before: Collection[NodeRoute] = ()) -> frozenset[NodeRoute]:
     """
     Returns the smallest set of routes that a node needs, with at most one route per prefix.
 
@@ -60,7 +60,7 @@ def _plan_family(view: View, before: Iterable[NodeRoute], family: Family) -> Ite
     unknown = [stretch for stretch in stretches if stretch.hop is _UNKNOWN]
     if unknown:
         stretches = overlay(stretches, _previous_hops(unknown, before, family))
-    for start, stop, hop in aggregated(
+    for start, stop, hop in aggregate(
         stretches, sorted({stretch.hop for stretch in stretches}, key=_hop_sort_key)
     ):
         assert hop is not _UNKNOWN, "unknown hops were replaced by the previous ones"
@@ -102,7 +102,7 @@ def _previous_hops(
         if route.prefix.version == family
         for addresses in (range_of(route.prefix),)
     ]
-    return overlay([stretch._replace(hop=None) for stretch in unknown], flattened(current))
+    return overlay([stretch._replace(hop=None) for stretch in unknown], flatten(current))
 
 
 def _hop_sort_key(hop: _Hop) -> tuple[int, int]:

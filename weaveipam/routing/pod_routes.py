@@ -29,11 +29,11 @@ NAME = "pod-routes.json"
 """The name of the file of observed parts, in the directory of the daemon's socket."""
 PAUSE_S = 1.0
 """The minimum seconds between repairs, because the other program may immediately delete the routes again."""
-RECURS_S = 3600.0
+RECURRENCE_WINDOW_S = 3600.0
 """Two repairs within this many seconds are reported as a finding."""
-SHOWN_S = 600.0
+FINDING_TTL_S = 600.0
 """Seconds for which the finding about repeated repairs stays visible."""
-LASTING_S = 2.0
+REPORT_DELAY_S = 2.0
 """Seconds before a pod without a route is reported, because pods briefly lack one as they start or stop."""
 
 
@@ -88,9 +88,9 @@ class PodRoutes:
 
     def findings(self, now: float) -> list[Report]:
         """Returns the problems that an operator needs to know about. Safe to call from any thread."""
-        lasting = [why for why, since in self._problems.items() if now >= since + LASTING_S]
+        lasting = [why for why, since in self._problems.items() if now >= since + REPORT_DELAY_S]
         reports = [Report.error("pod-cut-off", why=why) for why in lasting]
-        if now < self._recurred_at + SHOWN_S:
+        if now < self._recurred_at + FINDING_TTL_S:
             why = (
                 "another program keeps deleting routes to pods on this host. They are restored, but packets "
                 "are lost meanwhile. Make it leave the devices veth* alone. For NetworkManager, add "
@@ -126,7 +126,7 @@ class PodRoutes:
             devices = listed(sorted({seen[part] for part in restored}))
             addresses = listed(list(dict.fromkeys(str(part.address) for part in restored)))
             self._log(Report.info("pod-routes-restored", devices=devices, addresses=addresses))
-            if now < self._repaired_at + RECURS_S:
+            if now < self._repaired_at + RECURRENCE_WINDOW_S:
                 self._recurred_at = now
             self._repaired_at = now
         return [

@@ -66,7 +66,7 @@ def overlay(below: Iterable[Stretch[Hop]], above: Sequence[Stretch[Hop]]) -> lis
     return found
 
 
-def joined(stretches: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
+def merge_adjacent(stretches: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     """
     Merges adjacent stretches that have the same hop.
 
@@ -82,7 +82,7 @@ def joined(stretches: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     return found
 
 
-def flattened(prefixes: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
+def flatten(prefixes: Iterable[Stretch[Hop]]) -> list[Stretch[Hop]]:
     """
     Resolves nested prefixes by longest prefix match, and returns sorted, disjoint stretches.
 
@@ -122,7 +122,7 @@ ring needs ten for each of its boundaries.
 """
 
 
-def aggregated(stretches: Iterable[Stretch[Hop]], order: Sequence[Hop]) -> Iterator[Stretch[Hop]]:
+def aggregate(stretches: Iterable[Stretch[Hop]], order: Sequence[Hop]) -> Iterator[Stretch[Hop]]:
     """
     Yields the fewest prefixes that route exactly these addresses to their hops by longest prefix match.
 
@@ -138,7 +138,7 @@ def aggregated(stretches: Iterable[Stretch[Hop]], order: Sequence[Hop]) -> Itera
     [(0, 8, 'a'), (3, 4, 'b')]
     """
     bits = {hop: 1 << index for index, hop in enumerate(order)}
-    todo = [(root, 0) for root in reversed(_trees(joined(stretches), bits))]
+    todo = [(root, 0) for root in reversed(_trees(merge_adjacent(stretches), bits))]
     while todo:
         (start, size, hops, halves), inherited = todo.pop()
         # A block needs its own prefix only if the hop of the enclosing prefix is not one of its candidates.

@@ -115,13 +115,13 @@ class TunnelPeers:
         node = None if mac is None else self._present.get((AF_BRIDGE, mac))
         return gateway if node is None else ip_address(node)
 
-    def keep(self, nodes: Iterable[Address], *, others: bool) -> int:
+    def keep(self, nodes: Iterable[Address], *, keep_others: bool) -> int:
         """
         Installs the entries for `nodes`, and returns the number of entries that changed.
 
         Args:
             nodes: The node addresses. Addresses of the other IP version are ignored.
-            others: Whether to keep the entries of all other nodes, instead of deleting them.
+            keep_others: Whether to keep the entries of all other nodes, instead of deleting them.
 
         Raises:
             OSError: the kernel rejects a change.
@@ -133,7 +133,7 @@ class TunnelPeers:
             for entry, value in self._entries(node)
         }
         fresh = [entry for entry, value in wanted.items() if self._present.get(entry) != value]
-        stale = [] if others else [entry for entry in self._present if entry not in wanted]
+        stale = [] if keep_others else [entry for entry in self._present if entry not in wanted]
         requests = [self._request(RTM_NEWNEIGH, entry, wanted[entry]) for entry in fresh]
         requests += [self._request(RTM_DELNEIGH, entry, self._present[entry]) for entry in stale]
         for error in self._netlink.change(requests):

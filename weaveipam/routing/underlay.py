@@ -107,10 +107,10 @@ def read_addresses(netlink: Netlink, keep: Callable[[bytes], bool]) -> list[Devi
     Raises:
         OSError: the kernel rejects the request.
     """
-    return [assigned_of(entry) for entry in netlink.read(Request(RTM_GETADDR, {}), keep)]
+    return [decode_address(entry) for entry in netlink.read(Request(RTM_GETADDR, {}), keep)]
 
 
-def assigned_of(entry: bytes) -> DeviceAddress:
+def decode_address(entry: bytes) -> DeviceAddress:
     """Decodes a raw address entry."""
     _, length, _, _, device = IFADDR.unpack_from(entry)
     values = attributes(entry, IFADDR.size)

@@ -115,11 +115,11 @@ def test_sources(spec: dict[str, Any], pools: str) -> None:
 def test_index() -> None:
     """An index counts blocks of the claimed length, and has a limit."""
     wanted = read_claim(claim("vpc", "a", kind="pool", createPrefix=True, prefixLength=16, index=3))
-    block = placement.indexed(MIXED.prefixes[0], wanted, 3)
+    block = placement.block_at_index(MIXED.prefixes[0], wanted, 3)
     assert block[0] == ip_address("10.3.0.0")
     assert placement.satisfies(MIXED, wanted, block)
     assert not placement.satisfies(MIXED, wanted, ip_network("10.4.0.0/16"))
-    assert refusal(placement.indexed, MIXED.prefixes[0], wanted, 256) is Reason.EXHAUSTED
+    assert refusal(placement.block_at_index, MIXED.prefixes[0], wanted, 256) is Reason.EXHAUSTED
 
 
 @pytest.mark.parametrize("name", ["plain", "--0-vpc-aggregate", "x" * 253, "a/b c"])

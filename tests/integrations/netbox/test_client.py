@@ -77,7 +77,7 @@ async def test_a_token_can_be_replaced(server: NetBoxServer, tmp_path: Path) -> 
             if text is not None:
                 file.write_text(text)
             with pytest.raises(DeniedError, match=why) as caught:
-                await netbox.ask("GET", ADDRESSES)
+                await netbox.request("GET", ADDRESSES)
             assert OLD_TOKEN not in str(caught.value)
         server.expired.clear()
         for text in (OLD_TOKEN, f"{TOKEN}\r\n", f"\ufeffBearer {TOKEN}"):
@@ -90,9 +90,9 @@ async def test_only_safe_requests_are_repeated(server: NetBoxServer, netbox: Net
     server.faults += [Fault(500, "GET"), Fault(429, "POST"), Fault(500, "POST"), Fault(409, "POST")]
     assert await netbox.records(ADDRESSES, {}, bool) == []
     with pytest.raises(ManagerUnavailableError, match="status 500"):
-        await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24"})
+        await netbox.request("POST", ADDRESSES, body={"address": "192.0.2.1/24"})
     with pytest.raises(RejectedError, match="status 409"):
-        await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24"})
+        await netbox.request("POST", ADDRESSES, body={"address": "192.0.2.1/24"})
     assert [method for method, _ in server.requests] == ["GET", "GET", "POST", "POST", "POST"]
 
 
@@ -122,18 +122,18 @@ async def test_an_error_has_the_reasons_of_netbox(body: object, reason: str) -> 
     server = RawTestServer(reject)
     async with server, aclosing(NetBox(str(server.make_url("")), lambda: TOKEN)) as netbox:
         with pytest.raises(RejectedError, match=f"status 400: {reason}$"):
-            await netbox.ask("POST", ADDRESSES, body=[])
+            await netbox.request("POST", ADDRESSES, body=[])
 
 
 async def test_a_slow_or_wrong_server_is_named(server: NetBoxServer) -> None:
     """A request has a time limit, and a wrong path is not mistaken for a missing record."""
     async with aclosing(NetBox(f"{server.url}/wrong", lambda: TOKEN)) as netbox:
         with pytest.raises(DeniedError, match="Correct the URL"):
-            await netbox.ask("GET", ADDRESSES)
+            await netbox.request("GET", ADDRESSES)
     server.delay_s = 60
     async with aclosing(NetBox(server.url, lambda: TOKEN, timeout_s=0.05)) as netbox:
         with pytest.raises(ManagerUnavailableError, match=r"within 0\.05 s"):
-            await netbox.ask("GET", ADDRESSES)
+            await netbox.request("GET", ADDRESSES)
 
 
 @pytest.mark.parametrize("text", ["ä/<b>&\"'", "a\0b\nc\udcff", "x" * 500, "end \u00a0 ", ""])
@@ -141,7 +141,7 @@ async def test_netbox_stores_a_description_unchanged(netbox: NetBox, text: str) 
     """NetBox stores our descriptions unchanged, or the mirror would write them again in each round."""
     mark = Mark.of("a cluster] with a strange name")
     description = mark.describe(text)
-    await netbox.ask("POST", ADDRESSES, body={"address": "192.0.2.1/24", "description": description})
+    await netbox.request("POST", ADDRESSES, body={"address": "192.0.2.1/24", "description": description})
 
     (record,) = await netbox.records(ADDRESSES, mark.filters, mark.is_on)
     assert record["description"] == description
@@ -154,7 +154,7 @@ async def test_a_broken_connection_is_an_absence() -> None:
     async with broken_server(listening) as server, aclosing(NetBox(url, lambda: TOKEN)) as netbox:
         for _ in server.breaks():
             with pytest.raises(ManagerUnavailableError, match="is not responding"):
-                await netbox.ask("GET", "status/")
+                await netbox.request("GET", "status/")
 
 
 async def test_the_advice_for_an_unknown_authority_helps(

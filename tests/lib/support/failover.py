@@ -26,7 +26,7 @@ from weaveipam.daemon.kubernetes.services.cache import Snapshot
 from weaveipam.daemon.kubernetes.services.election import AnnouncedService
 from weaveipam.daemon.kubernetes.services.election_state import ElectionState, Inputs
 from weaveipam.kube.service_status import Announced
-from weaveipam.routing.services.address_holder import LOCAL_S
+from weaveipam.routing.services.address_holder import LOCAL_LIFETIME_S
 from weaveipam.routing.services.choice import choices_in, targets_in
 from weaveipam.routing.services.claims import Claims
 from weaveipam.routing.services.loop import WAIT_S
@@ -228,10 +228,11 @@ class Segment:
         steps = processes.claims.step(choices_in(processes.response), held, (), processes.responses, now)
         others = [other for other in self.names if other != name and self.reaches(name, other)]
         processes.responses = {
-            key: other for key in steps.ask for other in others if key in self._held[other]
+            key: other for key in steps.to_probe for other in others if key in self._held[other]
         }
         self._set_held(
-            name, {key: held[key] for key in steps.leaving} | dict.fromkeys(steps.hold, now + LOCAL_S)
+            name,
+            {key: held[key] for key in steps.leaving} | dict.fromkeys(steps.hold, now + LOCAL_LIFETIME_S),
         )
         processes.turn_at = (
             min(steps.due_at, now + WAIT_S) if report == self._report(name, processes) else now

@@ -17,7 +17,7 @@ UPLINK = RouteLookup(Device("eth0.7", 2), 1500, ip_address("192.0.2.1"))
 OURS = RouteLookup(Device("weaveipam0", 3), 1450, route=ip_network("10.32.1.0/24"), protocol=87)
 FAR = PathToAddress("b", POOL, ip_address("10.32.1.128"), OURS, ip_address("198.51.100.2"), UPLINK)
 NEAR = FAR._replace(member="c", to_address=OURS._replace(device=UPLINK.device), node=ip_address("192.0.2.3"))
-HEALTHY = Facts(own=UPLINK.source, port=6785, mtu=1450, protocol=87, prefixes=[POOL], ways=[FAR, NEAR])
+HEALTHY = Facts(own=UPLINK.source, port=6785, mtu=1450, protocol=87, prefixes=[POOL], paths=[FAR, NEAR])
 
 
 def said(**changes: Any) -> str:
@@ -28,7 +28,7 @@ def said(**changes: Any) -> str:
 
 def routed(**changes: Any) -> dict[str, Any]:
     """The change to the healthy host that makes another route win."""
-    return {"ways": [FAR._replace(to_address=OURS._replace(**changes))]}
+    return {"paths": [FAR._replace(to_address=OURS._replace(**changes))]}
 
 
 @pytest.mark.parametrize(
@@ -36,18 +36,18 @@ def routed(**changes: Any) -> dict[str, Any]:
     [
         {},
         {"strict": ["eth0.7"]},
-        {"strict": ["eth0.7"], "borrows": True, "ways": [NEAR]},
+        {"strict": ["eth0.7"], "borrows": True, "paths": [NEAR]},
         {"strict_for_services": ["eth1"]},
         {"filtered": 9},
         {"connections": 900, "connections_max": 1000},
         {"connections": 900, "connections_max": 0},
-        {"mtu": 1500, "ways": [NEAR]},
-        {"has_own": False, "ways": [NEAR]},
+        {"mtu": 1500, "paths": [NEAR]},
+        {"has_own": False, "paths": [NEAR]},
         routed(protocol=12),
         routed(protocol=3, route=ip_network("10.32.1.128/32")),
         routed(protocol=3, route=ip_network("0.0.0.0/0")),
         routed(protocol=2, table=255, is_local=True),
-        {"ways": [FAR._replace(node=None, to_address=RouteLookup(is_blocked=True))]},
+        {"paths": [FAR._replace(node=None, to_address=RouteLookup(is_blocked=True))]},
         {"drops": dict.fromkeys(packets(HEALTHY)[:1], Drop("iptables", "POLICY-OF-ONE-POD"))},
     ],
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_network
 
 from weaveipam.core.protocol.reports import Report
-from weaveipam.routing.check.inspection import Routed, matters
+from weaveipam.routing.check.inspection import Routed, is_relevant
 from weaveipam.routing.owners import read
 
 
@@ -16,7 +16,7 @@ def test_a_missing_pool_is_no_finding_beside_all_pools() -> None:
     routed = Routed(view, [ip_network("10.0.0.0/24")], 1500)
     pods, other = (Report.error("pool-not-routed", pool=pool, why="") for pool in view.unrouted)
 
-    assert not matters(pods, ["pods", "*"], routed)
-    assert matters(other, ["q", "*"], routed)
-    assert matters(pods, ["pods"], routed)
-    assert matters(pods, ["pods", "*"], routed._replace(prefixes=[]))
+    assert not is_relevant(pods, ["pods", "*"], routed)
+    assert is_relevant(other, ["q", "*"], routed)
+    assert is_relevant(pods, ["pods"], routed)
+    assert is_relevant(pods, ["pods", "*"], routed._replace(prefixes=[]))

@@ -22,7 +22,7 @@ from weaveipam.core.protocol.node_profile import NodeProfile
 from weaveipam.core.protocol.reports import Level
 from weaveipam.errors import ConfigError
 from weaveipam.routing.netlink import Netlink
-from weaveipam.routing.services.address_holder import LOCAL_S, SETTLING_S, AddressHolder
+from weaveipam.routing.services.address_holder import LOCAL_LIFETIME_S, SETTLING_S, AddressHolder
 from weaveipam.routing.services.addresses import hold, remove_all
 from weaveipam.routing.services.calico import Detection
 from weaveipam.routing.services.choice import Choice
@@ -126,7 +126,7 @@ def test_the_host_does_not_use_them(node: Node) -> None:
     node.keep(local(V4), local(V6), remote("198.51.100.7", 24))
 
     assert {f"{V4}/24", f"{V6}/64", "198.51.100.7/24"} == node.held().keys()
-    assert node.held()[f"{V4}/24"] <= LOCAL_S
+    assert node.held()[f"{V4}/24"] <= LOCAL_LIFETIME_S
     assert ["172.30.0.1", "fd30::1"] == [node.source("172.30.0.201"), node.source("fd30::201")]
     assert before == read_underlay(node.netlink, None, 0)
 
@@ -135,7 +135,7 @@ def test_addresses_are_renewed_together(node: Node) -> None:
     """Addresses are renewed together, because each IPv6 renewal makes the kernel send packets."""
     choices = (local(V4), local("172.30.0.201"))
     node.keep(*choices)
-    for choice, left_s in zip(choices, (LOCAL_S // 2, LOCAL_S - 10), strict=True):
+    for choice, left_s in zip(choices, (LOCAL_LIFETIME_S // 2, LOCAL_LIFETIME_S - 10), strict=True):
         place = DeviceAddress(
             ip_interface((choice.address, 24)), ip(node.namespace, "link show eth0")[0]["ifindex"]
         )
@@ -143,7 +143,7 @@ def test_addresses_are_renewed_together(node: Node) -> None:
 
     node.keep(*choices)
 
-    assert min(node.held().values()) > LOCAL_S - 10
+    assert min(node.held().values()) > LOCAL_LIFETIME_S - 10
 
 
 def test_the_own_address_is_set_again(node: Node) -> None:

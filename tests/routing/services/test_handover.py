@@ -5,7 +5,7 @@ from __future__ import annotations
 from ipaddress import ip_address
 
 from weaveipam.routing.services.choice import Choice
-from weaveipam.routing.services.handover import PASSING_S, Handovers
+from weaveipam.routing.services.handover import FORWARDING_S, Handovers
 
 ADDRESS, NODE = ip_address("192.0.2.200"), ip_address("192.0.2.1")
 MOVED = Choice(ADDRESS, "a/web", is_remote=False, here=True, previous=NODE)
@@ -16,8 +16,8 @@ def test_it_begins_before_the_address_is_taken() -> None:
     moves = Handovers()
 
     assert {ADDRESS: NODE} == moves.previous([MOVED], [], 0)
-    assert {ADDRESS: NODE} == moves.previous([MOVED], [ADDRESS], PASSING_S - 1)
-    assert {} == moves.previous([MOVED], [ADDRESS], PASSING_S)
+    assert {ADDRESS: NODE} == moves.previous([MOVED], [ADDRESS], FORWARDING_S - 1)
+    assert {} == moves.previous([MOVED], [ADDRESS], FORWARDING_S)
 
 
 def test_it_needs_a_move() -> None:

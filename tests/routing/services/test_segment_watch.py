@@ -5,7 +5,14 @@ from __future__ import annotations
 from ipaddress import ip_address
 
 from weaveipam.routing.model import Address
-from weaveipam.routing.services.segment_watch import FILTERED_MS, PINGS, RETURN_MS, STEADY, Pace, SegmentWatch
+from weaveipam.routing.services.segment_watch import (
+    FILTERED_MS,
+    PINGS,
+    RECOVERY_MS,
+    STEADY,
+    Pace,
+    SegmentWatch,
+)
 
 NODE, GATEWAY = ip_address("192.0.2.2"), ip_address("192.0.2.254")
 
@@ -55,7 +62,7 @@ def test_a_watcher_that_hears_nobody_blames_itself() -> None:
 
     assert ([], True) == (watcher.run(60).silent, watch.is_isolated)
     assert watcher.run(2, NODE, GATEWAY).is_isolated
-    assert not watcher.run(RETURN_MS / 1000, NODE, GATEWAY).is_isolated
+    assert not watcher.run(RECOVERY_MS / 1000, NODE, GATEWAY).is_isolated
 
 
 def test_pings_need_a_witness() -> None:

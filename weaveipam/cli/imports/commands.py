@@ -158,7 +158,7 @@ def from_calico(*, files: tuple[Any, ...], node: str | None, **options: Any) -> 
     service account.
     """
     with _with_advice("calico"):
-        found = calico.read_calico(_load_objects(files, dict.fromkeys(calico.KINDS, calico.PLACES)))
+        found = calico.read_calico(_load_objects(files, dict.fromkeys(calico.KINDS, calico.API_VERSIONS)))
     import_cluster(found, ImportOptions(**options), node, "calico")
 
 
@@ -189,7 +189,7 @@ def from_whereabouts(
     from cni.nad import read_nad  # noqa: PLC0415 - slow to import
 
     node = node or ask("GET", "/v1/status")["name"]
-    objects = _load_objects(files, whereabouts.PLACES, keep=whereabouts.strip_pod, pods_of=node)
+    objects = _load_objects(files, whereabouts.API_VERSIONS, keep=whereabouts.strip_pod, pods_of=node)
     with _with_advice("whereabouts"):
         found = whereabouts.read_whereabouts(objects, read_nad)
     import_cluster(found, ImportOptions(cni_network=cni_network or "", **options), node, "whereabouts")

@@ -23,8 +23,8 @@ from weaveipam.controller.services.sources import GrpcPool, NetBoxTenant
 from weaveipam.errors import ConfigError
 from weaveipam.integrations.address_manager import (
     AddressRequest,
+    ExternalIpam,
     FullError,
-    Manager,
     ManagerError,
     ManagerUnavailableError,
     Usage,
@@ -149,7 +149,7 @@ class ExternalGroup:
         return ips
 
     @asynccontextmanager
-    async def _exclusive_client(self) -> AsyncIterator[Manager]:
+    async def _exclusive_client(self) -> AsyncIterator[ExternalIpam]:
         """Provides exclusive use of the IPAM's client, and records whether the IPAM was reachable."""
         try:
             async with self._request_lock:
@@ -229,7 +229,7 @@ class ExternalGroup:
             self.cleared.add(key)
             self._queue.wake(Topic("cleared", key))
 
-    async def _send_release(self, client: Manager, key: Key, ips: Collection[AddressRange]) -> None:
+    async def _send_release(self, client: ExternalIpam, key: Key, ips: Collection[AddressRange]) -> None:
         """Releases the addresses that the IPAM holds for a Service, but that the Service no longer has."""
         if not await self._manager.still_leads():
             raise ApiError("another controller is the leader")

@@ -13,7 +13,7 @@ import os
 from contextlib import suppress
 
 from weaveipam.controller.services.sources import GrpcPool, NetBoxTenant
-from weaveipam.integrations.address_manager import Manager, ManagerError, ManagerUnavailableError
+from weaveipam.integrations.address_manager import ExternalIpam, ManagerError, ManagerUnavailableError
 from weaveipam.kube.client import NAMESPACES, Client, Kind, NotFoundError
 
 SECRETS = Kind("secrets")
@@ -30,11 +30,11 @@ class ExternalIpamClients:
         """Creates an empty cache. `namespace` is the namespace in which the controller runs."""
         self._client = client
         self._namespace = namespace
-        self._clients: dict[NetBoxTenant | GrpcPool, Manager] = {}
+        self._clients: dict[NetBoxTenant | GrpcPool, ExternalIpam] = {}
         self._tokens: dict[str, str] = {}
         """The NetBox API token for each namespace."""
 
-    async def connect(self, settings: NetBoxTenant | GrpcPool) -> Manager:
+    async def connect(self, settings: NetBoxTenant | GrpcPool) -> ExternalIpam:
         """
         Returns the client for an IPAM. For NetBox, it first reloads the API token.
 
@@ -60,7 +60,7 @@ class ExternalIpamClients:
         for client in self._clients.values():
             await client.close()
 
-    async def _create_netbox_client(self, settings: NetBoxTenant) -> Manager:
+    async def _create_netbox_client(self, settings: NetBoxTenant) -> ExternalIpam:
         from weaveipam.integrations.netbox.reserved import ReservedAddresses  # noqa: PLC0415 - few clusters need it
 
         # This UID distinguishes clusters that share a tenant, and survives a reinstallation of weaveipam.
@@ -96,7 +96,7 @@ class ExternalIpamClients:
         return token
 
 
-def _create_grpc_client(settings: GrpcPool) -> Manager:
+def _create_grpc_client(settings: GrpcPool) -> ExternalIpam:
     try:
         from weaveipam.integrations.grpc.external import ExternalManager  # noqa: PLC0415 - it needs an extra
     except ImportError:

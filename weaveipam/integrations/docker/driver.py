@@ -45,9 +45,9 @@ How many times in a row the driver offers a subnet that dockerd then does not us
 
 Without this limit, releases before Docker 27 would repeat the request forever.
 """
-DAEMON_S = 10.0
+DAEMON_TIMEOUT_S = 10.0
 """Seconds that a request waits for a daemon that is down."""
-RELEASE_S = 2.0
+RELEASE_TIMEOUT_S = 2.0
 """Seconds that a `ReleaseAddress` call waits. After that, the release continues in the background."""
 
 
@@ -146,7 +146,7 @@ class Driver:
             await self._gateways.protect_address(pool, address)
             return {"Address": subnet.with_length(address), "Data": {}}
         # Drain the release queue first, or a queued release could free a new allocation of the same address.
-        await self._releases.wait(DAEMON_S)
+        await self._releases.wait(DAEMON_TIMEOUT_S)
         if address is not None:
             await self._claim(subnet, mac, name, address, static=True)
         elif is_anonymous:
@@ -295,7 +295,7 @@ class Driver:
         self._gateways.forget(network, address)
         self._releases.add(network, address)
         with suppress(CallError):  # dockerd would only log the error
-            await self._releases.wait(RELEASE_S)
+            await self._releases.wait(RELEASE_TIMEOUT_S)
         return {}
 
 

@@ -18,7 +18,7 @@ from weaveipam.errors import REPORT_BUG
 from weaveipam.integrations.docker.errors import EngineError
 
 TIMEOUT_S = 10.0
-START_S = 300.0
+START_TIMEOUT_S = 300.0
 """
 Timeout in seconds for requests that wait for containers to start.
 
@@ -90,7 +90,7 @@ class Engine:
             raise EngineError(f"there is no {self._pidfile}. If dockerd runs, set --docker-pidfile")
         self._may_connect = True
         try:
-            await self._get("/version", START_S)
+            await self._get("/version", START_TIMEOUT_S)
         finally:
             self._may_connect = False
         self._is_connected = True
@@ -134,7 +134,7 @@ class Engine:
 
     async def start(self, name: str) -> str:
         """Starts a container, and returns dockerd's error message, or "" on success. Raises EngineError."""
-        async with self._request("POST", f"/containers/{name}/start", START_S) as response:
+        async with self._request("POST", f"/containers/{name}/start", START_TIMEOUT_S) as response:
             text = await response.text()
             return "" if response.ok else text.strip()
 

@@ -18,7 +18,7 @@ from weaveipam.client.errors import DaemonError, NotReadyError, UnreachableError
 from weaveipam.client.operations import release_at
 from weaveipam.core.protocol.reports import Report
 from weaveipam.errors import ConfigError
-from weaveipam.integrations.docker.driver import DAEMON_S, Driver, Method
+from weaveipam.integrations.docker.driver import DAEMON_TIMEOUT_S, Driver, Method
 from weaveipam.integrations.docker.engine import Engine
 from weaveipam.integrations.docker.errors import NO_DAEMON, CallError, NoDaemonError
 from weaveipam.integrations.docker.gateways import Gateways
@@ -64,7 +64,7 @@ async def run(settings: DriverSettings, log: PlainLog, on_ready: Callable[[], No
     """
     async with AsyncExitStack() as stack:
         listener = stack.enter_context(_listen(settings.listen))
-        client = await stack.enter_async_context(DriverClient(settings.daemon, retry_for=DAEMON_S))
+        client = await stack.enter_async_context(DriverClient(settings.daemon, retry_for=DAEMON_TIMEOUT_S))
         engine = Engine(settings.docker_socket, settings.docker_pidfile)
         await stack.enter_async_context(aclosing(engine))
         releases, gateways = Releases(client, engine, log), Gateways(client, log)

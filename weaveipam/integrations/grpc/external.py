@@ -16,8 +16,8 @@ import grpc
 from ring.address import Family, format_address, parse_address
 from weaveipam.integrations.address_manager import (
     AddressRequest,
+    ExternalIpam,
     FullError,
-    Manager,
     ManagerError,
     ManagerUnavailableError,
     Usage,
@@ -52,7 +52,7 @@ _UNCERTAIN_CODES = {
 """The status codes after which the server may have executed the request. All others are rejections."""
 
 
-class ExternalManager(Manager):
+class ExternalManager(ExternalIpam):
     """
     One pool of an external gRPC server.
 

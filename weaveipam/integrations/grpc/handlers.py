@@ -71,7 +71,7 @@ class ServiceImplementation:
     service: ServiceSchema
     calls: Mapping[str, Call]
     streams: Mapping[str, Stream] = field(default_factory=dict)
-    limited: bool = True
+    is_limited: bool = True
     """Whether the service's unary calls count towards the concurrency limit. Streams always count."""
 
 
@@ -84,20 +84,20 @@ class Handlers:
     authenticate: Authenticate | None = None
     admit: Admit | None = None
 
-    def of(self, served: ServiceImplementation) -> grpc.GenericRpcHandler:
+    def of(self, implementation: ServiceImplementation) -> grpc.GenericRpcHandler:
         """Returns the handler for a service, to be passed to `grpc.aio.server`."""
         methods = {
-            name: self._stream(method, served.streams[name])
-            if name in served.streams
-            else self._unary(method, served.calls[name], limited=served.limited)
-            for name, method in served.service.methods.items()
+            name: self._stream(method, implementation.streams[name])
+            if name in implementation.streams
+            else self._unary(method, implementation.calls[name], is_limited=implementation.is_limited)
+            for name, method in implementation.service.methods.items()
         }
-        return grpc.method_handlers_generic_handler(served.service.name, methods)
+        return grpc.method_handlers_generic_handler(implementation.service.name, methods)
 
-    def _unary(self, method: Method, call: Call, *, limited: bool) -> grpc.RpcMethodHandler[bytes, bytes]:
+    def _unary(self, method: Method, call: Call, *, is_limited: bool) -> grpc.RpcMethodHandler[bytes, bytes]:
         async def handle(request: bytes, context: Context) -> bytes:
             async with self._serving_call(method, context):
-                if not limited:
+                if not is_limited:
                     return _encode(method, await call(_decode(method, request)))
                 with self.limit.counted("calls"):
                     return _encode(method, await call(_decode(method, request)))

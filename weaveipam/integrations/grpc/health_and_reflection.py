@@ -17,7 +17,7 @@ from weaveipam.integrations.grpc import schemas
 from weaveipam.integrations.grpc.handlers import Fields, ServiceImplementation
 from weaveipam.integrations.grpc.schemas import DESCRIPTORS, Message
 
-FRESH_S = 0.5
+CACHE_TTL_S = 0.5
 """Seconds for which the daemon's readiness is cached, so that health checks share one request."""
 READY_TIMEOUT_S = 5.0
 """Seconds after which a daemon that has not responded counts as not ready."""
@@ -34,7 +34,7 @@ class DaemonHealth:
     async def status(self) -> str:
         """Returns `SERVING` if the daemon is ready, and otherwise `NOT_SERVING`."""
         async with self._lock:
-            if time.monotonic() - self._checked_at >= FRESH_S:
+            if time.monotonic() - self._checked_at >= CACHE_TTL_S:
                 try:
                     async with asyncio.timeout(READY_TIMEOUT_S):
                         await self._daemon.require_ready()
@@ -49,7 +49,7 @@ def with_health_and_reflection(
     services: Sequence[ServiceImplementation], readiness: DaemonHealth
 ) -> list[ServiceImplementation]:
     """Returns the given services, followed by the health and reflection services that describe them."""
-    names = [served.service.name for served in services]
+    names = [implementation.service.name for implementation in services]
     health = _health(names, readiness)
     reflection = _reflection([*names, health.service.name])
     alpha_schema = replace(reflection.service, name="grpc.reflection.v1alpha.ServerReflection")
@@ -77,10 +77,10 @@ def _health(names: Collection[str], readiness: DaemonHealth) -> ServiceImplement
             if status != sent:
                 yield {"status": status}
                 sent = status
-            await asyncio.sleep(FRESH_S)
+            await asyncio.sleep(CACHE_TTL_S)
 
     service = schemas.load("health.proto", "grpc.health.v1.Health")
-    return ServiceImplementation(service, {"Check": check}, {"Watch": watch}, limited=False)
+    return ServiceImplementation(service, {"Check": check}, {"Watch": watch}, is_limited=False)
 
 
 def _reflection(names: Sequence[str]) -> ServiceImplementation:

@@ -40,7 +40,7 @@ _COUNTS = ("size", "used", "cooling", "free", "set_apart", "unreachable")
 """The address counts of a pool. They are sent as strings, because IPv6 counts can exceed 64 bits."""
 
 
-def served(daemon: InternalClient, watchers: Watchers) -> ServiceImplementation:
+def create_service(daemon: InternalClient, watchers: Watchers) -> ServiceImplementation:
     """Returns the service's implementation, to be registered with a gRPC server."""
     calls = _Calls(daemon, watchers)
     unary = {

@@ -87,8 +87,8 @@ class _Servers:
         # Health checks and reflection skip the `admit` check, because the kubelet is not a pod.
         guarded = replace(handlers, admit=admit)
         service_handlers = [
-            (guarded if served in services else handlers).of(served)
-            for served in with_health_and_reflection(services, self._readiness)
+            (guarded if service in services else handlers).of(service)
+            for service in with_health_and_reflection(services, self._readiness)
         ]
         server = grpc.aio.server(handlers=service_handlers, options=OPTIONS)
         listen(server)
@@ -115,8 +115,12 @@ async def running(settings: ServerSettings, report: Callable[[Report], None]) ->
         planner, expires = Planner(daemon), settings.expire_claims
         lost = LostClaims(planner, expires=expires)
         _run_in_background(stack, lost.follow(report))
-        nokia = nephio.served(planner, lost, expires=expires)
-        services = [ipam.served(daemon, Watchers(monitoring_client)), purelb.served(daemon), nokia]
+        nokia = nephio.create_service(planner, lost, expires=expires)
+        services = [
+            ipam.create_service(daemon, Watchers(monitoring_client)),
+            purelb.create_service(daemon),
+            nokia,
+        ]
         servers = _Servers(DaemonHealth(monitoring_client), CallLimit(settings.calls_max), report)
         stack.push_async_callback(servers.aclose)
         listeners = []

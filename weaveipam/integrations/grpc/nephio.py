@@ -32,7 +32,7 @@ NEVER = "never"
 """The `expiryTime` of a claim that does not expire."""
 
 
-def served(planner: Planner, lost: LostClaims, *, expires: bool) -> ServiceImplementation:
+def create_service(planner: Planner, lost: LostClaims, *, expires: bool) -> ServiceImplementation:
     """
     Returns the service's implementation, to be registered with a gRPC server.
 

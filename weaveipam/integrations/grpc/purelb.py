@@ -25,7 +25,7 @@ UINT64_MAX = (1 << 64) - 1
 _SERVICE = re.compile(r"([^/\s]{1,63})/([^/\s]{1,253})")
 
 
-def served(daemon: InternalClient) -> ServiceImplementation:
+def create_service(daemon: InternalClient) -> ServiceImplementation:
     """Returns the service's implementation, to be registered with a gRPC server."""
     calls = _Calls(daemon)
     return ServiceImplementation(

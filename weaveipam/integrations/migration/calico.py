@@ -44,7 +44,7 @@ from weaveipam.integrations.migration.entries import (
 from weaveipam.integrations.migration.fields import unknown_keys
 from weaveipam.integrations.migration.range_index import Ranges
 
-PLACES = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
+API_VERSIONS = ("crd.projectcalico.org/v1", "projectcalico.org/v3")
 """The API version of the stored resources, and the one that `calicoctl` and Calico's API server use."""
 KINDS = {
     "IPPool": SpecKeys(
@@ -108,7 +108,7 @@ def read_calico(objects: Iterable[Object]) -> SourceCluster:
     Raises:
         FormatError: there is neither a pool nor a block, or a kind, API version or key is misspelt.
     """
-    found, facts = group_by_kind(objects, PLACES, KINDS)
+    found, facts = group_by_kind(objects, API_VERSIONS, KINDS)
     if not found["IPPool"] and not found["IPAMBlock"]:
         raise FormatError("there is no IPPool and no IPAMBlock of Calico")
     faults: list[Fault] = []

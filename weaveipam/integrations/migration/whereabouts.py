@@ -50,7 +50,7 @@ KINDS = {
     "NodeSlicePool": SpecKeys(("range",), ("sliceSize",)),
     "OverlappingRangeIPReservation": SpecKeys(("containerid", "podref", "ifname")),
 }
-PLACES: Mapping[str, tuple[str, ...]] = {
+API_VERSIONS: Mapping[str, tuple[str, ...]] = {
     **dict.fromkeys(KINDS, (_VERSION,)),
     _NAD: ("k8s.cni.cncf.io/v1",),
     "Pod": ("v1",),

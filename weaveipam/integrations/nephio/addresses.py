@@ -94,17 +94,17 @@ async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Map
     if not sources:
         return await _create_reference(store, plan, claim, labels)
     if claim.index is not None:
-        address = placement.indexed(sources[0], claim, claim.index)[0]
+        address = placement.block_at_index(sources[0], claim, claim.index)[0]
         return await _allocate_at(store, plan, claim, stored, address, placement.source_kinds(claim))
     open_sources = [source for source in sources if not plan.is_filled(source)]
     if not open_sources:
-        raise placement.no_room(claim, sources)
+        raise placement.no_room_error(claim, sources)
     try:
         return await store.allocate(plan.instance, names.key_of(claim.owner), stored, open_sources)
     except DaemonError as error:
         if error.reason == Refusal.EXHAUSTED:
             await _check_reachable(store, plan, open_sources)
-            raise placement.no_room(claim, sources) from None
+            raise placement.no_room_error(claim, sources) from None
         raise
 
 
@@ -146,7 +146,7 @@ async def _create_reference(
     if not selected or (claim.hint is not None and claim.hint.ip not in selected):
         statics.complete()  # raises if an unreachable daemon may have the right address
     if not selected:
-        raise placement.no_source(plan, claim)
+        raise placement.no_source_error(plan, claim)
     address = claim.hint.ip if claim.hint is not None and claim.hint.ip in selected else selected[0]
     return await store.allocate(
         plan.instance, names.key_of(claim.owner), _allocation_labels(claim, labels, address), ()

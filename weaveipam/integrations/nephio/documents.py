@@ -84,9 +84,9 @@ def read_instance(document: object) -> Instance:
     for entry in top.part("spec").only("prefixes").parts("prefixes"):
         prefix = entry.only("prefix", "labels").prefix("prefix")
         if prefix is None:
-            raise entry.wrong("prefix", "is missing. Write a prefix such as 10.0.0.0/8")
+            raise entry.field_error("prefix", "is missing. Write a prefix such as 10.0.0.0/8")
         if prefix in aggregates:
-            raise entry.wrong("prefix", f"repeats {prefix}. Remove one of the two")
+            raise entry.field_error("prefix", f"repeats {prefix}. Remove one of the two")
         _check_static(PrefixKind.AGGREGATE, prefix, creates=True)
         dashed = entry.text("prefix").replace("/", "-").replace(":", "-")
         aggregates[prefix] = Claim(
@@ -125,7 +125,7 @@ def read_names(document: object) -> tuple[InstanceName, Owner]:
         namespace, name = (spec.part(field).only(*_REFERENCE).text(key) for key in ("namespace", "name"))
     name = name or spec.part("selector").part("matchLabels").text(INSTANCE_LABEL)
     if not name:
-        raise spec.wrong("networkInstance.name", "is missing. Specify a NetworkInstance")
+        raise spec.field_error("networkInstance.name", "is missing. Specify a NetworkInstance")
     return InstanceName(namespace or DEFAULT_NAMESPACE, name), owner
 
 
@@ -150,10 +150,10 @@ def read_claim(document: object, owner: Owner | None = None) -> Claim:
     )
     length = spec.number("prefixLength", _BITS[6])
     creates = (
-        top.get("kind") == PREFIX or spec.switch("createPrefix") or (is_first_group and length is not None)
+        top.get("kind") == PREFIX or spec.boolean("createPrefix") or (is_first_group and length is not None)
     )
     if static is None and top.get("kind") == PREFIX:
-        raise spec.wrong("prefix", "is missing. Write a prefix such as 10.0.1.1/24")
+        raise spec.field_error("prefix", "is missing. Write a prefix such as 10.0.1.1/24")
     claim = Claim(
         instance=instance,
         owner=owner,
@@ -184,7 +184,7 @@ def read_query(document: object) -> Query:
     return Query(
         instance=instance,
         owner=owner,
-        is_prefix=is_block or spec.switch("createPrefix"),
+        is_prefix=is_block or spec.boolean("createPrefix"),
         family=_FAMILIES.get(spec.choice("addressFamily", list(_FAMILIES))),
         selector=spec.selector("selector"),
     )
@@ -261,7 +261,7 @@ def _dynamic_claim(claim: Claim, length: int | None) -> Claim:
 def _read_name(top: DocumentFields) -> tuple[str, str]:
     metadata = top.part("metadata")
     if not metadata.text("name"):
-        raise metadata.wrong("name", "is missing. Give the document a name")
+        raise metadata.field_error("name", "is missing. Give the document a name")
     return metadata.text("namespace") or DEFAULT_NAMESPACE, metadata.text("name")
 
 

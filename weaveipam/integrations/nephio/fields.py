@@ -34,7 +34,7 @@ LABELS_MAX = 32
 """The most user labels on a claim. An allocation allows twice as many, and the rest identify the owner."""
 TEXT_CHARACTERS_MAX = 253
 FREE_TEXTS_CHARACTERS_MAX = 500
-"""The maximum length of the result of `free_texts`, which is stored in up to 13 labels."""
+"""The maximum length of the result of `encode_free_text_labels`, which is stored in up to 13 labels."""
 _OPERATORS = {
     "In": Operator.IN,
     "NotIn": Operator.NOT_IN,
@@ -48,7 +48,7 @@ def invalid(detail: str) -> PlanError:
     return PlanError(Reason.INVALID, detail)
 
 
-def free_texts(labels: Mapping[str, str]) -> str:
+def encode_free_text_labels(labels: Mapping[str, str]) -> str:
     """Returns as JSON the labels whose values Kubernetes would reject, or "" if there are none."""
     texts = {name: value for name, value in labels.items() if value_problem(value)}
     return json.dumps(texts, sort_keys=True, separators=(",", ":")) if texts else ""
@@ -68,7 +68,7 @@ class DocumentFields:
         self.values: Mapping[str, Any] = values or {}
         self._path = f"{path}." if path else ""
 
-    def wrong(self, key: str, problem: str) -> PlanError:
+    def field_error(self, key: str, problem: str) -> PlanError:
         """Returns the error for an invalid field. `problem` completes the sentence "The field PATH ..."."""
         return invalid(f"The field {self._path}{key} {problem}.")
 
@@ -102,16 +102,18 @@ class DocumentFields:
         if value is None:
             return ""
         if not isinstance(value, str):
-            raise self.wrong(key, f"is {value!r:.60}. Write a string, in quotes")
+            raise self.field_error(key, f"is {value!r:.60}. Write a string, in quotes")
         if len(value) > TEXT_CHARACTERS_MAX or not (value.isascii() and value.strip().isprintable()):
-            raise self.wrong(key, f"is {value!r:.60}. Write up to {TEXT_CHARACTERS_MAX} characters of ASCII")
+            raise self.field_error(
+                key, f"is {value!r:.60}. Write up to {TEXT_CHARACTERS_MAX} characters of ASCII"
+            )
         return value.strip()
 
     def choice(self, key: str, choices: Sequence[str]) -> str:
         """Returns a field that must be one of `choices`, converted to lower case, or "" if it is unset."""
         value = self.text(key).lower()
         if value and value not in choices:
-            raise self.wrong(key, f"is {value!r}. Write one of {', '.join(choices)}")
+            raise self.field_error(key, f"is {value!r}. Write one of {', '.join(choices)}")
         return value
 
     def number(self, key: str, highest: int) -> int | None:
@@ -120,13 +122,13 @@ class DocumentFields:
         if value is None:
             return None
         if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value <= highest:
-            raise self.wrong(key, f"is {value!r:.60}. Write a whole number from 0 to {highest}")
+            raise self.field_error(key, f"is {value!r:.60}. Write a whole number from 0 to {highest}")
         return int(value)
 
-    def switch(self, key: str) -> bool:
+    def boolean(self, key: str) -> bool:
         """Returns a boolean field, which defaults to False."""
         if self.get(key) not in (None, True, False):
-            raise self.wrong(key, f"is {self.get(key)!r:.60}. Write true or false")
+            raise self.field_error(key, f"is {self.get(key)!r:.60}. Write true or false")
         return bool(self.get(key))
 
     def prefix(self, key: str) -> Interface | None:
@@ -137,7 +139,7 @@ class DocumentFields:
         if text.partition("/")[2].isdecimal() and "%" not in text:
             with suppress(ValueError):
                 return ip_interface(text)
-        raise self.wrong(
+        raise self.field_error(
             key, f"is {text!r}. Write an address with a length, such as 10.0.1.1/24 or fd00::/48"
         )
 
@@ -145,13 +147,13 @@ class DocumentFields:
         """Returns a field that contains user labels, without those in `SYSTEM_LABELS`."""
         labels = self.pairs(key, SYSTEM_LABELS)
         if reserved := next((name for name in labels if name.startswith(OWN_LABELS)), None):
-            raise self.wrong(
+            raise self.field_error(
                 key, f"has the label {reserved}. Use a name that does not begin with {OWN_LABELS}"
             )
         if len(labels) > LABELS_MAX:
-            raise self.wrong(key, f"has {len(labels)} labels. Use at most {LABELS_MAX}")
-        if len(free_texts(labels)) > FREE_TEXTS_CHARACTERS_MAX:
-            raise self.wrong(
+            raise self.field_error(key, f"has {len(labels)} labels. Use at most {LABELS_MAX}")
+        if len(encode_free_text_labels(labels)) > FREE_TEXTS_CHARACTERS_MAX:
+            raise self.field_error(
                 key,
                 f"has over {FREE_TEXTS_CHARACTERS_MAX} characters in labels whose values are long, or have "
                 "spaces or special characters. Shorten them",
@@ -171,15 +173,15 @@ class DocumentFields:
         self.only("key", "operator", "values")
         operator, values = _OPERATORS.get(self.text("operator")), self._list("values")
         if operator is None:
-            raise self.wrong(
+            raise self.field_error(
                 "operator", f"is {self.text('operator')!r}. Write one of {', '.join(_OPERATORS)}"
             )
         if problem := key_problem(self.text("key")):
-            raise self.wrong("key", f"is wrong: {problem}")
+            raise self.field_error("key", f"is wrong: {problem}")
         if bool(values) != (operator in {Operator.IN, Operator.NOT_IN}):
-            raise self.wrong("values", "does not fit the operator. Give values with In and NotIn only")
+            raise self.field_error("values", "does not fit the operator. Give values with In and NotIn only")
         if not all(isinstance(value, str) for value in values):
-            raise self.wrong("values", f"is {values!r:.60}. Write each value in quotes")
+            raise self.field_error("values", f"is {values!r:.60}. Write each value in quotes")
         return Requirement(self.text("key"), operator, tuple(sorted(set(values))))
 
     def pairs(self, key: str, dropped: frozenset[str] = frozenset()) -> dict[str, str]:
@@ -194,11 +196,13 @@ class DocumentFields:
             for name, value in pairs.items()
         }
         if problems := labels_problems(checked):
-            raise self.wrong(key, f"has a wrong label: {problems[0]}. Correct it, and write values in quotes")
+            raise self.field_error(
+                key, f"has a wrong label: {problems[0]}. Correct it, and write values in quotes"
+            )
         return {str(name): str(value) for name, value in pairs.items()}
 
     def _list(self, key: str) -> Sequence[Any]:
         value = self.get(key)
         if value is not None and not isinstance(value, list):
-            raise self.wrong(key, f"is {value!r:.60}. Write a list")
+            raise self.field_error(key, f"is {value!r:.60}. Write a list")
         return value or ()

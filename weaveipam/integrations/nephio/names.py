@@ -19,7 +19,7 @@ from itertools import count, takewhile
 
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.selectors import NAME_CHARACTERS_MAX, value_problem
-from weaveipam.integrations.nephio.fields import OWN_LABELS, free_texts
+from weaveipam.integrations.nephio.fields import OWN_LABELS, encode_free_text_labels
 from weaveipam.integrations.nephio.values import (
     CLAIM,
     GROUP,
@@ -131,12 +131,12 @@ def instance_in(labels: Mapping[str, str]) -> InstanceName | None:
 
 
 def stored_labels(labels: Mapping[str, str]) -> dict[str, str]:
-    """Encodes a document's labels in a form that the daemons accept. `users_labels` decodes them."""
+    """Encodes a document's labels in a form that the daemons accept. `user_labels` decodes them."""
     valid = {name: value for name, value in labels.items() if not value_problem(value)}
-    return valid | _pack({_TEXTS: free_texts(labels)})
+    return valid | _pack({_TEXTS: encode_free_text_labels(labels)})
 
 
-def users_labels(labels: Mapping[str, str]) -> dict[str, str]:
+def user_labels(labels: Mapping[str, str]) -> dict[str, str]:
     """Recovers a document's original labels from the stored labels."""
     found = {name: value for name, value in labels.items() if not name.startswith(OWN_LABELS)}
     if texts := _unpack(labels, _TEXTS):

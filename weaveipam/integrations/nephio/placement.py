@@ -143,7 +143,7 @@ def hint_kinds(plan: InstancePlan, claim: Claim) -> Sequence[PrefixKind]:
     )
 
 
-def no_source(plan: InstancePlan, claim: Claim) -> PlanError:
+def no_source_error(plan: InstancePlan, claim: Claim) -> PlanError:
     """Returns the error for a dynamic claim that has no `sources`."""
     selected = f" matches the selector {claim.selector}" if claim.selector.requirements else " exists"
     if not plan.matching(claim.selector):
@@ -155,7 +155,7 @@ def no_source(plan: InstancePlan, claim: Claim) -> PlanError:
     return PlanError(Reason.NO_PARENT, f"{detail}. Create such a prefix, or change the claim.")
 
 
-def no_room(claim: Claim, full: Sequence[PlanPrefix]) -> PlanError:
+def no_room_error(claim: Claim, full: Sequence[PlanPrefix]) -> PlanError:
     """Returns the error for a dynamic claim whose `sources` are full."""
     wanted = "address" if claim.length is None else f"/{claim.length}"
     others = f", nor in {len(full) - 1} more matching prefixes" if full[1:] else ""
@@ -163,7 +163,7 @@ def no_room(claim: Claim, full: Sequence[PlanPrefix]) -> PlanError:
     return PlanError(Reason.EXHAUSTED, detail)
 
 
-def indexed(source: PlanPrefix, claim: Claim, index: int) -> Block:
+def block_at_index(source: PlanPrefix, claim: Claim, index: int) -> Block:
     """Returns the address or block at a zero-based index in a prefix, or raises PlanError."""
     bits = source.block.max_prefixlen
     length = bits if claim.length is None else claim.length
@@ -245,7 +245,7 @@ def _selected(plan: InstancePlan, claim: Claim | Query, addresses: Iterable[Addr
         address
         for address in (*addresses, *gateways)
         if claim.family in {None, address.ip.version}
-        and not selector_keys.isdisjoint([*names.users_labels(address.labels), NAME_LABEL])
+        and not selector_keys.isdisjoint([*names.user_labels(address.labels), NAME_LABEL])
         and (labels := plan.labels_of_address(address))
         and claim.selector.matches(labels)
     ]
@@ -259,7 +259,7 @@ def is_selected(plan: InstancePlan, selector: Selector, held: PlanPrefix | Addre
     return any(selector.matches(labels) for labels in (own, *map(plan.labels_of, around)))
 
 
-def answer(plan: InstancePlan, query: Query, addresses: Iterable[Address]) -> Holding | None:
+def resolve_query(plan: InstancePlan, query: Query, addresses: Iterable[Address]) -> Holding | None:
     """Returns the lowest prefix or address that a query selects. An empty selector matches nothing."""
     found: Sequence[PlanPrefix | Address]
     if query.is_prefix:
@@ -270,7 +270,7 @@ def answer(plan: InstancePlan, query: Query, addresses: Iterable[Address]) -> Ho
     return next((plan.holding(held.owner, held) for held in found if held.owner), None)
 
 
-def no_answer(query: Query) -> PlanError:
+def no_answer_error(query: Query) -> PlanError:
     """Returns the error for a query that finds nothing."""
     detail = f"{query.owner} has nothing in the network instance {query.instance}"
     if query.selector.requirements:

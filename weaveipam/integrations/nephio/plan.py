@@ -226,7 +226,7 @@ class InstancePlan:
 
         The gateway label is omitted, because it describes a single address rather than the prefix.
         """
-        labels = names.users_labels(prefix.labels)
+        labels = names.user_labels(prefix.labels)
         labels.pop(GATEWAY_LABEL, None)
         return labels | names.system_labels(self.instance, prefix.owner, prefix.kind, prefix.block)
 
@@ -240,7 +240,7 @@ class InstancePlan:
         if not around or owner is None or kind not in list(PrefixKind):
             return {}
         system = names.system_labels(self.instance, owner, PrefixKind(kind), around[0].block)
-        return self.labels_of(around[0]) | names.users_labels(address.labels) | system
+        return self.labels_of(around[0]) | names.user_labels(address.labels) | system
 
     def matching(self, selector: Selector) -> list[PlanPrefix]:
         """Returns the prefixes that a selector matches, in address order."""
@@ -261,5 +261,5 @@ class InstancePlan:
             text, gateway = f"{held.ip}/{around[0].block.prefixlen}", around[0].gateway
         else:
             text, gateway = f"{held.ip}/{held.ip.max_prefixlen}", None
-        surroundings = names.digest([(str(outer), names.users_labels(outer.labels)) for outer in around])
+        surroundings = names.digest([(str(outer), names.user_labels(outer.labels)) for outer in around])
         return Holding(self.instance, owner, text, str(gateway) if gateway else None, surroundings)

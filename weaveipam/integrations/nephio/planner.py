@@ -195,9 +195,11 @@ class Planner:
                 await self._delete(instance.name, prefix.owner)
 
     async def _find_held(
-        self, plan: InstancePlan, owner: Owner, *, is_sure: bool = True
+        self, plan: InstancePlan, owner: Owner, *, must_be_complete: bool = True
     ) -> PlanPrefix | Address | None:
-        return plan.of(owner) or await self._store.held(plan.instance, owner, is_sure=is_sure)
+        return plan.of(owner) or await self._store.held(
+            plan.instance, owner, must_be_complete=must_be_complete
+        )
 
     async def _fits(self, plan: InstancePlan, claim: Claim, held: PlanPrefix | Address) -> bool:
         if isinstance(held, PlanPrefix):
@@ -219,11 +221,11 @@ class Planner:
         if own is None or not placement.is_selected(plan, query.selector, own):
             is_for_address = query.selector.requirements and not query.is_prefix
             listed = await self._store.claims(plan.instance) if is_for_address else Listed([], ())
-            if response := placement.answer(plan, query, listed.found):
+            if response := placement.resolve_query(plan, query, listed.found):
                 return response
             listed.complete()
         if own is None:
-            raise placement.no_answer(query)
+            raise placement.no_answer_error(query)
         return plan.holding(query.owner, own)
 
     async def _claim(self, claim: Claim, ttl_s: int | None, *, is_known: bool) -> Holding:
@@ -231,7 +233,7 @@ class Planner:
         plan = await store.plan(claim.instance)
         # An uncertain lookup is safe: if an unreachable daemon has the key, the local daemon refuses to
         # allocate it again.
-        held = await self._find_held(plan, claim.owner, is_sure=is_known)
+        held = await self._find_held(plan, claim.owner, must_be_complete=is_known)
         labels = names.stored_labels(claim.labels) | names.owner_labels(claim.owner)
         if ttl_s is not None and (held is None or names.EXPIRES in held.labels):
             await store.start_timer(claim.instance, claim.owner, ttl_s)
@@ -245,7 +247,7 @@ class Planner:
 
     async def _check(self, claim: Claim) -> None:
         plan = await self._store.plan(claim.instance)
-        held = await self._find_held(plan, claim.owner, is_sure=False)
+        held = await self._find_held(plan, claim.owner, must_be_complete=False)
         if held is None or not await self._fits(plan, claim, held):
             await self._preview(plan, claim, held)
 
@@ -276,7 +278,7 @@ class Planner:
         """Updates the prefix or address that the owner keeps, or creates one if `held` is None."""
         store = self._store
         if isinstance(held, PlanPrefix):
-            prefix = prefixes.wanted(claim, held.block, labels, held)
+            prefix = prefixes.desired_prefix(claim, held.block, labels, held)
             await prefixes.update(store, plan, held, prefix)
             return plan.holding(claim.owner, prefix)
         if claim.is_prefix:

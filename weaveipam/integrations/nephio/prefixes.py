@@ -22,7 +22,7 @@ def fits(plan: InstancePlan, claim: Claim, held: PlanPrefix) -> bool:
     return claim.is_prefix and held.kind is claim.kind and placement.satisfies(plan, claim, held.block)
 
 
-def wanted(
+def desired_prefix(
     claim: Claim, block: Block, labels: Mapping[str, str], held: PlanPrefix | None = None
 ) -> PlanPrefix:
     """
@@ -51,15 +51,15 @@ async def update(store: PlanStore, plan: InstancePlan, held: PlanPrefix, new: Pl
 async def create(store: PlanStore, plan: InstancePlan, claim: Claim, labels: Mapping[str, str]) -> PlanPrefix:
     """Creates the prefix for a claim that has no allocation."""
     if claim.static is not None:
-        return await _create_at(store, plan, claim, wanted(claim, claim.static.network, labels))
+        return await _create_at(store, plan, claim, desired_prefix(claim, claim.static.network, labels))
     if claim.hint is not None and placement.satisfies(plan, claim, claim.hint.network):
         try:
-            return await _create_at(store, plan, claim, wanted(claim, claim.hint.network, labels))
+            return await _create_at(store, plan, claim, desired_prefix(claim, claim.hint.network, labels))
         except PlanError as error:
             if error.reason is Reason.UNAVAILABLE:
                 raise
     return await _create_at(
-        store, plan, claim, wanted(claim, await _choose_block(store, plan, claim), labels)
+        store, plan, claim, desired_prefix(claim, await _choose_block(store, plan, claim), labels)
     )
 
 
@@ -68,9 +68,9 @@ async def _choose_block(store: PlanStore, plan: InstancePlan, claim: Claim) -> B
     assert claim.length is not None, "a dynamic prefix has a length"
     sources = placement.sources(plan, claim)
     if not sources:
-        raise placement.no_source(plan, claim)
+        raise placement.no_source_error(plan, claim)
     if claim.index is not None:
-        return placement.indexed(sources[0], claim, claim.index)
+        return placement.block_at_index(sources[0], claim, claim.index)
     incomplete = []
     for source in sources:
         listed = await store.addresses(plan.instance, source.block, pool=source.pool)
@@ -82,7 +82,7 @@ async def _choose_block(store: PlanStore, plan: InstancePlan, claim: Claim) -> B
             incomplete.append(listed)
     for listed in incomplete:
         listed.complete()  # raises, because an unreachable daemon may have room
-    raise placement.no_room(claim, sources)
+    raise placement.no_room_error(claim, sources)
 
 
 async def _create_at(store: PlanStore, plan: InstancePlan, claim: Claim, new: PlanPrefix) -> PlanPrefix:

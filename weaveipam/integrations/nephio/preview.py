@@ -44,7 +44,7 @@ class Preview(PlanStore):
     ) -> Address:
         """Checks that the address is free or that a parent has room, and returns a placeholder result."""
         if address is not None:
-            user = await self.user(instance, address, is_sure=False)
+            user = await self.user(instance, address, must_be_complete=False)
             if user is not None and user.key != key:
                 raise RefusedError(Refusal.IN_USE, f"The {user} is in use.")
         elif parents and not await self._has_room(parents):

@@ -231,21 +231,25 @@ class PlanStore:
         """Lists an instance's records, which are its references and expiry timers."""
         return await self.addresses(instance, names.RECORDS)
 
-    async def held(self, instance: InstanceName, owner: Owner, *, is_sure: bool = True) -> Address | None:
+    async def held(
+        self, instance: InstanceName, owner: Owner, *, must_be_complete: bool = True
+    ) -> Address | None:
         """
         Returns an owner's allocation, or None.
 
-        If an unreachable daemon may have the allocation, this raises PlanError, or returns None if `is_sure`
-        is false.
+        If an unreachable daemon may have the allocation, this raises PlanError, or returns None if
+        `must_be_complete` is false.
         """
         key = names.key_of(owner)
         listed = await ask_owner(self._daemon, cluster_name(key), network=names.network_of(instance))
         found = _addresses(allocation for allocation in listed.allocations if allocation.key == key)
-        return _first(Listed(found, listed.unanswered), is_sure=is_sure)
+        return _first(Listed(found, listed.unanswered), must_be_complete=must_be_complete)
 
-    async def user(self, instance: InstanceName, address: Ip, *, is_sure: bool = True) -> Address | None:
-        """Returns the allocation of an address, or None. `is_sure` has the same meaning as in `held`."""
-        return _first(await self.addresses(instance, ip_network(address)), is_sure=is_sure)
+    async def user(
+        self, instance: InstanceName, address: Ip, *, must_be_complete: bool = True
+    ) -> Address | None:
+        """Returns the allocation of an address, or None. See `held` for `must_be_complete`."""
+        return _first(await self.addresses(instance, ip_network(address)), must_be_complete=must_be_complete)
 
     async def unreachable_ranges(self, instance: InstanceName, listed: Listed, version: int) -> list[Range]:
         """Returns the ranges of one IP version whose owners did not respond to the query for `listed`."""
@@ -349,8 +353,8 @@ def _addresses(allocations: Iterable[Allocation]) -> list[Address]:
     ]
 
 
-def _first(listed: Listed, *, is_sure: bool) -> Address | None:
-    return next(iter(listed.complete() if is_sure and not listed.found else listed.found), None)
+def _first(listed: Listed, *, must_be_complete: bool) -> Address | None:
+    return next(iter(listed.complete() if must_be_complete and not listed.found else listed.found), None)
 
 
 def _check_complete(unanswered: Sequence[SilentMember]) -> None:

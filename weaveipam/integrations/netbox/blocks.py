@@ -36,7 +36,7 @@ def addresses_of(record: Record) -> str:
     return "-".join(str(ip_interface(record[field]).ip) for field in fields)
 
 
-def obstacle(source: Source, pool: Document) -> str:
+def why_cannot_grow(source: Source, pool: Document) -> str:
     """Returns the reason why a pool cannot use another block, or "" if it can."""
     settings = pool["definition"]
     for key in ("kind", "limit", "pod_cidr"):

@@ -163,7 +163,7 @@ class NetBox:
             # Paginate by ID, because offsets skip records after a concurrent deletion, and the `next` URL is
             # wrong behind many proxies.
             paging: Filters = {"ordering": "id", "id__gt": last, "limit": PAGE, "fields": _FIELDS}
-            page = (await self.ask("GET", path, {**filters, **paging})).body
+            page = (await self.request("GET", path, {**filters, **paging})).body
             if not isinstance(page, dict) or not isinstance(page.get("results"), list):
                 raise DeniedError(f"{self.url}{path} did not return a NetBox list. Correct the URL")
             for record in page["results"]:
@@ -189,15 +189,15 @@ class NetBox:
             raise RejectedError(HTTPStatus.NOT_FOUND, f"{message}. {advice}")
         return int(found[0]["id"])
 
-    async def change_if_same(self, path: str, record: Record, changes: Record) -> bool:
+    async def update_if_unchanged(self, path: str, record: Record, changes: Record) -> bool:
         """Updates a record unless it was changed or deleted since it was read. Returns whether it did."""
         record_path = f"{path}{record['id']}/"
         try:
-            current = await self.ask("GET", record_path)
+            current = await self.request("GET", record_path)
             if current.body["last_updated"] != record["last_updated"]:
                 return False
             if etag := current.headers.get("ETag"):
-                await self.ask("PATCH", record_path, body=changes, headers={"If-Match": etag})
+                await self.request("PATCH", record_path, body=changes, headers={"If-Match": etag})
             else:
                 # Older releases send no ETag. However, NetBox applies filters to single records too, and for
                 # addresses it does so while holding its lock.
@@ -205,14 +205,14 @@ class NetBox:
                     "status": record["status"]["value"],
                     "last_updated": record["last_updated"] or (),
                 }
-                await self.ask("PATCH", record_path, conditions, changes)
+                await self.request("PATCH", record_path, conditions, changes)
         except RejectedError as error:
             if error.status in {HTTPStatus.PRECONDITION_FAILED, HTTPStatus.NOT_FOUND}:
                 return False
             raise
         return True
 
-    async def ask(
+    async def request(
         self,
         method: str,
         path: str,
@@ -293,7 +293,7 @@ class NetBox:
         raise RejectedError(status, message)
 
 
-def lacking_fields(record: Record, custom_fields: Mapping[str, Any]) -> Record:
+def missing_fields_update(record: Record, custom_fields: Mapping[str, Any]) -> Record:
     """
     Returns the update that fills in those of the given custom fields that are empty in a record.
 

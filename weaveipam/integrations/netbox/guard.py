@@ -43,16 +43,16 @@ class Guard:
     """Guards the blocks of one source. Methods raise the errors of `NetBox` and `InternalClient`."""
 
     def __init__(
-        self, supply: BlockSupplier, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient
+        self, supplier: BlockSupplier, config: NetBoxConfig, netbox: NetBox, daemon: InternalClient
     ) -> None:
-        self.source = supply.source
-        self._supply = supply
+        self.source = supplier.source
+        self._supplier = supplier
         self._config = config
         self._netbox = netbox
         self._daemon = daemon
         self._family = Family(self.source.prefix.version)
-        self._mark = Mark.of(supply.cluster, "block")
-        self._mirror_mark = Mark.of(supply.cluster)
+        self._mark = Mark.of(supplier.cluster, "block")
+        self._mirror_mark = Mark.of(supplier.cluster)
 
     async def survey(self, pool: Document, kept: Iterable[Discrepancy]) -> Survey:
         """
@@ -66,7 +66,7 @@ class Guard:
             {"within": str(self.source.prefix), **self._mirror_mark.filters_of_others},
             lambda record: vrf_of(record) == vrf and not self._mirror_mark.is_on(record),
         )
-        block_records = list(filter(self._supply.is_block, prefixes))
+        block_records = list(filter(self._supplier.is_block, prefixes))
         blocks = [block for record in block_records for block in self._ranges_of([record])]
         in_prefix = _intersect(self._parse(pool["ranges"]), [range_of(self.source.prefix)])
         in_blocks, unknown = _intersect(union(blocks), in_prefix), subtract(in_prefix, union(blocks))
@@ -97,7 +97,7 @@ class Guard:
         recorded = union([*addresses, *self._ranges_of(others), *children, *assigned])
         foreign = subtract(_intersect(recorded, in_blocks), self._parse(pool["excluded"]))
         in_use = [block for block in blocks if meeting(in_blocks, block)]
-        exposure = self._supply.protection.find_exposure(in_use, gateways, addresses, ranges)
+        exposure = self._supplier.protection.find_exposure(in_use, gateways, addresses, ranges)
         return Survey(vrf, unknown, exposure, foreign, unreserved=subtract(foreign, reserved))
 
     async def reserve(self, survey: Survey) -> list[str]:
@@ -112,7 +112,7 @@ class Guard:
 
     async def protect(self, survey: Survey) -> list[str]:
         """Writes missing gateway records and IP ranges. Returns advice for those that NetBox rejects."""
-        return await self._supply.protection.protect(survey.vrf, survey.exposure)
+        return await self._supplier.protection.protect(survey.vrf, survey.exposure)
 
     async def taken(self, survey: Survey) -> list[Discrepancy]:
         """Reports each foreign address that the pool has allocated. Unreachable members are skipped."""

@@ -51,7 +51,7 @@ async def find_hidden(netbox: NetBox, block: Record, parent: Record, visible: Se
 async def _available(netbox: NetBox, prefix: Record, limit: int) -> list[int]:
     """Returns the first `limit` addresses in a prefix that have no record, sorted."""
     path = f"{PREFIXES}{prefix['id']}/available-ips/"
-    listed = (await netbox.ask("GET", path, {"limit": limit})).body
+    listed = (await netbox.request("GET", path, {"limit": limit})).body
     if not isinstance(listed, list):
         raise DeniedError(f"{netbox.url}{path} did not return a NetBox list. Correct the URL")
     return sorted(int(ip_interface(entry["address"]).ip) for entry in listed)

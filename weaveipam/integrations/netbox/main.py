@@ -59,7 +59,7 @@ class Synchronizer:
         self._log = log
         self._cluster_id = ""
         """The cluster ID for which the sources, guards and mirror were created."""
-        self._supplies: list[BlockSupplier] = []
+        self._suppliers: list[BlockSupplier] = []
         self._guards: list[Guard] = []
         self._listing_s = {"source": 0.0, "mirror": 0.0, "guard": 0.0}
         """The seconds that each part spent on listing in its last round, which extend its next pause."""
@@ -107,8 +107,8 @@ class Synchronizer:
         await self._check_cluster()
         found: list[Discrepancy] = []
         pools = await read_pools(self._daemon)
-        for supply in self._supplies:
-            found += await supply.differences(pools)
+        for supplier in self._suppliers:
+            found += await supplier.differences(pools)
         if self._config.mirror:
             await self.mirror.read_cluster()
             await self.mirror.read_netbox()
@@ -170,8 +170,8 @@ class Synchronizer:
             self._cluster_id = cluster_id
             cluster = self._config.cluster or cluster_id
             parts = (self._config, self._netbox, self._daemon)
-            self._supplies = [BlockSupplier(source, *parts, cluster) for source in self._config.source]
-            self._guards = [Guard(supply, *parts) for supply in self._supplies]
+            self._suppliers = [BlockSupplier(source, *parts, cluster) for source in self._config.source]
+            self._guards = [Guard(supplier, *parts) for supplier in self._suppliers]
             self.mirror = Mirror(*parts, cluster)
 
     async def _run_sources(self) -> list[Problem]:
@@ -180,13 +180,13 @@ class Synchronizer:
         # The error for each pool and IP version whose last source is full.
         full: dict[tuple[str, int], str] = {}
         pools = await read_pools(self._daemon)
-        for supply in self._supplies:
-            source = supply.source
+        for supplier in self._suppliers:
+            source = supplier.source
             full.pop((source.pool, source.prefix.version), None)
             try:
                 for _ in range(BLOCKS_MAX):
                     async with self._pool_lock:
-                        added = await supply.step(pools)
+                        added = await supplier.step(pools)
                     if added is None:
                         break
                     self.added += added

@@ -26,7 +26,7 @@ from weaveipam.integrations.netbox.client import (
     NetBox,
     Record,
     RejectedError,
-    lacking_fields,
+    missing_fields_update,
     new_fields,
 )
 from weaveipam.integrations.netbox.entries import (
@@ -196,7 +196,7 @@ class Mirror:
                 if current is None:
                     requests["POST"].append((place, fields))
                 elif stored[current] != wanted:
-                    missing = lacking_fields(
+                    missing = missing_fields_update(
                         records[current], self._extra_fields(place.path).get("custom_fields", {})
                     )
                     requests["PATCH"].append((place, {"id": current, **fields, **missing}))
@@ -245,7 +245,7 @@ class Mirror:
             if staged:
                 records = await self._create_staged(bodies)
             else:
-                records = (await self._netbox.ask(method, path, body=bodies)).body or []
+                records = (await self._netbox.request(method, path, body=bodies)).body or []
         except StagingError as error:
             self._staging_problem = str(error)
             self._block(items, error, "unrecorded")

@@ -161,27 +161,27 @@ class Protection:
         request acquires that lock without creating anything.
         """
         with suppress(RejectedError):  # without the permission, the guard finds those addresses later
-            await self._netbox.ask("POST", ADDRESSES, body=[])
+            await self._netbox.request("POST", ADDRESSES, body=[])
 
     async def _create_gateway(self, vrf: str, gateway: Range) -> None:
         body = await self._new_record_fields(vrf, f"gateway of pool {self._source.pool}")
         body["address"] = self._cidr(gateway.start)
         if custom_fields := self._config.address_fields.get("custom_fields"):
             body["custom_fields"] = custom_fields
-        await self._netbox.ask("POST", ADDRESSES, body=body)
+        await self._netbox.request("POST", ADDRESSES, body=body)
         self._unseen.add(gateway)
 
     async def _create_range(self, vrf: str, piece: Range, hidden: Sequence[Range]) -> None:
         body = await self._new_record_fields(vrf, f"pool {self._source.pool}")
         body |= {"start_address": self._cidr(piece.start), "end_address": self._cidr(piece.stop - 1)}
         body |= {"mark_populated": True, "comments": self._format_hidden(meeting(hidden, piece))}
-        await self._netbox.ask("POST", RANGES, body=body)
+        await self._netbox.request("POST", RANGES, body=body)
 
     async def _mark_populated(self, record: Record, hidden: Sequence[Range]) -> None:
         body: Record = {"mark_populated": True}
         if note := self._format_hidden(meeting(hidden, self._extent(record))):
             body["comments"] = f"{record['comments']}\n\n{note}"
-        await self._netbox.ask("PATCH", f"{RANGES}{record['id']}/", body=body)
+        await self._netbox.request("PATCH", f"{RANGES}{record['id']}/", body=body)
 
     async def _new_record_fields(self, vrf: str, text: str) -> Record:
         fields = new_fields({"description": self._mark.describe(text)}, self._config.tags)

@@ -24,8 +24,8 @@ from typing import Any
 from ring.address import Family
 from weaveipam.integrations.address_manager import (
     AddressRequest,
+    ExternalIpam,
     FullError,
-    Manager,
     ManagerError,
     ManagerUnavailableError,
     Usage,
@@ -36,7 +36,7 @@ from weaveipam.integrations.netbox.client import (
     NetBox,
     Record,
     RejectedError,
-    lacking_fields,
+    missing_fields_update,
 )
 from weaveipam.integrations.netbox.marks import Mark, has_any_mark, vrf_of
 
@@ -58,7 +58,7 @@ class _Note:
         return replace(self, services=[name for name in self.services if name != service])
 
 
-class ReservedAddresses(Manager):
+class ReservedAddresses(ExternalIpam):
     """
     An address manager for the addresses of one NetBox tenant.
 
@@ -258,8 +258,8 @@ class ReservedAddresses(Manager):
         return await self._change(record, changes)
 
     async def _change(self, record: Record, changes: Record) -> bool:
-        missing = lacking_fields(record, self._custom_fields)
-        return await self._netbox.change_if_same(ADDRESSES, record, changes | missing)
+        missing = missing_fields_update(record, self._custom_fields)
+        return await self._netbox.update_if_unchanged(ADDRESSES, record, changes | missing)
 
     def _note(self, record: Record) -> _Note:
         """Returns the note of a record that this cluster has activated, or an empty note for any other."""

@@ -112,7 +112,7 @@ class BlockSupplier:
         if pool and not is_low and pool["ranges"] == self._settled and time.monotonic() < self._settled_until:
             return None
         self._settled = None
-        if pool and (why := blocks.obstacle(self.source, pool)):
+        if pool and (why := blocks.why_cannot_grow(self.source, pool)):
             raise ManagerError(why)
         entries = await self._missing_entries(await self._list_blocks(pools), pools, protect=True)
         if not entries and not is_low:
@@ -136,7 +136,7 @@ class BlockSupplier:
         pool = pools.by_name.get(name)
         if not found and self._is_low(pools):
             why = f"pool {name} needs a block of /{self.source.block}"
-            why = (pool and blocks.obstacle(self.source, pool)) or why
+            why = (pool and blocks.why_cannot_grow(self.source, pool)) or why
             found.append(Discrepancy("low", str(self.source.prefix), vrf, why))
         return found
 
@@ -291,7 +291,7 @@ class BlockSupplier:
         if self._config.tenant:
             body["tenant"] = await self._netbox.id_of(TENANTS, "slug", self._config.tenant)
         try:
-            response = await self._netbox.ask(
+            response = await self._netbox.request(
                 "POST", f"{PREFIXES}{parent['id']}/available-prefixes/", body=body
             )
         except RejectedError as error:

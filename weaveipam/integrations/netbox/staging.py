@@ -57,7 +57,7 @@ async def create_staged(netbox: NetBox, bodies: Sequence[Record]) -> list[Record
     by_staging = {ip_interface(STAGING[secrets.randbits(64)]): body for body in bodies}
     staged = [{**body, "address": str(address)} for address, body in by_staging.items()]
     try:
-        created = (await netbox.ask("POST", ADDRESSES, body=staged)).body
+        created = (await netbox.request("POST", ADDRESSES, body=staged)).body
         real = {record["id"]: by_staging[ip_interface(record["address"])]["address"] for record in created}
         return await _move(netbox, real)
     except RejectedError as error:
@@ -75,11 +75,11 @@ async def _move(netbox: NetBox, addresses: dict[int, str]) -> list[Record]:
     """Sets each record, given by ID, to its real address. Deletes the records if NetBox rejects that."""
     changes = [{"id": record_id, "address": address} for record_id, address in addresses.items()]
     try:
-        moved: list[Record] = (await netbox.ask("PATCH", ADDRESSES, body=changes)).body
+        moved: list[Record] = (await netbox.request("PATCH", ADDRESSES, body=changes)).body
         # Before 4.7, NetBox silently skips records that the token may not change.
         if len(moved) < len(changes):
             raise RejectedError(HTTPStatus.FORBIDDEN, "NetBox did not update a new IP address")  # noqa: TRY301 - the same cleanup applies
     except RejectedError:
-        await netbox.ask("DELETE", ADDRESSES, body=[{"id": record_id} for record_id in addresses])
+        await netbox.request("DELETE", ADDRESSES, body=[{"id": record_id} for record_id in addresses])
         raise
     return moved

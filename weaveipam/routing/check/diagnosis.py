@@ -91,7 +91,7 @@ class Facts:
     protocol: int
     """The protocol number of our routes."""
     prefixes: Sequence[Prefix]
-    ways: Sequence[PathToAddress]
+    paths: Sequence[PathToAddress]
     """The paths to a sample of addresses from across the pools."""
     borrows: bool = False
     """Whether local pods use IPv4 addresses that other nodes own."""
@@ -161,7 +161,7 @@ def _pod_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]]
     both.
     """
     for prefix in sorted(facts.prefixes, key=lambda prefix: -prefix.num_addresses)[:_PREFIXES_MAX]:
-        devices = {path.to_address.device for path in facts.ways if path.node and path.prefix == prefix} - {
+        devices = {path.to_address.device for path in facts.paths if path.node and path.prefix == prefix} - {
             Device()
         }
         device_pairs = [pair for device in sorted(devices) for pair in ((device, _POD), (_POD, device))]
@@ -174,7 +174,7 @@ def _node_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]
     """Yields pairs of node-to-pod test packets. Without the tunnel, a node sends from its own address."""
     direct = {
         path.prefix: path
-        for path in facts.ways
+        for path in facts.paths
         if path.to_address.device.name and path.node and not path.is_tunnelled
     }
     for prefix, path in direct.items():
@@ -185,7 +185,7 @@ def _node_packets(facts: Facts) -> Iterator[tuple[Prefix, tuple[Packet, Packet]]
 
 def _tunnel_packets(facts: Facts) -> Iterator[Packet]:
     """Yields incoming and outgoing VXLAN test packets for a sample of the nodes behind the tunnel."""
-    tunnelled = {path.node: path.to_node.device for path in facts.ways if path.node and path.is_tunnelled}
+    tunnelled = {path.node: path.to_node.device for path in facts.paths if path.node and path.is_tunnelled}
     for node, device in list(tunnelled.items())[:NODES_MAX]:
         if facts.own is not None and facts.own.version == node.version and device.name:
             yield Packet("input", node, facts.own, "udp", facts.port, incoming=device)
@@ -227,7 +227,7 @@ def _check_reverse_paths(facts: Facts) -> Iterator[Report]:
     the replies leave.
     """
     devices = {
-        path.to_address.device.name for path in facts.ways if path.node and path.to_address.device.name
+        path.to_address.device.name for path in facts.paths if path.node and path.to_address.device.name
     }
     if facts.borrows and len(devices) > 1 and facts.strict:
         why = (
@@ -292,7 +292,7 @@ def _check_duplicates(facts: Facts) -> Iterator[Report]:
 
 def _check_foreign_routes(facts: Facts) -> Iterator[Report]:
     causes: dict[Prefix, str] = {}
-    for path in facts.ways:
+    for path in facts.paths:
         if cause := _describe_foreign_route(path, facts.protocol):
             causes.setdefault(path.prefix, cause)
     for prefix, cause in causes.items():
@@ -326,7 +326,7 @@ def _describe_foreign_route(path: PathToAddress, protocol: int) -> str:
 def _check_mtu(facts: Facts) -> Iterator[Report]:
     limits = [
         (path.to_node.mtu - (OVERHEAD_BYTES[path.node.version] if path.is_tunnelled else 0), path.to_node)
-        for path in facts.ways
+        for path in facts.paths
         if path.node is not None and path.to_node.mtu and not path.to_node.is_local
     ]
     limit, narrowest = min(limits, key=lambda entry: entry[0], default=(facts.mtu, RouteLookup()))
@@ -339,7 +339,7 @@ def _check_mtu(facts: Facts) -> Iterator[Report]:
 
 
 def _check_nat(facts: Facts) -> Iterator[Report]:
-    sources = [path.to_node.source for path in facts.ways if path.is_tunnelled and path.to_node.source]
+    sources = [path.to_node.source for path in facts.paths if path.is_tunnelled and path.to_node.source]
     if not facts.has_own and sources:
         why = (
             f"the tunnel sends from {facts.own}, which is not an address of this host. If the node is "

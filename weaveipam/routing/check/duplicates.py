@@ -55,7 +55,7 @@ def _probe(address: Address, device: str) -> set[Duplicate]:
     """Sends ARP probes for an address on a device, and returns the hosts that respond."""
     with closing(ProbeSockets(device, address.version)) as sockets:
         for _ in range(_PROBES):
-            sockets.ask(address)
+            sockets.probe_segment(address)
             time.sleep(_GAP_S)
         return {
             Duplicate(address, device, hardware)

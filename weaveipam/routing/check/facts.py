@@ -76,7 +76,7 @@ def read_facts(config: RoutesConfig, view: View, prefixes: Sequence[Prefix], mtu
         mtu=mtu,
         protocol=config.protocol,
         prefixes=prefixes,
-        ways=paths,
+        paths=paths,
         borrows=any(piece.member == view.name and piece.family is Family.V4 for piece in view.lent),
         not_forwarding=[name for name in devices if forwards and _sysctl(f"conf/{name}/forwarding") == 0],
         strict=[name for name in devices if _is_strict(name)],

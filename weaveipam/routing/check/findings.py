@@ -51,8 +51,8 @@ def _detail(report: Report) -> str:
     """Returns a report's `why` field, preceded by its other fields, which identify what is affected."""
     fields = {name: str(value) for name, value in report.fields}
     why = fields.pop("why", "")
-    about = ", ".join(f"{name} {_truncate(value, _VALUE_CHARACTERS_MAX)}" for name, value in fields.items())
-    detail = _truncate(": ".join(filter(None, (about, why))), _DETAIL_CHARACTERS_MAX)
+    subject = ", ".join(f"{name} {_truncate(value, _VALUE_CHARACTERS_MAX)}" for name, value in fields.items())
+    detail = _truncate(": ".join(filter(None, (subject, why))), _DETAIL_CHARACTERS_MAX)
     return detail.encode(errors="replace").decode()  # file and chain names can contain arbitrary bytes
 
 

@@ -97,7 +97,9 @@ class HostInspector:
                 why = f"cannot inspect the network: {error!r}. If this persists, {REPORT_BUG}"
                 self._report("host", [Report.warning("inspection-failed", why=why)])
                 self._next_inspection_at = time.monotonic() + REINSPECT_S
-        reports = [report for report in self._log.standing() if matters(report, self._config.pools, routed)]
+        reports = [
+            report for report in self._log.standing() if is_relevant(report, self._config.pools, routed)
+        ]
         return {
             "findings": findings_of(reports),
             "settings": self._settings(),
@@ -125,7 +127,7 @@ class HostInspector:
         if self._config.pod_network:
             reports += kube_proxy_findings(pod_prefixes(routed.view, routed.prefixes))
             reports += mark_findings(routed.prefixes)
-        self._has_tunnel = any(path.is_tunnelled for path in facts.ways)
+        self._has_tunnel = any(path.is_tunnelled for path in facts.paths)
         self._next_inspection_at = time.monotonic() + (REINSPECT_S if reports else INSPECT_S)
         self._report("host", reports)
 
@@ -142,7 +144,7 @@ class HostInspector:
         return [(name, str(value)) for name, value in settings.items()]
 
 
-def matters(report: Report, pools: Collection[str], routed: Routed | None) -> bool:
+def is_relevant(report: Report, pools: Collection[str], routed: Routed | None) -> bool:
     """
     Returns whether a report should become a finding.
 

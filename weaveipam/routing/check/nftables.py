@@ -21,7 +21,7 @@ from typing import NamedTuple
 
 from weaveipam.routing.check.nftables_rules import FAMILIES, Expression, number, steps, text
 from weaveipam.routing.check.verdicts import Hook, Packet, dropping_chain
-from weaveipam.routing.netlink import HEADER, attributes, parsed
+from weaveipam.routing.netlink import HEADER, attributes, split_messages
 
 _NETLINK_NETFILTER, _SUBSYSTEM = 12, 10 << 8
 _GET_TABLE, _GET_CHAIN, _GET_RULE, _GET_SET, _GET_ELEMENT, _GET_GENERATION = 1, 4, 7, 10, 13, 16
@@ -73,7 +73,7 @@ class Nftables:
             for name, base in self._bases:
                 table = _Table(connection, name)
                 # Chain attributes: 3 is the name, and 5 is the policy, where 0 means drop.
-                chain = table.ask(_GET_CHAIN, _string_attribute(3, base))[0]
+                chain = table.request(_GET_CHAIN, _string_attribute(3, base))[0]
                 hook, policy_drops = _hook(chain), not number(chain.get(5, b"\1"))
                 for packet in packets:
                     if packet.hook == hook and name.family in {_INET, FAMILIES[packet.source.version]}:
@@ -89,14 +89,14 @@ class Nftables:
         # Table attributes: 2 holds the flags, 3 the object count, and 4 the handle.
         tables = {
             _TableId(family, text(table[1])): table.get(3, b"") + table.get(4, b"")
-            for family, table in connection.ask(_GET_TABLE, 0, b"", _DUMP)
+            for family, table in connection.request(_GET_TABLE, 0, b"", _DUMP)
             if family in _FAMILY_NAMES and text(table[1]) not in _SKIPPED and not number(table[2]) & _DORMANT
         }
         if afresh or tables != self._tables:
             self._bases = [
                 (name, text(chain[3]))
                 for family in sorted({name.family for name in tables})
-                for _, chain in connection.ask(_GET_CHAIN, family, b"", _DUMP)
+                for _, chain in connection.request(_GET_CHAIN, family, b"", _DUMP)
                 if _hook(chain) is not None and (name := _TableId(family, text(chain[1]))) in tables
             ]
             self._tables = tables
@@ -105,7 +105,7 @@ class Nftables:
 def generation() -> int | None:
     """Returns the generation, which changes whenever any table changes, or None if it is unavailable."""
     with suppress(OSError), _Connection() as connection:
-        for _, values in connection.ask(_GET_GENERATION, 0, b""):
+        for _, values in connection.request(_GET_GENERATION, 0, b""):
             return number(values[1])
     return None
 
@@ -129,7 +129,7 @@ def mapped_chains(version: int, table: str, name: str) -> Generator[str, None, N
         OSError: the map does not exist, or the kernel has no nftables.
     """
     with _Connection() as connection:
-        for _, values in connection.ask(
+        for _, values in connection.request(
             _GET_ELEMENT, FAMILIES[version], _string_attribute(1, table) + _string_attribute(2, name), _DUMP
         ):
             # Attribute 3 lists the elements. The chain name is nested in attribute 2 at each level: the
@@ -152,7 +152,7 @@ class _Connection(socket.socket):
         super().__init__(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
         self.settimeout(_TIMEOUT_S)
 
-    def ask(
+    def request(
         self, kind: int, family: int, body: bytes, flags: int = 0
     ) -> Iterator[tuple[int, dict[int, bytes]]]:
         """
@@ -163,7 +163,7 @@ class _Connection(socket.socket):
         body = _GENERAL.pack(family, 0, 0) + body
         self.send(HEADER.pack(HEADER.size + len(body), _SUBSYSTEM | kind, _REQUEST | flags, 0, 0) + body)
         while True:
-            for message_type, response_flags, _, _, payload in parsed(self.recv(_RECEIVE_BYTES_MAX)):
+            for message_type, response_flags, _, _, payload in split_messages(self.recv(_RECEIVE_BYTES_MAX)):
                 code = -struct.unpack_from("=i", payload)[0] if message_type in {_ERROR, _DONE} else 0
                 # Chains that kube-proxy adds during a dump do not matter, but a missed rule does.
                 if kind == _GET_RULE and response_flags & _INTERRUPTED:
@@ -187,8 +187,8 @@ class _Table:
         self._key_bytes: dict[str, int] = {}
         self._elements: dict[tuple[str, bytes], bytes | None] = {}
 
-    def ask(self, kind: int, body: bytes, flags: int = 0) -> list[dict[int, bytes]]:
-        responses = self._connection.ask(
+    def request(self, kind: int, body: bytes, flags: int = 0) -> list[dict[int, bytes]]:
+        responses = self._connection.request(
             kind,
             self._id.family,
             _string_attribute(1, self._id.table) + body,
@@ -204,14 +204,14 @@ class _Table:
                     Expression(text(part[1]), attributes(part.get(2, b""), 0))
                     for part in _items(rule.get(4, b""))
                 ]
-                for rule in self.ask(_GET_RULE, _string_attribute(2, chain), _DUMP)
+                for rule in self.request(_GET_RULE, _string_attribute(2, chain), _DUMP)
             ]
         return self._rules[chain]
 
     def key_bytes(self, name: str) -> int:
         if name not in self._key_bytes:
             # Set attributes: 2 is the name, and 5 is the key length.
-            self._key_bytes[name] = number(self.ask(_GET_SET, _string_attribute(2, name))[0][5])
+            self._key_bytes[name] = number(self.request(_GET_SET, _string_attribute(2, name))[0][5])
         return self._key_bytes[name]
 
     def element(self, name: str, key: bytes) -> bytes | None:
@@ -220,7 +220,7 @@ class _Table:
             for outer in (1, 1, 3):  # wrap the value in a key, an element, and a list of elements
                 elements = _attribute(_NESTED | outer, elements)
             try:
-                (element,) = _items(self.ask(_GET_ELEMENT, _string_attribute(2, name) + elements)[0][3])
+                (element,) = _items(self.request(_GET_ELEMENT, _string_attribute(2, name) + elements)[0][3])
                 self._elements[name, key] = element.get(2, b"")
             except FileNotFoundError:
                 self._elements[name, key] = None

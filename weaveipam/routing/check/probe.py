@@ -33,7 +33,7 @@ LIFETIME_S = 40
 """Seconds for which a temporary address stays on `lo`. Its allocation lasts twice as long."""
 REPLY_TIMEOUT_S = 3.0
 """Seconds after which a probe counts as lost. This includes time for routes to a new address to appear."""
-_SIZES_S = 0.6
+_SMALLER_SIZES_TIMEOUT_S = 0.6
 """Seconds to wait for replies when smaller packet sizes are tried."""
 _ALLOCATE_S = 2
 """Seconds that the daemon may take to allocate a temporary address."""
@@ -156,7 +156,7 @@ def _measure(
             overhead = OVERHEAD_BYTES[node.version] if node is not None and devices[pair] == DEVICE else 0
             sizes = (mtu - overhead for mtu in COMMON_MTUS if mtu - overhead < echo.size_bytes)
             smaller += [echo._replace(size_bytes=size) for size in sizes]
-    passing = measure(smaller, _SIZES_S)
+    passing = measure(smaller, _SMALLER_SIZES_TIMEOUT_S)
 
     def microseconds(echo: Echo) -> int | None:
         return round(times[echo] * 1e6) if echo in times else None

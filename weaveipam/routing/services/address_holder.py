@@ -32,15 +32,15 @@ from weaveipam.routing.services.probe_sockets import AddressProber
 from weaveipam.routing.underlay import DeviceAddress
 from weaveipam.system.log import PlainLog
 
-LOCAL_S = 60
+LOCAL_LIFETIME_S = 60
 """
 The lifetime of a local address in seconds.
 
 It is long enough to outlast an upgrade, but it also determines how long the next node may have to wait.
 """
-REMOTE_S = 60
+REMOTE_LIFETIME_S = 60
 """The lifetime of a remote address in seconds. It outlasts a restart, so that routers notice nothing."""
-RENEWED_BELOW = 0.9
+RENEWAL_THRESHOLD = 0.9
 """All addresses are renewed when any of them has less than this fraction of its lifetime left."""
 RETRY_S = 60.0
 """Seconds for which this node leaves an address to other nodes after it has failed to add it."""
@@ -79,7 +79,7 @@ class AddressHolder:
         The choices that this node has declined because Calico could take the address for the node's own.
         """
         self._announced: set[DeviceAddress] = set()
-        self._arp = GratuitousArp(log, last_s=LOCAL_S + 1.0)
+        self._arp = GratuitousArp(log, last_s=LOCAL_LIFETIME_S + 1.0)
         self._failures: dict[Address, tuple[float, str]] = {}
         """For each address that this node cannot hold, when it may try again and the reason."""
         self._unannounced: dict[Address, float] = {}
@@ -269,11 +269,13 @@ class AddressHolder:
         try:
             responses = self._prober.responses(devices, {link.hardware for link in links.values()} - {""})
             steps = self._claims.step(local, held, link_of.keys() - devices.keys(), responses, now)
-            self._prober.ask(steps.ask, {address: devices[address] for address in self._claims.awaited}, held)
+            self._prober.send_probes(
+                steps.to_probe, {address: devices[address] for address in self._claims.outstanding}, held
+            )
         except OSError as error:  # an unchecked Service address is better than none
             steps, report = self._claims.step(local, held, link_of, {}, now), unsent_report(error)
-            self._prober.ask((), {}, ())
-        if steps.ask or report:
+            self._prober.send_probes((), {}, ())
+        if steps.to_probe or report:
             self._log.update("probes", report)
         return steps
 
@@ -327,9 +329,14 @@ class AddressHolder:
     def _hold(self, wanted: Mapping[DeviceAddress, Choice], now: float) -> None:
         """Adds and renews addresses."""
         held = self._present.held
-        lifetimes = {place: REMOTE_S if choice.is_remote else LOCAL_S for place, choice in wanted.items()}
+        lifetimes = {
+            place: REMOTE_LIFETIME_S if choice.is_remote else LOCAL_LIFETIME_S
+            for place, choice in wanted.items()
+        }
         # Renew all addresses together, because Linux reports all IPv6 multicast groups after each renewal.
-        is_due = any(held[place].left_s < RENEWED_BELOW * lifetimes[place] for place in held.keys() & wanted)
+        is_due = any(
+            held[place].left_s < RENEWAL_THRESHOLD * lifetimes[place] for place in held.keys() & wanted
+        )
         requests = {
             place: hold(place, lifetimes[place], has_route=choice.is_remote)
             for place, choice in wanted.items()

@@ -24,7 +24,7 @@ from weaveipam.routing.underlay import (
     SERVICE_METRIC,
     DeviceAddress,
     address_request,
-    assigned_of,
+    decode_address,
     is_service_address,
 )
 
@@ -78,7 +78,7 @@ def read_all(netlink: Netlink) -> HostAddresses:
     states: dict[DeviceAddress, tuple[int, bool, int]] = {}
     # Field 3 of the header is the scope, where 0 means global. Field 2 holds the flags.
     for entry in netlink.read(Request(RTM_GETADDR, {}), lambda entry: IFADDR.unpack_from(entry)[3] == 0):
-        assigned = assigned_of(entry)
+        assigned = decode_address(entry)
         if is_service_address(entry):
             _, left_s = _LIFETIMES.unpack(attributes(entry, IFADDR.size)[_CACHEINFO])
             states[assigned] = left_s, not IFADDR.unpack_from(entry)[2] & _TENTATIVE, len(found.own)

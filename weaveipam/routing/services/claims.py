@@ -18,13 +18,13 @@ from typing import NamedTuple
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
 
-PROBES = 3
+PROBES_PER_ROUND = 3
 """The number of probes in one round."""
-GAP_S = 0.06
+RESPONSE_TIMEOUT_S = 0.06
 """Seconds to wait for a response to each probe."""
 ROUND_PAUSE_S = (0.5, 5.0)
 """The minimum and maximum seconds between rounds. The pause grows with the time since the first round."""
-PATIENCE_S = 2.6
+GRACE_PERIOD_S = 2.6
 """
 Seconds for which the node that has an address may fail to respond before this host takes the address over.
 
@@ -55,7 +55,7 @@ class _Probe:
 class Steps(NamedTuple):
     """The actions that the host must take now."""
 
-    ask: list[Address]
+    to_probe: list[Address]
     """The addresses to send a probe for."""
     hold: set[Address]
     """The addresses to add or renew."""
@@ -78,7 +78,7 @@ class Claims:
         """The MAC address of the other host, for each address that another host responds for."""
 
     @property
-    def awaited(self) -> list[Address]:
+    def outstanding(self) -> list[Address]:
         """The addresses whose last probe may still get a response."""
         return [address for address, probe in self._probes.items() if probe.sent]
 
@@ -86,7 +86,7 @@ class Claims:
         self,
         choices: Collection[Choice],
         held: Collection[Address],
-        unprobed: Collection[Address],
+        exempt: Collection[Address],
         responses: Mapping[Address, str],
         now: float,
     ) -> Steps:
@@ -96,7 +96,7 @@ class Claims:
         Args:
             choices: The daemon's election results. They must take the current `conflicts` into account.
             held: The addresses that the host has.
-            unprobed: The addresses for which the host must not or cannot send probes.
+            exempt: The addresses for which the host must not or cannot send probes.
             responses: The MAC address that has responded for each address since the last call.
             now: The current time in seconds.
         """
@@ -104,13 +104,11 @@ class Claims:
         moving = (choice.address for choice in choices if choice.node and not choice.here)
         self._leaving = {key: self._leaving.get(key, now + OVERLAP_S) for key in moving if key in held}
         probed = [
-            choice
-            for choice in choices
-            if choice.address not in unprobed and self._needs_probing(choice, held)
+            choice for choice in choices if choice.address not in exempt and self._needs_probing(choice, held)
         ]
         self._probes = {choice.address: self._probe_of(choice.address, held, now) for choice in probed}
         self.conflicts = {key: found for key, found in self.conflicts.items() if key in self._probes}
-        ask = [
+        to_probe = [
             choice.address for choice in probed if self._advance(choice, responses.get(choice.address), now)
         ]
         # Add an address only once the probes show that it is free. The exception is a conflict that was
@@ -122,7 +120,7 @@ class Claims:
         # A moving address stays until its overlap ends, and beyond that until the next node responds for it.
         overlaps = {key: until for key, until in self._leaving.items() if now < until}
         return Steps(
-            ask,
+            to_probe,
             hold,
             leaving=overlaps.keys() | (self._leaving.keys() & uncontested),
             reannounce=hold.intersection(held, reported, uncontested),
@@ -153,12 +151,12 @@ class Claims:
         elif now < probe.due_at:
             # The last probe may still get a response, or the pause between rounds is not over.
             return False
-        elif probe.sent < PROBES:
+        elif probe.sent < PROBES_PER_ROUND:
             # The round continues with its next probe.
-            probe.sent, probe.due_at = probe.sent + 1, now + GAP_S
+            probe.sent, probe.due_at = probe.sent + 1, now + RESPONSE_TIMEOUT_S
             probe.unanswered_at = min(probe.unanswered_at, now)
             return True
-        elif not _waits_for_holder(choice, probe) or now >= probe.unanswered_at + PATIENCE_S:
+        elif not _waits_for_holder(choice, probe) or now >= probe.unanswered_at + GRACE_PERIOD_S:
             # The whole round got no response, and no grace period is running.
             self.conflicts.pop(choice.address, None)
             probe.is_free = True

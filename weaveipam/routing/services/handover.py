@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable
 from weaveipam.routing.model import Address
 from weaveipam.routing.services.choice import Choice
 
-PASSING_S = 120.0
+FORWARDING_S = 120.0
 """Seconds for which connections are forwarded. A pod's default termination grace period is 30 seconds."""
 
 
@@ -34,7 +34,7 @@ class Handovers:
         """
         moved = {choice.address: choice.previous for choice in choices if choice.here and choice.previous}
         self._until = {
-            address: self._until.get(address, now) if address in held else now + PASSING_S
+            address: self._until.get(address, now) if address in held else now + FORWARDING_S
             for address in moved
         }
         return {address: node for address, node in moved.items() if now < self._until[address]}

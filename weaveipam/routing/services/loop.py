@@ -56,8 +56,8 @@ class Announcer:
         config: The `[routes]` settings.
         client: The client for the local daemon.
         log: Receives changes and failures.
-        wake: Called when `exported` has changed, so that the routes are reconciled.
-        rule: Called when `ports` or `moved` has changed, so that the firewall rules are updated.
+        update_routes: Called when `exported` has changed, so that the routes are reconciled.
+        update_rules: Called when `ports` or `moved` has changed, so that the firewall rules are updated.
     """
 
     def __init__(
@@ -65,14 +65,14 @@ class Announcer:
         config: RoutesConfig,
         client: RoutesClient,
         log: PlainLog,
-        wake: Callable[[], None],
-        rule: Callable[[], None],
+        update_routes: Callable[[], None],
+        update_rules: Callable[[], None],
     ) -> None:
         self._config = config
         self._client = client
         self._log = log
-        self._update_routes = wake
-        self._update_rules = rule
+        self._update_routes = update_routes
+        self._update_rules = update_rules
         self._response: Any = {"version": None, "members": "", "addresses": [], "watched": []}
         self._choices: list[Choice] = []
         self._due_at = 0.0

@@ -90,27 +90,29 @@ class AddressProber:
         """
         self._received: list[tuple[str, Address, str]] = []
 
-    def ask(
-        self, addresses: Iterable[Address], awaited: Mapping[Address, str], held: Collection[Address]
+    def send_probes(
+        self, addresses: Iterable[Address], outstanding: Mapping[Address, str], held: Collection[Address]
     ) -> None:
         """
         Sends a probe for each address, and closes the sockets that are no longer needed.
 
         Args:
             addresses: The addresses to probe for.
-            awaited: The device for each of these addresses, and for every probe that still awaits a response.
+            outstanding: The device for each of these addresses, and for every probe that awaits a response.
             held: The addresses that this host has.
 
         Raises:
             OSError: the process lacks the NET_RAW capability, or a device is down.
         """
-        for key in self._sockets.keys() - {(device, address.version) for address, device in awaited.items()}:
+        for key in self._sockets.keys() - {
+            (device, address.version) for address, device in outstanding.items()
+        }:
             self._sockets.pop(key).close()
         for address in addresses:
-            key = awaited[address], address.version
+            key = outstanding[address], address.version
             if key not in self._sockets:
                 self._sockets[key] = ProbeSockets(*key)
-            self._sockets[key].ask(address, is_held=address in held)
+            self._sockets[key].probe_segment(address, is_held=address in held)
             self._read(key)  # drain as we go, because a thousand responses would overflow the buffer
 
     def responses(self, devices: Mapping[Address, str], own: Collection[str]) -> dict[Address, str]:
@@ -192,7 +194,7 @@ class ProbeSockets:
                 self._listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, self._name.encode())
             self.close = stack.pop_all().close
 
-    def ask(self, address: Address, *, is_held: bool = False) -> None:
+    def probe_segment(self, address: Address, *, is_held: bool = False) -> None:
         """Probes the whole segment for an address. `is_held` means that this host has the address too."""
         if self._is_arp or not is_held:
             self.probe_host(address, "", type(address)(0))

@@ -44,13 +44,13 @@ QUIET_MS = 500
 """Milliseconds without a response after which a node is *quiet*, and loses its `fast_failover` addresses."""
 WITNESS_S = 60.0
 """Seconds between probes of a witness while all is well."""
-RETURN_MS = 10_000
+RECOVERY_MS = 10_000
 """
 The maximum milliseconds for which this host still counts as isolated after responses have resumed.
 
 Up to this limit, the delay is as long as the isolation was. It gives gossip time to catch up.
 """
-ALONE_MS = 120_000
+SOLE_SURVIVOR_MS = 120_000
 """
 Milliseconds without any response after which a host with no gateway to probe counts as the sole survivor.
 """
@@ -91,7 +91,7 @@ class SegmentWatch:
 
     @property
     def is_isolated(self) -> bool:
-        """Whether this host seems isolated, because all neighbours stopped responding. See `RETURN_MS`."""
+        """Whether this host seems isolated, because all neighbours stopped responding. See `RECOVERY_MS`."""
         return self._isolated_ms > 0
 
     @property
@@ -179,11 +179,11 @@ class SegmentWatch:
         none_responded = not answered and expected.issubset(self._probed)
         self._alone_ms = self._alone_ms + self._pause_ms if none_responded else 0
         is_sole_survivor = (
-            self._alone_ms > ALONE_MS and self.gateway not in expected and not pace.may_be_filtered
+            self._alone_ms > SOLE_SURVIVOR_MS and self.gateway not in expected and not pace.may_be_filtered
         )
         # If several neighbours fail together, the fault is more likely on this host's side.
         if none_responded and not is_sole_survivor and len(neighbours if self.is_isolated else expected) > 1:
-            self._isolated_ms = min(self._isolated_ms + self._pause_ms, RETURN_MS)
+            self._isolated_ms = min(self._isolated_ms + self._pause_ms, RECOVERY_MS)
             return False
         self._isolated_ms = max(self._isolated_ms - self._pause_ms, 0)
         if none_responded and pace.may_be_filtered:

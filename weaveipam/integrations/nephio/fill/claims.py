@@ -55,16 +55,16 @@ class Filler:
 
     async def allocate(self) -> None:
         """Creates the instances and prefixes, allocates each claim's address, and then runs the lookups."""
-        waiting = await self._check_ownership(list(self._claims))
+        pending = await self._check_ownership(list(self._claims))
         for resource, instance in self._instances.items():
             with _recording_errors(resource):
                 await self._planner.create_instance(instance)
                 resource.outcome = "allocated"
-        while waiting:
+        while pending:
             # A static claim can lie inside a dynamic prefix that is created later, so retry for as long as
             # there is progress.
-            retry = [resource for resource in waiting if await self._claim(resource)]
-            waiting = retry if len(retry) < len(waiting) else []
+            retry = [resource for resource in pending if await self._claim(resource)]
+            pending = retry if len(retry) < len(pending) else []
         for resource, query in self._queries.items():
             with _recording_errors(resource):
                 resource.outcome, resource.fields = "found", (await self._planner.query(query)).status

@@ -51,10 +51,10 @@ class Resource:
         """Whether the resource is an IPClaim, the only kind whose status is written."""
         return self.kind == CLAIM
 
-    def about(self, key: str) -> str:
+    def metadata_field(self, key: str) -> str:
         """Returns a field of the resource's `metadata`, or "" if it is missing."""
-        about = self.document.get("metadata")
-        return str(about.get(key) or "") if isinstance(about, dict) else ""
+        metadata = self.document.get("metadata")
+        return str(metadata.get(key) or "") if isinstance(metadata, dict) else ""
 
     def fail(self, problem: str) -> None:
         """Marks the resource as failed, and records the reason."""

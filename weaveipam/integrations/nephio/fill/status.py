@@ -65,11 +65,11 @@ def _status(claim: Resource) -> dict[str, Any]:
 
 def _conditions(claims: list[Resource]) -> dict[str, Condition]:
     return {
-        condition_type(claim.about("namespace"), claim.about("name")): (
+        condition_type(claim.metadata_field("namespace"), claim.metadata_field("name")): (
             RELEASED if claim.outcome == "released" else condition(claim.problem)
         )
         for claim in claims
-        if claim.outcome not in {"skipped", "unknown"} and claim.about("name")
+        if claim.outcome not in {"skipped", "unknown"} and claim.metadata_field("name")
     }
 
 

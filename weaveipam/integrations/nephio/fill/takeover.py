@@ -27,7 +27,7 @@ from weaveipam.integrations.nephio.plan import order
 from weaveipam.integrations.nephio.planner import Planner
 from weaveipam.integrations.nephio.values import CLAIM, GROUP, NAME_LABEL, VERSION, Block, Instance
 
-NAME_START = "ipam-"
+NAME_PREFIX = "ipam-"
 _NAMESPACE_LABEL = "nephio.org/nsn-namespace"
 _CIDR_FIELD = "route"
 """The status field in which a generated claim carries its CIDR from the ConfigMap."""
@@ -53,7 +53,7 @@ def read_config_maps(checkout: Checkout) -> None:
                 checkout.resources += [Resource(file, node, CLAIM, claim) for claim in claims]
     if not checkout.resources and not checkout.problems:
         checkout.problems.append(
-            f"the files contain no ConfigMap {NAME_START}INSTANCE with addresses. "
+            f"the files contain no ConfigMap {NAME_PREFIX}INSTANCE with addresses. "
             "Save them with: kubectl get configmaps --all-namespaces -o yaml"
         )
 
@@ -94,11 +94,11 @@ async def take_over(checkout: Checkout, planner: Planner) -> None:
 
 def _claims(config_map: DocumentFields, namespace: str) -> Iterator[dict[str, Any]]:
     metadata, text = config_map.part("metadata"), config_map.part("data").get("data")
-    if not metadata.text("name").startswith(NAME_START) or not isinstance(text, str) or GROUP not in text:
+    if not metadata.text("name").startswith(NAME_PREFIX) or not isinstance(text, str) or GROUP not in text:
         return
     instance = {
         "namespace": metadata.text("namespace") or namespace,
-        "name": metadata.text("name").removeprefix(NAME_START),
+        "name": metadata.text("name").removeprefix(NAME_PREFIX),
     }
     tables = [DocumentFields(document.value, "data.data") for document in parse(text)]
     routes = {ip_network(cidr): table.part(cidr).values for table in tables for cidr in table.values}

@@ -30,6 +30,7 @@ COLUMNS = 110
 
 TEXT = {"type": "string"}
 RANGE = {**TEXT, "maxLength": 79, "pattern": "^[0-9a-fA-F:.]+((/| *- *)[0-9a-fA-F:.]+)?$"}
+"""The schema of an address range. The longest is two IPv6 addresses of 39 characters, joined by a hyphen."""
 ROUTE = {
     "type": "object",
     "required": ["dst"],
@@ -57,6 +58,7 @@ SCHEMAS: Mapping[Type, Schema] = {
     },
 }
 LARGE_NUMBER = {"x-kubernetes-int-or-string": True, "pattern": "^[1-9][0-9]*$"}
+"""The schema of a number that can exceed a 64-bit integer, and can therefore be written as a string."""
 
 
 def one_line(text: str) -> str:

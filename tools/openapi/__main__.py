@@ -141,6 +141,7 @@ def document() -> Schema:
     paths: dict[str, Schema] = {}
     for tag, (_, group) in GROUPS.items():
         for name, operation in group.items():
+            # Remove aiohttp's pattern from path variables, as in `{key:.+}`.
             methods = paths.setdefault(operation.path.replace(":.+", ""), {})
             methods[operation.method.lower()] = described(name, tag, operation)
     report = {"description": "The report of `weaveipam routes`. Its format is unstable.", "type": "object"}

@@ -60,6 +60,7 @@ def _adapt(item: Object) -> None:
         case "Deployment":
             for container in item["spec"]["template"]["spec"]["containers"]:
                 if container["name"] == "controller":
+                    # clusterctl expects the provider's main container to have this name.
                     container["name"] = "manager"
         case "ValidatingWebhookConfiguration":
             # Keep only the Cluster API rules, because Metal3's IPAM is a separate provider that can be

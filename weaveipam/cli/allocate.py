@@ -184,7 +184,7 @@ def release(*, key: str | None, address: str | None, network: str | None, node: 
 
 
 def _require_responses(document: Any) -> None:
-    """Raises `Failure` if a cluster-wide request got no response from some member."""
+    """Raises `Failure` if some member did not respond to a cluster-wide request."""
     if silent := document["unanswered"]:
         raise Failure(
             f"no response from {names_of(silent)}. Repeat the command when it is reachable",

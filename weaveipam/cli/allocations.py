@@ -1,4 +1,8 @@
-"""The `allocations` and `lookup` commands, and the allocation tables that other commands also print."""
+"""
+The `allocations` and `lookup` commands, and the allocation tables that other commands also print.
+
+The `*_COLUMNS` constants use the notation of `output.Table`, in which `+` and `?` mark optional columns.
+"""
 
 from __future__ import annotations
 
@@ -31,6 +35,7 @@ SET_APART = {
 }
 """The "in use" text for an unallocated gateway or excluded address, by the pool field that lists it."""
 NOT_KNOWN = "unknown, because a member that may have it is not responding"
+"""The "in use" text for an address that was not found, if some members did not respond."""
 
 
 @common(

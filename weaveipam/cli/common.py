@@ -2,7 +2,8 @@
 Helpers that all commands share: errors and exit statuses, common options, and requests to the daemon.
 
 Commands send requests with `ask`, which uses the local socket, a remote daemon (`--host`) or a support bundle
-(`--bundle`), depending on the command line. They report errors by raising a `Failure`.
+(`--bundle`), depending on the command line. They report errors by raising a `Failure`. A *decision* is a
+change that needs consensus among the daemons, such as a pool change.
 """
 
 from __future__ import annotations

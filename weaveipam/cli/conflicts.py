@@ -74,6 +74,7 @@ def resolve(*, contested: str, owner: str, network: str | None) -> None:
 
 def _display_range(conflict: Mapping[str, Any]) -> str:
     """Returns the range to display. Internal addresses that represent a name are shown as "a name"."""
+    # Sticky names and cluster-wide keys are hashed to hidden addresses (see `weaveipam.client.names`).
     return "a name" if are_names([conflict["range"]]) else str(conflict["range"])
 
 

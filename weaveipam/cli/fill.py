@@ -1,7 +1,8 @@
 """
 The `weaveipam fill` command, which allocates addresses for Nephio IPClaims in manifest files.
 
-This module handles the options and the output. `weaveipam.integrations.nephio.fill` does the work.
+This module handles the options and the output. `weaveipam.integrations.nephio.fill` does the work, and
+records the files, their resources and the results in a `Checkout`.
 """
 
 from __future__ import annotations

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from weaveipam.integrations.grpc.main import ServerSettings
 
 GROUP_MAX = (1 << 32) - 2
+"""The highest valid GID. The next value is `(gid_t) -1`, which tells `chown` to leave the group unchanged."""
 PURELB_SOCKET = Path("/var/run/purelb/ipam.sock")
 _PATH = click.Path(path_type=Path)
 
@@ -122,6 +123,7 @@ def _build_settings(options: Mapping[str, Any]) -> ServerSettings:
     tcp, listen, plain = None, options["listen"], options["insecure_nephio"]
     files = [options[name] for name in ("tls_cert", "tls_key", "client_ca", "client_token")]
     if options["tcp"] is not None:
+        # The first two files are the certificate and its key.
         if None in files[:2]:
             raise click.UsageError("--tcp always uses TLS. Set --tls-cert and --tls-key")
         tcp = TlsPort(options["tcp"], *files)

@@ -87,7 +87,11 @@ def _describe_members(status: Mapping[str, Any], members: Sequence[Mapping[str, 
 
 
 def _describe_conflicts(status: Mapping[str, Any]) -> str:
-    """Summarizes the conflicts that `weaveipam conflicts` lists, as a count for each kind."""
+    """
+    Summarizes the conflicts that `weaveipam conflicts` lists, as a count for each kind.
+
+    `responses.Status` explains the counters.
+    """
     counts = [f"{status[name]} {name}" for name in ("contested", "foreign", "lent") if status[name]]
     if status["unadopted"]:
         counts.append(f"{status['unadopted']} foreign not yet protected by the owner")

@@ -18,6 +18,7 @@ from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 _POD_NAME = re.compile(r"(?![\d.]+$)[a-z0-9.-]+")
+"""Matches text that could be a pod name without its namespace, and is not an IPv4 address."""
 _END_OF_TIME = "9999-12-31T23:59:59Z"
 
 Period: TypeAlias = tuple[str, str]

@@ -63,6 +63,7 @@ def idle_names(*, namespace: str | None, older_than: int | None, release: bool) 
         {**entry, "age_seconds": _age_s(entry)}
         for entry in sorted(listing["allocations"], key=lambda entry: entry["key"])
         if entry["key"].startswith(f"{KEPT}{namespace}/" if namespace else KEPT)
+        # Skip the names of IPAMClaims, which are released together with their claim.
         if not entry["key"].startswith(KEPT + CLAIM)
     ]
     if older_than:

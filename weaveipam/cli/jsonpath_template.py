@@ -29,6 +29,7 @@ class Repeated(NamedTuple):
 
 _QUOTED = r"""\"(?:\\.|[^\"\\])*\"|'(?:\\.|[^'\\])*'"""
 _TOKEN = re.compile(rf"\{{\s*((?:{_QUOTED}|[^{{}}\"'])*?)\s*\}}|([^{{}}]+)")
+"""Matches either an expression in braces (group 1) or a run of literal text (group 2)."""
 _DOTTED = re.compile(r"\.((?:[^.\[\]\\\s]|\\.)*\\\.(?:[^.\[\]\\\s]|\\.)*)")
 """Matches a field whose name contains dots, each of which is escaped with a backslash."""
 

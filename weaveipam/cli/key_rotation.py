@@ -49,6 +49,7 @@ def rotate(timeout_s: float) -> None:
 async def _rotate(timeout_s: float) -> None:
     async with Client(from_pod(os.environ)) as client:
         secret = KeySecret(client)
+        # Without keys in the Secret, gossip is not encrypted yet.
         before = (await secret.read()).ring or UNSEALED
         # An earlier rotation may have been interrupted. Once all members match the Secret, none of them sends
         # with a key that the first step drops.

@@ -78,6 +78,7 @@ OPTIONS_WITH_VALUE = frozenset(
 )
 """Options of weaveipam whose value could be mistaken for a command, a local file or another option."""
 PROBE_S, PROBES_MAX = 5.0, 3
+"""The timeout in seconds for checking that a pod responds, and the maximum number of pods to check."""
 PROGRAM = ("env", "TMPDIR=/var/lib/weaveipam", "weaveipam")
 """
 The command that runs weaveipam in the pod.

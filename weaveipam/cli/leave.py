@@ -75,6 +75,7 @@ def _leave() -> None:
             if obstacles := ask("GET", PATH)["obstacles"]:
                 emit(obstacles, allocation_table(obstacles))
         raise
+    # A daemon that has left takes a new identity, so a different incarnation also means that it is done.
     incarnation, last = document["incarnation"], ""
     try:
         while document["state"] == "leaving" and document["incarnation"] == incarnation:

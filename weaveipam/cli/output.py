@@ -241,6 +241,7 @@ def _render_rich_table(headers: list[str], rows: list[list[str]], numeric: list[
 
 def _one_address_per_line(cell: str) -> str:
     """Breaks a list or range of addresses into one address per line. Other cells are returned unchanged."""
+    # A `T` means that the cell is a timestamp, which must not be broken at its hyphens.
     is_list = _UNBROKEN.fullmatch(cell) and "T" not in cell
     return re.sub("([,-])(?=.)", "\\1\n", cell) if is_list else cell
 

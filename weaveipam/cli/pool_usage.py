@@ -23,7 +23,7 @@ _UNCOUNTED = {**dict.fromkeys((*_NODE_COUNTS, "set_apart", "family")), "nodes": 
 
 
 def without_name_pools(pools: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Returns the pools that tables list, which excludes the internal pools for names."""
+    """Drops the hidden pools in which the daemons store sticky names and cluster-wide keys."""
     return [pool for pool in pools if not are_names(pool["ranges"])]
 
 
@@ -96,6 +96,7 @@ def _row_without_counts(pool: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _family_rows(pool: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
+    """Yields a row for each IP family of a pool, with that family's counts and ranges."""
     for counts in pool["cluster"]:
         keys = pool.keys() & {"ranges", "gateways", "excluded"}
         ranges = {key: _of_family(pool[key], counts["family"]) for key in keys}

@@ -1,4 +1,9 @@
-"""The `status`, `members`, `ring` and `pools` commands, which show the state of the cluster."""
+"""
+The `status`, `members`, `ring` and `pools` commands, which show the state of the cluster.
+
+The *ring* maps each address range to the daemon that owns it. The API returns it as a list of *runs*, which
+are ranges with a single owner.
+"""
 
 from __future__ import annotations
 

@@ -24,6 +24,7 @@ _FORMATS = tuple(
     )
 )
 _EPOCH = re.compile(r"@?(\d{10})(?:\.\d+|(?:\d{3}){1,3})?", re.ASCII)
+"""Matches a Unix timestamp in seconds, milliseconds, microseconds or nanoseconds. Group 1 is the seconds."""
 _RANGE = re.compile(r" \d\d?:\d\d-\d\d(?!\d)")
 """
 Matches a suffix that could be either a UTC offset or the end of a time range.

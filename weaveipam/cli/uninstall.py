@@ -1,4 +1,4 @@
-"""The `weaveipam uninstall` command, which removes everything that weaveipam has installed on a host."""
+"""The `weaveipam uninstall` command, which removes weaveipam's files and network setup from a host."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ DATA_DIR = Path("/var/lib/weaveipam")
 """The daemon's default data directory."""
 PODS_SHOWN = 5
 _PAUSE_S = 2.0
+"""Seconds between checks with `--wait`."""
 
 
 @common("weaveipam uninstall", "weaveipam uninstall --root /host --wait", remote=False)
@@ -59,8 +60,11 @@ def uninstall(*, root: Path, wait: bool, force: bool, bin_dir: str, conf_dir: st
     Remove weaveipam's files and network configuration from this host.
 
     The command removes the CNI configuration and plugins, routes, the tunnel, firewall rules, and the
-    daemon's data. It removes nothing while the daemon is running, or while pods or containers have addresses
-    from it.
+    daemon's data. It fails without removing anything if the daemon is running, or if pods or containers have
+    addresses from it.
+
+    With --wait, it waits for them instead. In the meantime, it restores a missing CNI configuration so that
+    pods can be deleted, and removes CNI 1.1.0 from the configuration so that the node stays ready.
     """
     if bool(bin_dir) != bool(conf_dir):
         raise click.UsageError("--bin-dir and --conf-dir must be used together")

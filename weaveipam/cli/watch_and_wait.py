@@ -22,6 +22,7 @@ WATCH_S = 2.0
 WAIT_S = 0.5
 """Seconds between attempts with `--wait`."""
 _CLEAR = "\x1b[H\x1b[2J"
+"""The ANSI escape sequence that clears the screen."""
 
 
 def watchable(command: F) -> F:

@@ -30,6 +30,12 @@ T = TypeVar("T")
 def _make_method(
     operation: Callable[P, S], run: Callable[[AsyncClient, S], T], result: str
 ) -> Callable[Concatenate[AsyncClient, P], T]:
+    """
+    Returns an `AsyncClient` method that passes an operation's value to `run`.
+
+    `result` is the return annotation that `help` shows.
+    """
+
     def method(self: AsyncClient, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         return run(self, operation(*arguments, **keywords))
 

@@ -20,7 +20,7 @@ Seconds for which a Service address must stay unannounced before this is reporte
 A failover or a restart takes less time.
 """
 ALL_POOLS = "0"
-"""The position that precedes all pool changes. Pass it as `after` to get every pool."""
+"""The position in the feed of pool changes that precedes them all. Pass it as `after` to get every pool."""
 
 
 def is_outage(entry: Document) -> bool:

@@ -62,7 +62,7 @@ class InternalClient(AsyncClient):
     async def changes(
         self, after: str | None = None, wait_s: float | None = None
     ) -> responses.AllocationChanges:
-        """Returns the changes to this daemon's allocations after a position, and the next position."""
+        """Returns the allocation changes after a position in the daemon's change feed (see `watch`)."""
         return await self._run(watch.changes(after, wait_s))
 
     async def ring(self, network: str | None = None) -> list[responses.Run]:
@@ -146,7 +146,12 @@ class InternalClient(AsyncClient):
         await self._call("PUT", "netbox", "problems", body={"problems": dict(details), "ttl": ttl_s})
 
     async def report_unserved(self, details: Sequence[str], objects: int) -> None:
-        """Replaces the daemon's `object-unserved` findings, and the number of objects that they cover."""
+        """
+        Replaces the `object-unserved` findings in `weaveipam check`.
+
+        They describe the Kubernetes objects that the controller cannot serve. `objects` is the number of
+        those objects.
+        """
         await self._call("PUT", "controller", "problems", body={"problems": [*details], "objects": objects})
 
     # Any request

@@ -54,6 +54,7 @@ class AddressRange:
     def __str__(self) -> str:
         if self.size == 1:
             return str(self.first)
+        # A CIDR has a size that is a power of two, and starts at a multiple of that size.
         if self.size.bit_count() == 1 and int(self.first) % self.size == 0:
             return f"{self.first}/{self.first.max_prefixlen - self.size.bit_length() + 1}"
         return f"{self.first}-{self.last}"

@@ -29,6 +29,12 @@ T = TypeVar("T")
 def _make_method(
     operation: Callable[P, S], run: Callable[[Client, S], T], result: str = ""
 ) -> Callable[Concatenate[Client, P], T]:
+    """
+    Returns a `Client` method that passes an operation's value to `run`.
+
+    `result` is the return annotation that `help` shows.
+    """
+
     def method(self: Client, /, *arguments: P.args, **keywords: P.kwargs) -> T:
         return run(self, operation(*arguments, **keywords))
 

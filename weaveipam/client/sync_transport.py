@@ -168,6 +168,7 @@ class ListParser:
             try:
                 value, offset = _DECODER.raw_decode(text, offset)
             except json.JSONDecodeError:
+                # The value is incomplete, so wait for the next chunk.
                 break
             if self._name:
                 yield self._name, value

@@ -60,6 +60,7 @@ class Watch:
         self._reported: _Snapshot | None = None
         """The allocations as they were last reported to the caller. None until the first report."""
         self._listed: _Snapshot = {}
+        """The current allocations. Once the watch has caught up, this is the same object as `_reported`."""
         self.next = self._begin()
 
     def pause_s(self, error: DaemonError) -> float:

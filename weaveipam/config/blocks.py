@@ -1,4 +1,11 @@
-"""Parses the pool settings that divide a pool into blocks: `per_node`, `pod_cidr` and `block_size`."""
+"""
+Parses the pool settings that divide a pool into blocks: `per_node`, `pod_cidr` and `block_size`.
+
+With `per_node`, each node gets one block of the pool and allocates only from it. With `pod_cidr`, that block
+is the Node's `podCIDR`. `block_size` instead sets the size of the blocks that nodes transfer to each other.
+
+Invalid values do not raise an exception. They are recorded as problems in the pool's `Table`.
+"""
 
 from __future__ import annotations
 
@@ -78,6 +85,7 @@ def _check_size(table: Table, key: str, part: PoolRange, length: int) -> None:
     """Records a problem unless the range contains at least one aligned block with this prefix length."""
     size = 1 << (part.family.bits - length)
     text = format_range(part.family, part.range)
+    # Round the start of the range up to a multiple of `size`, and check that a block fits from there.
     if -(-part.range.start // size) * size + size > part.range.stop:
         table.wrong(key, f"{text} has no whole /{length}. Widen the range, or give nodes smaller blocks")
 

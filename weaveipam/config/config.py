@@ -56,6 +56,7 @@ INITIAL_WAIT_REASON = "asking the API server whether there is a cluster"
 NODE_ADDRESS = "NODE_ADDRESS"
 """The environment variable through which the manifests pass the node's IP address to the pod."""
 HISTORY_DAYS, HISTORY_MB = 30.0, 64.0
+"""The default limits of the allocation history: its age in days, and its size in megabytes."""
 
 _NAME_CHARACTERS_MAX = 253
 _PORT_MAX = 65535

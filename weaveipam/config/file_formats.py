@@ -20,6 +20,9 @@ from weaveipam.errors import RequestError
 _YAML_START = re.compile(r"""(?:---(?:\s|$)|%YAML|-\s|(?:[\w.-]+|"[^"]*"|'[^']*')\s*:(?:\s|$))""")
 """Matches the ways in which a YAML document can start, but a TOML document cannot."""
 _JSON_START = re.compile(r"""\{|\[\s*(?:\{|$)""")
+"""
+Matches the start of a JSON document. A TOML table header also starts with `[`, but continues with a name.
+"""
 
 
 def read_table(content: bytes) -> dict[str, Any]:

@@ -54,6 +54,7 @@ def set_gateways(
     explicit = gateways_in(table)
     if explicit is not None:
         _assign_explicit(table, explicit, [draft for draft in drafts if draft.omits_gateway])
+    # `_ExistingGateways` keeps a change from adding, dropping or converting a gateway as a side effect.
     existing = _ExistingGateways(current, subnets=subnets)
     for link, members in _group_by_link(drafts).items():
         gateway, is_explicit = _gateway_of(link, members, subnets=subnets)
@@ -106,6 +107,7 @@ def _gateway_of(link: _Link, members: Sequence[Draft], *, subnets: bool) -> tupl
         if member.gateway is not None:
             return member.gateway, True
     if _has_default(members, subnets=subnets):
+        # The default gateway is the address after the link's first address.
         return link[2] + 1, False
     return None, False
 
@@ -228,6 +230,7 @@ def gateway_entries(
         if part.gateway is None:
             can_omit = omit_none
         else:
+            # Only the default gateway, which follows the link's first address, can be omitted.
             can_omit = omit_default and part.gateway == _link_key(part)[2] + 1
         if can_omit:
             entries.append({})
@@ -253,7 +256,11 @@ def _link_key(part: PoolRange) -> _Link:
 
 
 def _can_omit_gateway(members: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bool]:
-    """Returns whether `gateway` can be omitted on a link: for ranges without a gateway, and with one."""
+    """
+    Returns whether a link's table can omit `gateway`, as two flags.
+
+    The first flag is for the ranges that have no gateway, and the second for those with the default gateway.
+    """
     gateways = {member.gateway for member in members} - {None}
     defaults = len(gateways) == 1 and any(is_default(member) for member in members)
     cidrs = [

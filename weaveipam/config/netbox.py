@@ -152,6 +152,7 @@ def _parse_source(entry: object) -> Source:
         raise ValueError("; ".join(problems))
     prefix: Network = values["prefix"]
     block = values.setdefault("block", _DEFAULT_BLOCK_LENGTH[prefix.version])
+    # A block that is its own subnet needs at least four addresses, to leave room for hosts.
     longest = prefix.max_prefixlen - (2 if values.get("subnet", "block") == "block" else 0)
     if not prefix.prefixlen < block <= longest:
         raise ValueError(
@@ -161,6 +162,7 @@ def _parse_source(entry: object) -> Source:
         raise ValueError("gateway: only a source with subnet=prefix has one gateway for all blocks")
     if values.get("gateway", "none") != "none" and ip_address(values["gateway"]) not in prefix:
         raise ValueError(f"gateway: {values['gateway']} is not in {prefix}")
+    # By default, request another block when a quarter of a block is left.
     values.setdefault("low", max(1, (1 << (prefix.max_prefixlen - block)) // 4))
     values.setdefault("network", DEFAULT_NETWORK)
     return Source(**values)

@@ -90,6 +90,7 @@ def join_ranges(ranges: Sequence[Range], gap_max: int, count_max: int) -> tuple[
 
 
 def _with_held(part: PoolRange, held: tuple[Range, ...]) -> PoolRange:
+    """Returns a pool range with its held addresses replaced by `held`."""
     before = held_in(part)
     if held == before:
         return part

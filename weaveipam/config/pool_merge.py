@@ -38,6 +38,7 @@ def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Poo
         ValueError: the table is invalid, or conflicts with the pool's other settings.
     """
     tables = (settings, *formerly)
+    # Pool-level settings: start from the file, and keep the existing values that no version of it has set.
     wanted = {key: value for key, value in settings.items() if key != "ranges"}
     for key, value in pool_table(current).items():
         if key in MERGED_KEYS:
@@ -46,6 +47,7 @@ def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Poo
             wanted[key] = {**kept, **settings.get(key, {})}
         elif key not in ("ranges", *RANGE_SETTING_KEYS) and not any(key in table for table in tables):
             wanted[key] = value
+    # Per-range settings: likewise, but separately for each range.
     unspecified_keys = [key for key in RANGE_SETTING_KEYS if not any(key in table for table in tables)]
     existing, former = _ExistingSettings(current), _FormerSettings(formerly)
     wanted["ranges"] = [

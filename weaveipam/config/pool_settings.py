@@ -64,7 +64,13 @@ class Setting:
         return self.field or self.key
 
     def read(self, table: Table) -> Any:
-        """Returns the setting's value in a table, or its default. Records a problem if it is invalid."""
+        """
+        Returns the setting's value in a table, or its default if the key is absent.
+
+        An invalid value is recorded as a problem in the table, and the result must then not be used. Only
+        simple types are supported: switches, numbers, strings, lists of strings, names and selectors. The
+        other types have their own parsers, which `pools` calls.
+        """
         match self.type:
             case Type.SWITCH:
                 value: Any = table.switch(self.key)

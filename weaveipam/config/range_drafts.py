@@ -186,6 +186,7 @@ def edges(family: Family, length: int, link: Range) -> list[Range]:
 
 def cidr_length(family: Family, addresses: Range) -> int | None:
     """Returns the prefix length of a range that is a CIDR, or None for single addresses and other ranges."""
+    # A CIDR has a size that is a power of two, and starts at a multiple of that size.
     if addresses.size == 1 or addresses.size & (addresses.size - 1) or addresses.start % addresses.size:
         return None
     return family.bits - addresses.size.bit_length() + 1

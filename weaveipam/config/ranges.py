@@ -1,7 +1,11 @@
 """
 Parses the ranges of a pool, with their gateways, routes and DNS settings.
 
-A pool-level setting applies to every range that does not override it.
+A pool-level setting applies to every range that does not override it. Each range is first parsed into a
+mutable `Draft`, because its gateway can depend on the other ranges. A range's *link* is the subnet that it
+lies in.
+
+Invalid values do not raise an exception. They are recorded as problems in the pool's `Table`.
 """
 
 from __future__ import annotations
@@ -147,6 +151,7 @@ def _parse_range_entry(
     explicit = gateways_in(entry)
     gateways = explicit or ()
     draft.omits_gateway = explicit is None
+    # Use only the first gateway. Any further ones are reported below.
     for family, gateway in gateways[:1]:
         if family is not draft.family or (draft.length < family.bits and gateway not in draft.link):
             entry.wrong("gateway", f"{format_address(family, gateway)} is not on the link of {draft}")
@@ -188,6 +193,7 @@ def _parse_attributes(table: Table, default: Attributes) -> Attributes:
 
 
 def _check_routes(table: Table, routes: Iterable[Route], drafts: Sequence[Draft]) -> None:
+    """Records a problem for each pool-level route whose IP family matches none of the ranges."""
     if not drafts:
         return
     for route in routes:

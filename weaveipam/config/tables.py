@@ -50,7 +50,7 @@ class Table:
         return self.values.get(key)
 
     def wrong(self, key: str, sentence: str) -> None:
-        """Records a problem with a key."""
+        """Records a problem with a key. Subclasses can raise an exception instead."""
         self.problems.append(f"{self.place}{key}: {sentence}")
 
     def text(self, key: str, default: str = "") -> str:

@@ -168,8 +168,10 @@ class _Extent:
     """The size that a value would have with all of its aliases expanded."""
 
     anchor: str | None
+    """The name of the value's anchor, if it has one."""
     characters: int = 1
     levels: int = 0
+    """How deeply collections are nested in the value. 0 for a scalar."""
 
 
 class _Limits:
@@ -179,6 +181,7 @@ class _Limits:
         self._repeated_max = repeated_max
         self._repeated = 0
         self._open: list[_Extent] = []
+        """The collections that have started but not ended, outermost first."""
         self._anchors: dict[str, _Extent] = {}
 
     def count(self, event: Any) -> None:
@@ -194,6 +197,7 @@ class _Limits:
         elif isinstance(event, yaml.AliasEvent):
             self._count_alias(event)
         else:
+            # This event starts or ends a document or the stream, and anchors are local to a document.
             self._anchors.clear()
 
     def _add(self, extent: _Extent) -> None:

@@ -19,14 +19,14 @@ from weaveipam.core.protocol.reports import Level, Report
 
 class PlainLog:
     """
-    Writes reports as log lines. It is thread-safe, and never raises.
+    Writes reports (structured log events) as log lines. It is thread-safe, and ignores write errors.
 
     It also remembers the latest report on each *topic*, so that an ongoing problem is logged only once.
 
     Args:
         style: `json` for one JSON object per line, or `console` for human-readable text.
         level: The minimum level of the reports to write.
-        stream: The stream to write to. Write errors are ignored.
+        stream: The stream to write to.
         clock: Returns the Unix time in seconds.
     """
 
@@ -39,6 +39,7 @@ class PlainLog:
         self._clock = clock
         self._lock = threading.Lock()
         self._standing: dict[str, Report] = {}
+        """The latest report on each unresolved topic."""
 
     def __call__(self, report: Report) -> None:
         """Writes a report, unless it is below the minimum level."""

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 _CLOSE_ON_EXEC = 1
+"""The `MFD_CLOEXEC` flag of memfd_create(2)."""
 
 
 @contextmanager

@@ -1,8 +1,12 @@
 """
 Claims the allocations of a backup, each on the member that originally had it.
 
-Ordinary keys are local to one daemon, so they must return to their node whenever it is still a member. A pool
-with `per_node` adds a constraint: each node can allocate only from its own block of the pool.
+Ordinary keys are local to one daemon, so they must return to their node whenever it is still a member.
+Records with a *cluster-wide name* (a sticky name or a cluster-wide key) can be claimed anywhere. A pool with
+`per_node` adds a constraint: each node can allocate only from its own block of the pool.
+
+Before the claims, the restore puts a *hold* on the backup's addresses, which stops other clients from getting
+them (see `holds`).
 """
 
 from __future__ import annotations
@@ -75,6 +79,7 @@ class BackupClaimer(RecordClaimer):
         return self.node
 
     def _compare_place(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:
+        """Checks that an existing allocation is on the right node. Returns None if it will be moved there."""
         if (
             record.unique_name
             or record.node not in self._members.names
@@ -123,6 +128,8 @@ class BackupClaimer(RecordClaimer):
                     Reason.INVALID, f"pool {pool.name} has per_node, so it cannot keep names"
                 )
             holder = self._block_holder(record.network, each)
+            # If the record's node is gone and no node has this block, `target_of` has chosen the address's
+            # owner, which inherited it.
             is_heir = not (holder or pool.pod_cidr or record.node in self._members.names)
             if holder == target or is_heir or (self._dry_run and pool.name not in self._pools_with_blocks):
                 continue
@@ -160,6 +167,7 @@ class BackupClaimer(RecordClaimer):
     def _send(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
     ) -> list[Result]:
+        """Releases the keys that are moving, and then sends the claims to their nodes."""
         from weaveipam.cli.records.concurrent_claims import restore_claims  # noqa: PLC0415 - slow to import
 
         for held in self._moving:

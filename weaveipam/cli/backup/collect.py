@@ -1,4 +1,9 @@
-"""Collects the contents of a backup from a running cluster."""
+"""
+Collects the contents of a backup from a running cluster.
+
+Allocations are normally listed by the members that have them. The electors (voting members) also store
+replicas of durable allocations, which can stand in for a member that is unreachable.
+"""
 
 from __future__ import annotations
 
@@ -78,6 +83,7 @@ def _list_durable(*, from_replicas: bool) -> tuple[list[AllocationRecord], list[
 
 
 def _list_replicas(node: str) -> list[AllocationRecord]:
+    """Returns the allocations of an unreachable node, as recorded in the electors' replicas."""
     target = target_of("cluster", "replicas", node=node, wait_s=LIST_WAIT_S)
     return read_records(ask("GET", target, waits_s=REPLICAS_WAIT_S))
 
@@ -86,6 +92,7 @@ def _durable_part(record: AllocationRecord) -> AllocationRecord | None:
     """Returns the part of an allocation that should outlive its host, or None if there is none."""
     if is_of_node(record.key, record.node):  # a node allocates its tunnel addresses again when it starts
         return None
+    # For a sticky name whose current user is not durable, keep only the name, as if the user had released it.
     if record.is_shared or (record.name and not record.durable and not record.is_idle):
         return record.as_idle()
     return record if record.durable else None

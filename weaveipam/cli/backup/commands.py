@@ -202,6 +202,7 @@ def _read(file: IO[bytes]) -> Backup:
 
 
 def _row(kind: str, name: str, result: Result, record: AllocationRecord | None = None) -> dict[str, Any]:
+    """Returns the output row for a network, pool or allocation that could not be restored."""
     return {
         "kind": kind,
         "name": name,

@@ -1,7 +1,7 @@
 """
 Computes which addresses a pool holds during and after a restore. This module performs no I/O.
 
-A hold reserves addresses until the restore has claimed them, so that no other client can get them. Every
+A *hold* reserves addresses until the restore has claimed them, so that no other client can get them. Every
 daemon stores the hold, so nearby addresses are joined across small gaps to keep the list of ranges short.
 Such a gap always lies between two addresses of the backup. A repeated restore recognizes the gaps by this
 property, so an interrupted restore needs no other state.
@@ -75,6 +75,8 @@ def narrowed_hold(
             continue
         pieces = union((*part.reserved, *part.excluded))
         found = (backup.within(pool.network, part.family, piece) for piece in pieces)
+        # Within each run of unavailable addresses, lift the hold from the backup's first address to its last,
+        # which includes the gaps between them.
         if with_gaps:
             found = ((Range(each[0].start, each[-1].stop),) for each in found if each)
         spans = union((*chain.from_iterable(found), *inner))

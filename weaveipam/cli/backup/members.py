@@ -29,7 +29,12 @@ class Members:
 
 
 def read_members(local: str) -> Members:
-    """Probes all members with an empty restore. Raises `Failure` if the local daemon predates holds."""
+    """
+    Probes all members with an empty restore request, and returns their state.
+
+    Raises:
+        Failure: the local daemon, named `local`, runs a release that does not support restores.
+    """
     try:
         probe = ask("POST", target_of("cluster", "restore", wait_s=LIST_WAIT_S), {"claims": []}, LIST_WAIT_S)
     except Refused as refused:
@@ -39,6 +44,8 @@ def read_members(local: str) -> Members:
             f"daemon {local} runs an earlier release, which cannot protect addresses during a restore",
             "nothing was changed. Upgrade that daemon, or run the restore against an upgraded one",
         ) from None
+    # Ignore the earlier identities of daemons, which never respond. Of the rest, a member without
+    # `seconds_in_state` is reachable but has rejected the request, because it runs an earlier release.
     unanswered = [member for member in probe["unanswered"] if not member["earlier"]]
     silent = {member["name"] for member in unanswered if member["seconds_in_state"] is not None}
     members = [

@@ -20,7 +20,11 @@ from weaveipam.core.state.node_blocks import block_size, ranges_of, usable_block
 from weaveipam.integrations.migration.allocation_records import AllocationRecord
 
 Blocks: TypeAlias = dict[tuple[str, RingId, int], str]
-"""The name of the node that has each block, keyed by pool name, ring and the block's first address."""
+"""
+The name of the node that has each block.
+
+The key is the pool's name, its network and IP family (`RingId`), and the block's first address.
+"""
 
 BLOCK_WAIT_S = 5.0
 """

@@ -61,6 +61,7 @@ class PoolRestorer:
         self.pools = _read_pools()
         """The cluster's pools. In a dry run, they include the changes that a real run would have made."""
         self._networks = {network["name"] for network in ask("GET", "/v1/networks")} - {DEFAULT_NETWORK}
+        """The names of the existing networks, other than the default network."""
         self._nested: RangeIndex[Pool] = RangeIndex()
         """The backup's nested pools, which are the pools that have a `kind`."""
         self._records: Sequence[AllocationRecord] = ()

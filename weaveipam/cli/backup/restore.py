@@ -85,6 +85,7 @@ def _list_related(records: Sequence[AllocationRecord], addresses: Addresses) -> 
     names = {text for record in records for text in (record.key, record.unique_name) if text}
 
     def is_related(held: AllocationRecord) -> bool:
+        # A key that was renamed to avoid a collision has the form `KEY of NODE`.
         if held.key in names or held.unique_name in names or held.key.rpartition(" of ")[0] in names:
             return True
         return any(

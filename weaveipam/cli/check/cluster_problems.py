@@ -251,6 +251,7 @@ def find_duplicate_ips(
         furthest: RangeUse | None = None
         for line in heapq.merge(*chunks):
             use = RangeUse(*json.loads(line))
+            # The first two fields are the network and the IP family.
             if furthest is not None and furthest[:2] == use[:2] and use.first <= furthest.last:
                 yield furthest, use
             if furthest is None or furthest[:2] != use[:2] or use.last > furthest.last:

@@ -89,6 +89,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
     response: Mapping[str, Any] = {}
 
     def attempt() -> str:
+        """Collects the problems into `document`, and returns a reason to keep waiting if there are any."""
         nonlocal response
         if network:
             response = ask("POST", "/v1/cluster/probe", waits_s=PROBE_S)

@@ -25,6 +25,7 @@ _STATES = {
     "no-routes": "weaveipam routes is not running",
     "unfinished": "did not finish in time",
 }
+"""Why a node sent no probes, by the `probing` field of its report."""
 
 
 def network_document(response: Mapping[str, Any]) -> dict[str, Any]:

@@ -31,6 +31,7 @@ def without_repeats(problems: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
         if problem["kind"] != REQUESTS_REFUSED:
             kept.append(problem)
         elif first := refused.get(heading_of(problem["detail"])):
+            # The count in the message is the first node's, so name that node before adding others.
             if len(first["nodes"]) == 1:
                 first["detail"] = first["detail"].replace(" so far,", f" so far on {first['nodes'][0]},", 1)
             first["nodes"] = [*first["nodes"], *problem["nodes"]]

@@ -1,9 +1,9 @@
 """
 Imports the pools of a cluster-wide IPAM (Calico or whereabouts), and the addresses of one node.
 
-The other IPAM is called the source, and each address that it has allocated is an entry. The import runs once
-on every node, and claims only that node's entries. `pod_pools` keeps the entries of the other nodes reserved
-in the meantime.
+The other IPAM is called the *source*, and each address that it has allocated is an *entry*. An address that a
+pod uses without an entry is *unrecorded*. The import runs once on every node, and claims only that node's
+entries. `pod_pools` keeps the entries of the other nodes reserved in the meantime.
 """
 
 from __future__ import annotations
@@ -106,6 +106,7 @@ def _create_networks(found: SourceCluster, options: ImportOptions) -> dict[str, 
     if not missing:
         return networks
     keys = (allocation["key"] for allocation in _list_allocations(DEFAULT_NETWORK))
+    # A container's key starts with `cni/NAME/`, where NAME is its CNI network.
     in_default = {found.cni_networks.get(key.split("/")[1]) for key in keys if key.startswith(CNI)}
     for name in sorted(missing):
         if name in in_default:  # a new network would assign these addresses a second time
@@ -180,12 +181,14 @@ def _is_ours(entry: SourceEntry, network: str) -> bool:
 
 
 def _is_key_of(entry: SourceEntry, key: str) -> bool:
+    """Returns whether `key` is the allocation key that an import gives to the entry."""
     if isinstance(entry.holder, Attachment):
         return f"/{entry.holder.container_id}/" in key
     return key == entry.holder
 
 
 def _is_pod_of(entry: SourceEntry, record: Mapping[str, Any]) -> bool:
+    """Returns whether a history record has all the labels that identify the entry's pod."""
     return bool(entry.labels) and set(entry.labels) <= set(record["allocation"]["labels"].items())
 
 
@@ -209,6 +212,7 @@ def _list_allocations(network: str) -> Iterator[Mapping[str, Any]]:
 
 
 def _allocated(network: str) -> set[Address]:
+    """Returns the addresses in a network that are allocated on the daemons that respond."""
     allocations = _list_allocations(network)
     return {parse_address(each["address"]) for allocation in allocations for each in allocation["addresses"]}
 

@@ -223,7 +223,11 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
 
 
 def _load_objects(files: Sequence[Any], places: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
-    """Reads Kubernetes objects from the files, or from the API server if there are no files."""
+    """
+    Reads Kubernetes objects from the files, or from the API server if there are no files.
+
+    `places` and `more` are passed to `from_server`.
+    """
     from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - slow to import
 
     return from_files(files, _read_all) if files else from_server(places, **more)

@@ -103,6 +103,7 @@ class PoolAdopter:
         self._refresh()
 
     def _refresh(self) -> None:
+        """Reads the pools from the daemon again, and indexes those in the import's network."""
         pools = ask("GET", "/v1/pools")
         self._taken_names = {pool["name"] for pool in pools}
         self._pools: list[Pool] = []
@@ -199,6 +200,8 @@ class PoolAdopter:
         if missing:
             first, last = wanted.range.start, wanted.range.stop - 1
             ends = union((Range(first, first + 1), Range(last, last + 1)))
+            # Use the whole subnet if no pool overlaps it, and at most its first and last address are not
+            # needed.
             is_whole = not pools and not subtract(subtract([wanted.range], missing), ends)
             return self._create(wanted, [wanted.range] if is_whole else missing, notes)
         covering = [pool for pool in (*for_pods, *pools) if _format_overlap(pool, family, needed)]
@@ -294,6 +297,7 @@ class PoolAdopter:
         return hashlib.sha256(ascii(sorted(lines)).encode()).hexdigest()[:16] if lines else ""
 
     def _subnets_of(self, pool: Pool) -> list[SourcePool]:
+        """Returns the source's subnets that overlap a pool, without duplicates."""
         found = (each for text in pool["ranges"] for each in self._subnets.overlapping(*parse_range(text)))
         return list({(each.family, each.range): each for each in found}.values())
 
@@ -313,6 +317,7 @@ class PoolAdopter:
         return any(_digest_of(pool) == self._subnet_digest(pool) for pool in pools)
 
     def _settled(self) -> list[tuple[Family, Range]]:
+        """Returns the ranges of the settled subnets."""
         subnets = (each for each in self._wanted if each.assignable is not None)
         return [(each.family, each.range) for each in subnets if self._is_settled(each)]
 

@@ -1,9 +1,12 @@
 """
 Checks and claims allocation records, for `weaveipam import` and `weaveipam backup restore`.
 
-A record describes an allocation that should exist, and to claim it is to request exactly its addresses. Each
-record is first compared with the cluster's allocations and pools. Only the missing ones are claimed, so the
-commands are safe to repeat, and a dry run can predict their results.
+A *record* describes an allocation that should exist, and to *claim* it is to request exactly its addresses.
+Each record is first compared with the cluster's allocations and pools. Only the missing ones are claimed, so
+the commands are safe to repeat, and a dry run can predict their results.
+
+A record can also be an *idle* sticky name, which keeps its addresses although no key uses it. Such a name is
+claimed with a temporary key, which is then released.
 """
 
 from __future__ import annotations
@@ -70,6 +73,7 @@ class RecordClaimer:
         """The node of each temporary key that an interrupted command left behind."""
         self._pools: RangeIndex[tuple[Pool, PoolRange]] = RangeIndex()
         self._preallocated: dict[tuple[str, int, int], str] = {}
+        """The name that each preallocated address is reserved for, by network, IP family and address."""
         for pool in pools:
             for part in pool.ranges:
                 self._pools.add(part.family, part.range, (pool, part))
@@ -188,6 +192,7 @@ class RecordClaimer:
     def _send(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
     ) -> list[Result]:
+        """Sends the claims for the records, preceded by prefetches, and returns their results."""
         from weaveipam.cli.records.concurrent_claims import send_claims  # noqa: PLC0415 - slow to import
 
         prefetches = [body for _, body in self._prefetches(records, existing)]
@@ -200,7 +205,12 @@ class RecordClaimer:
     def _prefetches(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
     ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Yields a node and a request for each block that the node should obtain before its claims."""
+        """
+        Yields a node and a request for each block that the node should obtain before its claims.
+
+        The `prefetch` module explains why, and chooses the blocks.
+        """
+        # The single addresses to claim, by pool range and then by node.
         wanted: dict[tuple[str, Family, Range], dict[str, list[int]]] = {}
         parts: dict[tuple[str, Family, Range], tuple[Pool, PoolRange]] = {}
         used = [
@@ -238,6 +248,8 @@ class RecordClaimer:
         """Renames node-local keys that would collide on one daemon, as `weaveipam leave` does."""
         places = [(record.network, record.key, self.target_of(record)) for record in records]
         keepers: dict[tuple[str, str, str], str] = {}
+        # Decide which record keeps a contested key: a cluster-wide key first, and then a record that stays on
+        # its own node.
         by_priority = sorted(
             zip(records, places, strict=True),
             key=lambda pair: (not pair[0].cluster_key, pair[0].node != pair[1][2]),
@@ -253,7 +265,11 @@ class RecordClaimer:
     def _compare(
         self, record: AllocationRecord, original: AllocationRecord, holders: Holders
     ) -> Result | None:
-        """Returns the result if existing allocations determine it, or None if the record must be claimed."""
+        """
+        Returns the result if existing allocations determine it, or None if the record must be claimed.
+
+        `original` is the record before `_with_unique_keys` renamed it.
+        """
         target = self.target_of(record)
         for held in holders.of_addresses(record):
             if held.ranges != record.ranges or held.unique_name != record.unique_name:
@@ -261,10 +277,12 @@ class RecordClaimer:
             if record.name and held.key == _temporary_key(record):
                 self._interrupted[held.key] = held.node
                 return None
+            # The name already has these addresses, so the claim only attaches the record's key to it.
             if held.is_idle and not record.is_idle:
                 return None
             if not record.is_idle and held.key not in keys_of(original):
                 return _in_use(held)
+            # Claiming again with the same key makes the existing allocation durable.
             if record.durable and not held.durable and not record.is_idle and held.node == target:
                 return None if held.key == record.key else Result.present()
             return self._compare_place(record, held)
@@ -342,7 +360,11 @@ class RecordClaimer:
                 yield each, found[0]
 
     def _find_pool(self, network: str, wanted: RecordedRange) -> tuple[Pool, PoolRange] | None:
-        """Returns the innermost pool that contains an address or block, even if the record has another."""
+        """
+        Returns the innermost pool that contains an address or block, with the pool's matching range.
+
+        The pool named in the record only breaks ties.
+        """
         candidates = [
             (pool, part)
             for pool, part in self._pools.overlapping(wanted.family, wanted.range)

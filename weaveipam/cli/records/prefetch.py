@@ -2,7 +2,7 @@
 Chooses the blocks that a daemon obtains from other daemons before it claims many addresses.
 
 Claiming an address that another daemon owns costs one transfer, with a disk sync at both ends. A whole block
-also costs only one transfer, and it keeps the ring and the routing tables small.
+also costs only one transfer, and it keeps the ring (the map of address owners) and the routing tables small.
 """
 
 from __future__ import annotations
@@ -35,6 +35,7 @@ def dense_blocks(
     remaining = sorted(wanted)
     for bits in BLOCK_BITS:
         size, uncovered = 1 << bits, []
+        # Group the addresses by `address // size`, which is the number of their block.
         for number, group in groupby(remaining, key=size.__rfloordiv__):
             addresses, block = list(group), Range(number * size, (number + 1) * size)
             is_dense = len(addresses) >= max(WANTED_MIN, DENSITY_MIN * size)

@@ -1,4 +1,9 @@
-"""The response types under `/v1/cluster`, for which the daemon queries other members."""
+"""
+The response types under `/v1/cluster`, for which the daemon queries other members.
+
+The docstrings become the descriptions in `openapi.json`. `$endings` and `$ended_max` are placeholders, which
+`tools/openapi` fills in.
+"""
 
 from typing import Annotated, NotRequired, TypedDict
 

@@ -1,4 +1,8 @@
-"""Types that several responses share, and the error response."""
+"""
+Types that several responses share, and the error response.
+
+The docstrings of the `TypedDict` classes become the descriptions in `openapi.json`.
+"""
 
 from typing import Annotated, Any, NamedTuple, NotRequired, TypeAlias, TypedDict
 
@@ -82,6 +86,7 @@ class Refusal(TypedDict):
     """The HTTP status code."""
     detail: str
     """A human-readable explanation of the cause and the fix."""
+    # `$causes` is a placeholder, which `tools/openapi` replaces with a description of each cause.
     cause: NotRequired[str]
     """$causes Later releases may add causes."""
     subject: NotRequired[str]

@@ -1,4 +1,9 @@
-"""The response types for members, removals and leaves."""
+"""
+The response types for members, removals and leaves.
+
+A *removal* declares a dead daemon permanently gone. In a *leave*, a running daemon transfers its addresses to
+other members and exits. A *decision* is a change that needs a quorum of the electors (voting members).
+"""
 
 from typing import Annotated, TypedDict
 
@@ -44,7 +49,7 @@ class RollCall(TypedDict):
     awaited: list[str]
     """The members that have not responded yet. An earlier identity is written `NAME#INCARNATION`."""
     agreed: bool
-    """Whether enough members have promised, so that only their final responses are missing."""
+    """Whether enough members have promised their support, so that only their final responses are missing."""
     detail: str
     """What blocks the decision. Empty if nothing does."""
     needs_survivors: bool

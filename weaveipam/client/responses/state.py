@@ -1,4 +1,9 @@
-"""The response types for the state of one daemon."""
+"""
+The response types for the state of one daemon.
+
+Each address is owned by one daemon, which is normally also the daemon that allocates it. An address that is
+in use on another daemon is *foreign* there, and *lent* from its owner's point of view.
+"""
 
 from typing import Annotated, Any, TypedDict
 
@@ -30,11 +35,11 @@ class Status(Identity, DaemonState):
     conflicts: list[str]
     """Human-readable descriptions of up to 100 conflicts."""
     contested: int
-    """The number of addresses that both this daemon and another one claim to own."""
+    """Always 0, because an address can no longer have two owners. The field remains for compatibility."""
     foreign: int
     """The number of addresses that are in use here, but are owned by other daemons."""
     unadopted: int
-    """The number of `foreign` addresses that their owner does not protect yet."""
+    """The number of `foreign` addresses whose owner has not yet recorded that they are in use here."""
     lent: int
     """The number of this daemon's addresses that are in use on other daemons."""
     twice: int
@@ -53,9 +58,9 @@ class Run(Place):
     owner_incarnation: str
     """The daemon's incarnation number, as 16 hexadecimal digits."""
     generation: int
-    """The first part of the token, which is the version of this ownership record."""
+    """The first part of the ownership record's version."""
     epoch: int
-    """The second part of the token."""
+    """The second part of the ownership record's version."""
     author: str
     """The daemon that wrote this ownership record."""
     author_incarnation: str
@@ -98,7 +103,7 @@ class ForeignAddresses(Place):
     owner_incarnation: str
     """The daemon's incarnation number, as 16 hexadecimal digits."""
     adopted: bool
-    """Whether the owner protects the addresses for the key."""
+    """Whether the owner has recorded that the key uses the addresses, and so will not allocate them."""
 
 
 class LentAddresses(Place, Holder):

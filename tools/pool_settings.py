@@ -20,7 +20,7 @@ from weaveipam.controller.pools.spec import INTEGER_MAX, camel
 from weaveipam.core.protocol.values import NAME_CHARACTERS_MAX
 
 Schema: TypeAlias = dict[str, Any]
-Words: TypeAlias = Mapping[str, Any]
+Docs: TypeAlias = Mapping[str, Any]
 """The descriptive texts from pool_settings.toml: either the whole file, or the table for one setting."""
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -66,26 +66,26 @@ def one_line(text: str) -> str:
     return " ".join(text.split())
 
 
-def properties(settings: Iterable[Setting], words: Words) -> Schema:
+def properties(settings: Iterable[Setting], docs: Docs) -> Schema:
     """Returns the schema of each setting, by its field name in the Kubernetes API."""
-    return {camel(setting.key): schema_of(setting, words[setting.key]) for setting in settings}
+    return {camel(setting.key): schema_of(setting, docs[setting.key]) for setting in settings}
 
 
-def schema_of(setting: Setting, words: Words) -> Schema:
-    """Returns the CRD schema of one setting. `words` is the setting's table in pool_settings.toml."""
+def schema_of(setting: Setting, docs: Docs) -> Schema:
+    """Returns the CRD schema of one setting. `docs` is the setting's table in pool_settings.toml."""
     minimum, maximum = setting.bounds
-    schema = {"description": one_line(words["explain"])}
+    schema = {"description": one_line(docs["explain"])}
     if maximum > INTEGER_MAX:
         return {**schema, **LARGE_NUMBER, "minimum": minimum}
     constraints: Schema = {"enum": list(setting.choices)} if setting.choices else {}
     if setting.type is Type.NUMBER:
         constraints = {"minimum": minimum, "maximum": maximum}
     elif setting.type is Type.DNS:
-        constraints = {"properties": properties(DNS_SETTINGS, words)}
+        constraints = {"properties": properties(DNS_SETTINGS, docs)}
     return {**schema, **SCHEMAS[setting.type], **constraints}
 
 
-def definition(words: Words) -> Iterator[str]:
+def definition(docs: Docs) -> Iterator[str]:
     """Returns the YAML lines for the properties of `spec` in the WeavePool CRD."""
     one_range = {"description": "A CIDR, a range such as 10.32.0.5-10.32.0.9, or a single address.", **RANGE}
     subnets = {
@@ -94,10 +94,10 @@ def definition(words: Words) -> Iterator[str]:
         "items": {
             "type": "object",
             "required": ["range"],
-            "properties": {"range": one_range, **properties(RANGE_SETTINGS, words)},
+            "properties": {"range": one_range, **properties(RANGE_SETTINGS, docs)},
         },
     }
-    return yaml_lines({**properties(map(SETTINGS.__getitem__, words), words), "subnets": subnets}, " " * 16)
+    return yaml_lines({**properties(map(SETTINGS.__getitem__, docs), docs), "subnets": subnets}, " " * 16)
 
 
 def yaml_lines(schema: Schema, indent: str) -> Iterator[str]:
@@ -114,19 +114,19 @@ def yaml_lines(schema: Schema, indent: str) -> Iterator[str]:
             )
 
 
-def key_table(words: Words) -> Iterator[str]:
+def key_table(docs: Docs) -> Iterator[str]:
     """Yields the lines of the table of pool settings in config.md."""
     yield "| `[[pool]]` setting | Description | Default |"
     yield "| --- | --- | --- |"
-    for key, texts in words.items():
+    for key, texts in docs.items():
         yield one_line(f"| `{key}` | {texts['manual']} | {texts.get('default', '')} |")
 
 
-def flag_table(words: Words) -> Iterator[str]:
+def flag_table(docs: Docs) -> Iterator[str]:
     """Yields the lines of the table of pool flags in cli.md."""
     yield "| Option of `pool create` and `pool change` | [Key in the configuration](config.md#pools) |"
     yield "| --- | --- |"
-    for key in words:
+    for key in docs:
         setting = SETTINGS[key]
         flags = [part.flag for part in (DNS_SETTINGS if setting.type is Type.DNS else [setting]) if part.flag]
         if setting.type is Type.SWITCH:
@@ -145,13 +145,13 @@ def with_lines(text: str, lines: Iterable[str]) -> str:
 
 def main(*, check: bool) -> str | None:
     """Writes or checks the files. Returns an error message, or None."""
-    words = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
-    if unmatched := words.keys() ^ SETTINGS.keys():
+    docs = tomllib.loads(Path(__file__).with_suffix(".toml").read_text())
+    if unmatched := docs.keys() ^ SETTINGS.keys():
         return f"tools/pool_settings.toml needs one table for each setting: {', '.join(sorted(unmatched))}"
     parts = {
-        "deploy/kubernetes/objects.yaml": [*definition(words)],
-        "docs/reference/config.md": ["", *key_table(words), ""],
-        "docs/reference/cli.md": ["", *flag_table(words), ""],
+        "deploy/kubernetes/objects.yaml": [*definition(docs)],
+        "docs/reference/config.md": ["", *key_table(docs), ""],
+        "docs/reference/cli.md": ["", *flag_table(docs), ""],
     }
     stale = []
     for name, lines in parts.items():

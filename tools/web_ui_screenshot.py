@@ -59,7 +59,7 @@ def start_pods(daemon: Daemon, pool: str, count: int, rng: Random) -> list[str]:
     return keys
 
 
-async def play(cluster: Cluster, page: Page) -> None:
+async def run_scenario(cluster: Cluster, page: Page) -> None:
     """Starts daemons and pods, creates pools, stops some pods, and waits for the web UI to catch up."""
     rng = Random(1)
     started: list[tuple[Daemon, str]] = []
@@ -100,12 +100,12 @@ async def watch(cluster: Cluster, url: str, profile: Path) -> None:
         await page.look(1400, 900)
         await page.open(f"{url}&pool=pods")
         await page.wait("document.querySelector('#map')?.ariaLabel")
-        await play(cluster, page)
+        await run_scenario(cluster, page)
         await point_at_pod(page)
         await page.screenshot(PICTURE)
 
 
-async def take(directory: Path) -> None:
+async def take_screenshot(directory: Path) -> None:
     """Starts the cluster and takes the screenshot. The daemons and the browser store files in `directory`."""
     with Relay(list(NODES)) as relay:
         plans = [
@@ -125,7 +125,7 @@ if __name__ == "__main__":
     if chromium() is None or pngquant is None:
         sys.exit("The picture needs two programs. Install them: apt-get install chromium pngquant")
     with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as temporary:
-        asyncio.run(take(Path(temporary)))
+        asyncio.run(take_screenshot(Path(temporary)))
     # With 256 colours, the image looks the same at a third of the size.
     shrink = [pngquant, "--nofs", "--force", "--output", str(PICTURE), str(PICTURE)]
     subprocess.run(shrink, check=True)  # noqa: S603 - fixed arguments

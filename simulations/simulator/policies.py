@@ -13,7 +13,7 @@ from random import Random
 from typing import NamedTuple
 
 from ring.address import Family, Range, subtract, union
-from weaveipam.config.ranges import limited
+from weaveipam.config.ranges import apply_limit
 from weaveipam.core.protocol.nesting import PrefixKind
 from weaveipam.core.protocol.refusals import Cause
 from weaveipam.core.protocol.requests import Refusal, Response
@@ -59,7 +59,7 @@ def random_policies(pool: Pool, rng: Random) -> Pool:
     limit = None
     if rng.random() < 1 / 6:
         limit = max(1, max(addresses.range.size for addresses in ranges) * 3 // 4)
-        ranges = limited(ranges, limit)
+        ranges = apply_limit(ranges, limit)
     return replace(
         pool,
         ranges=ranges,

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from weaveipam.cli.timestamps import period
+from weaveipam.cli.timestamps import parse_period
 
 
 @pytest.mark.parametrize(
@@ -31,16 +31,16 @@ from weaveipam.cli.timestamps import period
 )
 def test_a_time_is_as_long_as_its_last_unit(text: str, first: str, last: str) -> None:
     """A timestamp in any common log format denotes an interval as long as its smallest unit."""
-    assert (f"2026-12-{first}Z", f"2026-12-{last}Z") == period(text)
+    assert (f"2026-12-{first}Z", f"2026-12-{last}Z") == parse_period(text)
 
 
 def test_a_time_without_a_year_or_zone_is_the_latest_local_one() -> None:
     """A time without a year or zone is the latest such local time, so December in January means last year."""
     now = datetime(2027, 1, 5, tzinfo=UTC)
 
-    assert period("2026-12-22 14:03:10") == period("Dec 22 14:03:10", now)
-    assert period("2027-01-04 14:03:10") == period("Jan  4 14:03:10", now)
-    assert period("2025-12-22 14:03:10") == period("[Mon Dec 22 14:03:10.123456 2025]", now)
+    assert parse_period("2026-12-22 14:03:10") == parse_period("Dec 22 14:03:10", now)
+    assert parse_period("2027-01-04 14:03:10") == parse_period("Jan  4 14:03:10", now)
+    assert parse_period("2025-12-22 14:03:10") == parse_period("[Mon Dec 22 14:03:10.123456 2025]", now)
 
 
 @pytest.mark.parametrize(
@@ -59,4 +59,4 @@ def test_a_time_without_a_year_or_zone_is_the_latest_local_one() -> None:
 def test_an_ambiguous_time_is_rejected(text: str, why: str) -> None:
     """An ambiguous time is rejected with an error that explains why."""
     with pytest.raises(ValueError, match=why):
-        period(text)
+        parse_period(text)

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from weaveipam.config.pool_change_order import in_order
-from weaveipam.config.pool_merge import merged
-from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_merge import merge_pool
+from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool, parse_pools
 from weaveipam.core.protocol.values import Pool
@@ -48,8 +48,8 @@ def work(count: int) -> dict[str, Callable[[], object]]:
         "read": lambda: parse_pool(said),
         "read many": lambda: parse_pools("pool", tables, []),
         "print": lambda: pool_table(pool),
-        "change": lambda: patched(pool, {"vlan": 7}),
-        "reload": lambda: merged(pool, {**said, "gateway": "none"}, [said]),
+        "change": lambda: apply_patch(pool, {"vlan": 7}),
+        "reload": lambda: merge_pool(pool, {**said, "gateway": "none"}, [said]),
         "order": lambda: in_order({pool.name: pool for pool in before}, after),
     }
 

@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ring.address import Family, Range, format_address, format_range
-from weaveipam.config.pool_patch import patched, replaced
+from weaveipam.config.pool_patch import apply_patch, apply_replacement
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.range_drafts import cidr_length
@@ -98,7 +98,7 @@ def test_a_new_pool_has_the_first_usable_address_of_each_cidr_as_gateway(
 
     assert (told, kept) == (gateways(made), reserved(made))
     assert made == parse_pool(json.loads(json.dumps(pool_table(made))))
-    assert made == replaced(made, pool_table(made)) == patched(made, {})
+    assert made == apply_replacement(made, pool_table(made)) == apply_patch(made, {})
 
 
 def test_a_default_gateway_does_not_count_towards_the_limit() -> None:
@@ -129,13 +129,13 @@ def test_an_existing_pool_gets_no_default_gateway(said: dict[str, Any]) -> None:
     """An existing pool gets no default gateway, because pods may be using its first addresses."""
     whole = {"ranges": ["10.22.0.0/24", "10.23.0.0/24"], **said}
 
-    assert {None} == {*gateways(patched(OLD, said))} == {*gateways(replaced(OLD, whole))}
-    assert [] == reserved(patched(OLD, said)) + reserved(replaced(OLD, whole))
+    assert {None} == {*gateways(apply_patch(OLD, said))} == {*gateways(apply_replacement(OLD, whole))}
+    assert [] == reserved(apply_patch(OLD, said)) + reserved(apply_replacement(OLD, whole))
 
 
 def test_an_existing_pool_gets_named_gateways() -> None:
     """An existing pool can get explicit gateways, and ranges without one stay without a gateway."""
-    assert ["10.22.0.1", None] == gateways(patched(OLD, {"gateway": "10.22.0.1"}))
+    assert ["10.22.0.1", None] == gateways(apply_patch(OLD, {"gateway": "10.22.0.1"}))
 
 
 def test_no_gateway_is_printed_as_an_empty_list() -> None:
@@ -154,11 +154,11 @@ def test_default_gateways_stay() -> None:
     """Default gateways stay, and new ranges get one too. Only a table with `gateway` removes them."""
     made = pool("10.22.0.0/24")
 
-    grown = patched(made, {"ranges": ["10.22.0.0/23", "10.30.0.0/24"]})
+    grown = apply_patch(made, {"ranges": ["10.22.0.0/23", "10.30.0.0/24"]})
     assert ["10.22.0.1", "10.30.0.1"] == gateways(grown) == reserved(grown)
-    assert ["10.22.0.1"] == gateways(replaced(made, {"ranges": "10.22.0.0/24", "vlan": 7}))
-    assert [None] == gateways(patched(made, {"gateway": None}))
-    assert ["10.22.0.7"] == gateways(patched(made, {"gateway": "10.22.0.7"}))
+    assert ["10.22.0.1"] == gateways(apply_replacement(made, {"ranges": "10.22.0.0/24", "vlan": 7}))
+    assert [None] == gateways(apply_patch(made, {"gateway": None}))
+    assert ["10.22.0.7"] == gateways(apply_patch(made, {"gateway": "10.22.0.7"}))
 
 
 @pytest.mark.parametrize(
@@ -178,8 +178,8 @@ def test_a_default_gateway_is_never_lost_by_accident(said: dict[str, Any], sente
     made = pool("10.22.0.0/24")
 
     with pytest.raises(ValueError, match=sentence):
-        patched(made, said)
-    assert [None] == gateways(patched(made, {**said, "gateway": "none"}))
+        apply_patch(made, said)
+    assert [None] == gateways(apply_patch(made, {**said, "gateway": "none"}))
 
 
 @given(st.sampled_from(Family), st.integers(0, 2**31), st.integers(1, 64))

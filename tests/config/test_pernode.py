@@ -20,7 +20,7 @@ def read(said: Any, *ranges: str) -> tuple[tuple[NodeBlock, ...], list[str]]:
     """The blocks of a pool with these ranges, and the problems."""
     problems: list[str] = []
     table = Table({"per_node": said}, ("per_node",), problems)
-    return read_per_node(table, [draft_of(part, None, None).finished() for part in ranges]), problems
+    return read_per_node(table, [draft_of(part, None, None).to_pool_range() for part in ranges]), problems
 
 
 @pytest.mark.parametrize(

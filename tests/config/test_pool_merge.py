@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from weaveipam.config.pool_merge import merged
-from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_merge import merge_pool
+from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import Pool
@@ -47,10 +47,10 @@ BY_HAND: dict[str, Any] = {
 )
 def test_keys_that_were_never_in_the_file_stay(by_hand: dict[str, Any]) -> None:
     """Settings that were never in the file survive a reload, because a command set them for the cluster."""
-    held = patched(parse_pool(P), by_hand)
+    held = apply_patch(parse_pool(P), by_hand)
 
-    assert held == merged(held, P, [P]) == merged(held, P, [])
-    assert patched(held, {"vlan": 9}) == merged(held, {**P, "vlan": 9}, [P])
+    assert held == merge_pool(held, P, [P]) == merge_pool(held, P, [])
+    assert apply_patch(held, {"vlan": 9}) == merge_pool(held, {**P, "vlan": 9}, [P])
 
 
 @pytest.mark.parametrize("key", BY_HAND)
@@ -58,25 +58,25 @@ def test_keys_removed_from_the_file_return_to_their_default(key: str) -> None:
     """Settings that are removed from the file return to their default, and those set by commands stay."""
     before = {**P, key: BY_HAND[key]}
     others = {name: value for name, value in BY_HAND.items() if name != key}
-    held = patched(parse_pool(before), others)
+    held = apply_patch(parse_pool(before), others)
 
-    assert patched(held, {key: None}) == merged(held, P, [before])
-    assert held == merged(held, P, [])
+    assert apply_patch(held, {key: None}) == merge_pool(held, P, [before])
+    assert held == merge_pool(held, P, [])
 
 
 def test_keys_in_the_file_override_commands() -> None:
     """Settings in the file override commands, even if a command has changed them since the last reload."""
     said = {**P, "limit": 5, "exclude": ["10.0.0.9"]}
-    held = patched(parse_pool(said), {"limit": 7, "exclude": ["10.0.0.10"], "vlan": 9})
+    held = apply_patch(parse_pool(said), {"limit": 7, "exclude": ["10.0.0.10"], "vlan": 9})
 
-    assert parse_pool({**said, "vlan": 9}) == merged(held, said, [said])
+    assert parse_pool({**said, "vlan": 9}) == merge_pool(held, said, [said])
 
 
 def test_labels_and_preallocations_are_merged() -> None:
     """Entries that a command has added stay, and entries removed from the file are removed."""
     before = {**P, "labels": {"a": "1", "b": "1"}, "preallocate": {"x": "10.0.0.7"}}
-    held = patched(parse_pool(before), {"labels": {"c": "1"}, "preallocate": {"y": "10.0.0.8"}})
-    found = merged(held, {**P, "labels": {"a": "2"}}, [before])
+    held = apply_patch(parse_pool(before), {"labels": {"c": "1"}, "preallocate": {"y": "10.0.0.8"}})
+    found = merge_pool(held, {**P, "labels": {"a": "2"}}, [before])
 
     assert ({"a": "2", "c": "1"}, ["y"]) == (
         dict(found.labels),
@@ -87,8 +87,8 @@ def test_labels_and_preallocations_are_merged() -> None:
 def test_a_larger_range_keeps_its_settings() -> None:
     """New ranges get the same name servers, but no other setting of another link."""
     by_hand = {"gateway": "10.0.0.254", "exclude": ["10.0.0.9"], "dns": {"domain": "x"}, "vlan": 7}
-    held = patched(parse_pool(P), by_hand)
-    found = merged(held, {"name": "p", "ranges": ["10.0.0.0/23", "10.9.0.0/24"]}, [P])
+    held = apply_patch(parse_pool(P), by_hand)
+    found = merge_pool(held, {"name": "p", "ranges": ["10.0.0.0/23", "10.9.0.0/24"]}, [P])
 
     assert [
         {
@@ -108,25 +108,25 @@ def test_ranges_of_one_link_keep_its_default_gateway(second: str) -> None:
     said = {"name": "p", "ranges": ["10.0.0.0/25", second], "prefix_length": 24}
     held = parse_pool(said)
 
-    assert held == merged(held, said, []) == merged(held, said, [said])
-    assert patched(held, {"vlan": 7}) == merged(held, {**said, "vlan": 7}, [])
+    assert held == merge_pool(held, said, []) == merge_pool(held, said, [said])
+    assert apply_patch(held, {"vlan": 7}) == merge_pool(held, {**said, "vlan": 7}, [])
 
 
 def test_a_key_removed_from_one_range_ends_only_there() -> None:
     """Other ranges keep the value that a command has set."""
     before = {"name": "p", "ranges": [{"range": "10.0.0.0/24", "vlan": 7}, "10.1.0.0/24"]}
-    held = patched(parse_pool(before), {"vlan": 9})
-    found = merged(held, {"name": "p", "ranges": ["10.0.0.0/24", "10.1.0.0/24"]}, [before])
+    held = apply_patch(parse_pool(before), {"vlan": 9})
+    found = merge_pool(held, {"name": "p", "ranges": ["10.0.0.0/24", "10.1.0.0/24"]}, [before])
 
     assert [None, 9] == [part.attributes.vlan for part in found.ranges]
 
 
 def test_contradictions_are_refused() -> None:
     """Contradictory settings are rejected with a message that names the key and the value."""
-    held = patched(parse_pool(P), {"gateway": "10.0.0.1"})
+    held = apply_patch(parse_pool(P), {"gateway": "10.0.0.1"})
 
     with pytest.raises(ValueError, match=r"gateway: 10\.0\.0\.1 is not on the link of 10\.0\.0\.128/25"):
-        merged(held, {"name": "p", "ranges": ["10.0.0.128/25"]}, [P])
+        merge_pool(held, {"name": "p", "ranges": ["10.0.0.128/25"]}, [P])
 
 
 KEYS = st.sets(st.sampled_from(sorted(BY_HAND)))
@@ -141,10 +141,10 @@ def test_a_reload_of_the_same_file_changes_no_other_key(
     if is_table:
         said["ranges"] = [{"range": "10.0.0.0-10.0.0.255", "prefix_length": 24}]
     first = parse_pool(said)
-    held: Pool = patched(first, {key: BY_HAND[key] for key in by_hand - of_file})
+    held: Pool = apply_patch(first, {key: BY_HAND[key] for key in by_hand - of_file})
 
-    assert first == merged(first, said, [])
-    assert held == merged(held, said, [said])
+    assert first == merge_pool(first, said, [])
+    assert held == merge_pool(held, said, [said])
 
 
 @st.composite
@@ -176,5 +176,5 @@ def test_gateways_survive_printing_and_merging(said: dict[str, Any]) -> None:
     """Shared, explicit and default gateways all survive printing and merging."""
     held = parse_pool(said)
 
-    assert held == parse_pool(pool_table(held)) == patched(held, {})
-    assert held == merged(held, said, []) == merged(held, said, [said])
+    assert held == parse_pool(pool_table(held)) == apply_patch(held, {})
+    assert held == merge_pool(held, said, []) == merge_pool(held, said, [said])

@@ -9,7 +9,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from ring.address import format_range, subtract
-from weaveipam.config.pool_patch import patched, replaced
+from weaveipam.config.pool_patch import apply_patch, apply_replacement
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import Pool
@@ -55,14 +55,14 @@ def test_other_settings_of_a_pool_stay(said: dict[str, Any], table: dict[str, An
     expected = {**pool_table(HELD), **table}
 
     assert {key: value for key, value in expected.items() if value is not None} == pool_table(
-        patched(HELD, said)
+        apply_patch(HELD, said)
     )
 
 
 def test_a_setting_of_the_pool_replaces_those_of_its_ranges() -> None:
     """A pool-level setting replaces those of its ranges, and addresses that are set aside stay set aside."""
     dns = {"nameservers": ["10.0.0.53"]}
-    found = patched(HELD, {"gateway": "10.0.0.9", "exclude": None, "vlan": 8, "dns": dns})
+    found = apply_patch(HELD, {"gateway": "10.0.0.9", "exclude": None, "vlan": 8, "dns": dns})
 
     assert [
         {"range": "10.0.0.0/24", "gateway": "10.0.0.9", "dns": dns, "vlan": 8},
@@ -81,47 +81,47 @@ def test_dns_settings_change_one_by_one() -> None:
         }
     )
 
-    found = patched(held, {"dns": {"search": ["c.example"], "domain": None}})
+    found = apply_patch(held, {"dns": {"search": ["c.example"], "domain": None}})
 
     assert [("10.0.0.53",), ()] == [part.attributes.nameservers for part in found.ranges]
     assert {("", ("c.example",))} == {
         (item.attributes.domain, item.attributes.search) for item in found.ranges
     }
-    assert all(not part.attributes.nameservers for part in patched(held, {"dns": None}).ranges)
+    assert all(not part.attributes.nameservers for part in apply_patch(held, {"dns": None}).ranges)
 
 
 def test_raising_a_limit_frees_addresses_beyond_the_old_one() -> None:
     """Excluded addresses stay excluded."""
     assert "10.0.0.2-10.0.0.4" == assignable(HELD)[0]
     assert ["10.0.0.2-10.0.0.4", "10.0.0.6-10.0.0.22"] == assignable(HELD)
-    assert ["10.0.0.2-10.0.0.4", "10.0.0.6-10.0.0.122"] == assignable(patched(HELD, {"limit": 120}))
+    assert ["10.0.0.2-10.0.0.4", "10.0.0.6-10.0.0.122"] == assignable(apply_patch(HELD, {"limit": 120}))
     assert ["10.0.0.2-10.0.0.4", "10.0.0.6-10.0.0.254", "10.0.1.0-10.0.1.99"] == assignable(
-        patched(HELD, {"limit": None})
+        apply_patch(HELD, {"limit": None})
     )
 
 
 def test_new_ranges_need_the_settings_of_the_old_ones() -> None:
     """New ranges must specify the settings that the old ones had, and the error lists the missing keys."""
     with pytest.raises(ValueError, match="add gateway, prefix_length, exclude, vlan too"):
-        patched(HELD, {"ranges": ["10.0.0.0/23"]})
+        apply_patch(HELD, {"ranges": ["10.0.0.0/23"]})
 
     said = {"ranges": [{"range": "10.0.0.0/23", "vlan": 9}], "gateway": "10.0.0.1", "exclude": None}
-    found = patched(HELD, {**said, "prefix_length": None, "preallocate": None})
+    found = apply_patch(HELD, {**said, "prefix_length": None, "preallocate": None})
     assert [{"range": "10.0.0.0/23", "gateway": "10.0.0.1", "vlan": 9}] == pool_table(found)["ranges"]
     assert ("red", True, HELD.labels, 20) == (found.network, found.disabled, found.labels, found.limit)
 
 
 def test_a_replaced_pool_keeps_its_network_and_state() -> None:
     """A replaced pool keeps its network and state, and takes all other settings from the new table."""
-    found = replaced(HELD, {"ranges": ["10.0.0.0/24"]})
+    found = apply_replacement(HELD, {"ranges": ["10.0.0.0/24"]})
     assert parse_pool({"name": "p", "network": "red", "ranges": ["10.0.0.0/24"], "disabled": True}) == found
-    assert not replaced(HELD, {"ranges": ["10.0.0.0/24"], "disabled": False, "name": None}).disabled
+    assert not apply_replacement(HELD, {"ranges": ["10.0.0.0/24"], "disabled": False, "name": None}).disabled
 
 
 def test_each_problem_of_the_new_pool_is_a_line() -> None:
     """A change that produces an invalid pool is rejected, with one line per problem."""
     with pytest.raises(ValueError, match=r"limit: expected .*\ngateway: 10\.9\.0\.1"):
-        patched(HELD, {"gateway": "10.9.0.1", "limit": 0})
+        apply_patch(HELD, {"gateway": "10.9.0.1", "limit": 0})
 
 
 @st.composite
@@ -161,8 +161,13 @@ def test_a_change_without_settings_changes_nothing(
         assume("no address can be allocated" not in str(error))
         raise
 
-    assert held == patched(held, {}) == replaced(held, pool_table(held)) == parse_pool(pool_table(held))
-    without = patched(held, {"limit": None})
+    assert (
+        held
+        == apply_patch(held, {})
+        == apply_replacement(held, pool_table(held))
+        == parse_pool(pool_table(held))
+    )
+    without = apply_patch(held, {"limit": None})
     assert assignable(free) == assignable(without)
 
 
@@ -171,6 +176,6 @@ def test_masquerade_stays_until_it_is_removed(*, masquerade: bool) -> None:
     """The masquerade setting is stored as a label, but label changes leave it alone."""
     pool = parse_pool({"name": "p", "ranges": ["10.0.0.0/24"], "masquerade": masquerade})
 
-    assert patched(pool, {"labels": None}).masquerade is masquerade
-    assert patched(pool, {"masquerade": not masquerade}).masquerade is not masquerade
-    assert patched(pool, {"masquerade": None}).labels == ()
+    assert apply_patch(pool, {"labels": None}).masquerade is masquerade
+    assert apply_patch(pool, {"masquerade": not masquerade}).masquerade is not masquerade
+    assert apply_patch(pool, {"masquerade": None}).labels == ()

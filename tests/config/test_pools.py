@@ -53,7 +53,7 @@ def test_only_a_cidr_sets_addresses_aside(text: str, length: int, aside: list[st
 
     Small CIDRs and other ranges exclude none.
     """
-    found = draft_of(text, None, None).finished()
+    found = draft_of(text, None, None).to_pool_range()
 
     assert parse_range(text) == (found.family, found.range)
     assert length == found.prefix_length
@@ -355,7 +355,7 @@ def test_a_cidr_excludes_at_most_its_ends(cidr: tuple[Family, int, int]) -> None
 
     found = draft_of(
         format_range(family, whole) if whole.size > 1 else f"{format_range(family, whole)}/32", None, None
-    ).finished()
+    ).to_pool_range()
 
     assert (family, whole, length) == (found.family, found.range, found.prefix_length)
     left = subtract((whole,), found.excluded)

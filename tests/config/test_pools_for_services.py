@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 
@@ -23,7 +23,7 @@ def test_the_pool_is_manual_and_has_all_its_addresses() -> None:
 
     assert (pool.manual, pool.ranges[0].gateway, pool.ranges[0].excluded) == (True, None, ())
     assert pool_table(pool) == TABLE
-    assert pool_table(patched(pool, {"services": "remote"})) == {**TABLE, "services": "remote"}
+    assert pool_table(apply_patch(pool, {"services": "remote"})) == {**TABLE, "services": "remote"}
 
 
 def test_announcers_stay_until_they_are_removed() -> None:
@@ -31,16 +31,16 @@ def test_announcers_stay_until_they_are_removed() -> None:
     keys = {"announcer_selector": "dmz=yes,zone in (a,b)", "announcer_interfaces": ["eth1", "bond.*"]}
     pool = parse_pool({**TABLE, **keys})
 
-    assert pool_table(patched(pool, {"labels": None})) == {**TABLE, **keys}
-    assert pool_table(patched(pool, dict.fromkeys(keys))) == TABLE
+    assert pool_table(apply_patch(pool, {"labels": None})) == {**TABLE, **keys}
+    assert pool_table(apply_patch(pool, dict.fromkeys(keys))) == TABLE
 
 
 def test_fast_failover_is_for_services() -> None:
     """Fast failover applies only to Service pools, is stored as a label, and can be turned off again."""
     pool = parse_pool({**TABLE, "fast_failover": True})
 
-    assert pool_table(patched(pool, {"labels": None})) == {**TABLE, "fast_failover": True}
-    assert pool_table(patched(pool, {"fast_failover": False})) == TABLE
+    assert pool_table(apply_patch(pool, {"labels": None})) == {**TABLE, "fast_failover": True}
+    assert pool_table(apply_patch(pool, {"fast_failover": False})) == TABLE
     with pytest.raises(ValueError, match="serves no Services"):
         parse_pool({"name": "pods", "ranges": ["10.0.0.0/24"], "fast_failover": True})
 

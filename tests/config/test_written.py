@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from ring.address import Range, format_address, format_range, meeting, parse_range, subtract
-from weaveipam.config.pool_merge import merged
-from weaveipam.config.pool_patch import patched, replaced
+from weaveipam.config.pool_merge import merge_pool
+from weaveipam.config.pool_patch import apply_patch, apply_replacement
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.range_drafts import written_of
@@ -121,7 +121,7 @@ def changes(rng: Random) -> Iterator[tuple[Pool, str, Pool, dict[str, Any]]]:
         for key in rng.choices(KEYS, k=8):
             value = drawn(key, rng)
             try:
-                changed = patched(made, {key: value})
+                changed = apply_patch(made, {key: value})
             except ValueError:
                 continue
             before, made, table[key] = made, stored(changed), value
@@ -137,7 +137,7 @@ def test_a_change_of_one_setting_changes_no_other(seed: int) -> None:
 
         check_others(before, made, key)
         check_kept_out(made, table)
-        assert is_identical([made, made], [patched(made, {}), replaced(made, shown)]), shown
+        assert is_identical([made, made], [apply_patch(made, {}), apply_replacement(made, shown)]), shown
         assert not free(made) or free(made) == free(parse_pool(shown)), shown
 
 
@@ -161,9 +161,9 @@ def test_a_setting_that_another_one_hides_is_kept(
     made = stored(pool(**table))
     in_file = {"name": "p", "ranges": ["10.0.0.0/29"], **change}
 
-    assert left == free(patched(made, change))
+    assert left == free(apply_patch(made, change))
     if None not in change.values():
-        assert left == free(merged(made, in_file, ()))
+        assert left == free(merge_pool(made, in_file, ()))
 
 
 def test_most_pools_are_stored_as_in_earlier_releases() -> None:
@@ -186,10 +186,10 @@ def test_a_pool_that_sets_nothing_aside_has_no_default_gateway() -> None:
 
     An existing pool keeps its default gateway, which its table then lists explicitly.
     """
-    changed = patched(pool(), {"set_aside": False})
+    changed = apply_patch(pool(), {"set_aside": False})
 
     assert ["10.0.0.0/29"] == free(pool(set_aside=False))
     assert [None] == gateways(pool(set_aside=False))
     assert ["10.0.0.6"] == gateways(pool(set_aside=False, gateway="10.0.0.6"))
     assert ["10.0.0.1"] == gateways(changed) == gateways(parse_pool(pool_table(changed)))
-    assert changed == replaced(changed, {"ranges": ["10.0.0.0/29"], "set_aside": False})
+    assert changed == apply_replacement(changed, {"ranges": ["10.0.0.0/29"], "set_aside": False})

@@ -12,7 +12,7 @@ import pytest
 
 from ring.ring import Peer
 from weaveipam.config.config import Config, load
-from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.reload_plan import Difference, PoolOutcome
 from weaveipam.config.toml_writer import toml_text
@@ -260,7 +260,7 @@ async def test_a_change_by_a_command_outlives_a_reload(place: Place) -> None:
     place.said["pool"] = [{**P, "limit": 9}]
     await place.reloader.reload()
     by_hand = {"gateway": "10.0.0.1", "exclude": ["10.0.0.7"]}
-    place.node.pools["p"] = patched(place.node.pools["p"], by_hand)
+    place.node.pools["p"] = apply_patch(place.node.pools["p"], by_hand)
     place.said |= {"log_level": "debug"}
 
     done = await place.reloader.reload()
@@ -300,7 +300,7 @@ async def test_only_an_edited_pool_needs_a_quorum_to_be_unchanged(tmp_path: Path
 
 async def test_a_pool_that_cannot_be_merged_is_refused(place: Place) -> None:
     """A pool that cannot be merged is rejected with a reason, and the other pools are still changed."""
-    place.node.pools["p"] = patched(place.node.pools["p"], {"gateway": "10.0.0.1"})
+    place.node.pools["p"] = apply_patch(place.node.pools["p"], {"gateway": "10.0.0.1"})
     place.said["pool"] = [
         {"name": "p", "ranges": ["10.0.0.128/25"]},
         {"name": "q", "ranges": ["10.1.0.0/24"]},

@@ -21,12 +21,12 @@ from weaveipam.daemon.http.operations import GROUPS, OPERATIONS, Operation
 from weaveipam.daemon.http.scopes import ALLOCATING, READING
 
 FILE = Path(__file__).resolve().parents[2] / "weaveipam/daemon/http/openapi.json"
-ABOUT = (
+API_DESCRIPTION = (
     "The daemon serves this API on its Unix socket, which needs no token, and with `--http` on TCP. A range"
     " is `10.32.0.0/24`, `10.32.0.5-10.32.0.9`, or one address. Counts of IPv6 addresses can exceed 2^53."
     " Unknown fields and parameters are rejected. Later releases may add fields to responses."
 )
-TOKEN = (
+TOKEN_DESCRIPTION = (
     "Required only on the TCP port. The token in the daemon's file `http.token` has"  # noqa: S105 - not a secret
     " full access. A token from `weaveipam token create` may use the operations that list its scope in"
     " `x-scopes`."
@@ -63,7 +63,7 @@ ERRORS = {
 }
 
 
-def error(status: int) -> Schema:
+def error_response(status: int) -> Schema:
     """Returns the OpenAPI response object for an HTTP error status."""
     types = [f"`{reason}`: {REASONS[reason]}." for reason in Reason if PROBLEMS[reason][0] == status]
     content = {"application/problem+json": {"schema": ref("Refusal")}}
@@ -76,14 +76,14 @@ def error(status: int) -> Schema:
     return {"description": " ".join(types) or OTHER_ERRORS[status], **headers, "content": content}
 
 
-def bodies(body: Body) -> dict[str, Schema]:
+def body_schemas(body: Body) -> dict[str, Schema]:
     """Returns the schemas of a request body and of its nested objects, by name."""
     found: dict[str, Schema] = {}
     properties = {}
     for key, field in body.form.items():
         schema, description = field.schema, field.description
         if inner := schema.get("$ref"):
-            found, schema = found | bodies(inner), ref(inner.name)
+            found, schema = found | body_schemas(inner), ref(inner.name)
         if key in body.exclusions:
             others = ", ".join(f"`{other}`" for other in body.exclusions[key])
             description += f" Cannot be combined with {others}."
@@ -93,19 +93,19 @@ def bodies(body: Body) -> dict[str, Schema]:
     return found | {body.name: own}
 
 
-def parameter(name: str, field: Field, place: str) -> Schema:
-    """Returns an OpenAPI parameter object. `place` is `path` or `query`."""
-    required = place == "path" or bool(field.missing)
+def parameter(name: str, field: Field, location: str) -> Schema:
+    """Returns an OpenAPI parameter object. `location` is `path` or `query`."""
+    required = location == "path" or bool(field.missing)
     return {
         "name": name,
-        "in": place,
+        "in": location,
         "required": required,
         "description": field.description,
         "schema": field.schema,
     }
 
 
-def described(name: str, tag: str, operation: Operation) -> Schema:
+def operation_object(name: str, tag: str, operation: Operation) -> Schema:
     """Returns the OpenAPI operation object for one operation."""
     summary, _, details = operation.description.partition(". ")
     media = "text/plain" if operation.response is str else "application/json"
@@ -143,23 +143,25 @@ def document() -> Schema:
         for name, operation in group.items():
             # Remove aiohttp's pattern from path variables, as in `{key:.+}`.
             methods = paths.setdefault(operation.path.replace(":.+", ""), {})
-            methods[operation.method.lower()] = described(name, tag, operation)
+            methods[operation.method.lower()] = operation_object(name, tag, operation)
     report = {"description": "The report of `weaveipam routes`. Its format is unstable.", "type": "object"}
     openapi = {"description": "This document.", "type": "object"}
     schemas = records(responses.Refusal, *(operation.response for operation in OPERATIONS.values()))
     schemas |= {**pools.schemas(), "NodeReport": report, "OpenApi": openapi}
     for operation in OPERATIONS.values():
         if operation.body and operation.body.form:
-            schemas |= bodies(operation.body)
+            schemas |= body_schemas(operation.body)
     return {
         "openapi": "3.1.0",
-        "info": {"title": "weaveipam", "version": "1", "description": ABOUT},
+        "info": {"title": "weaveipam", "version": "1", "description": API_DESCRIPTION},
         "security": [{"token": []}],
         "tags": [{"name": tag, "description": about} for tag, (about, _) in GROUPS.items()],
         "paths": paths,
         "components": {
-            "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": TOKEN}},
-            "responses": {name: error(status) for status, name in ERRORS.items()},
+            "securitySchemes": {
+                "token": {"type": "http", "scheme": "bearer", "description": TOKEN_DESCRIPTION}
+            },
+            "responses": {name: error_response(status) for status, name in ERRORS.items()},
             "schemas": dict(sorted(schemas.items())),
         },
     }

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from tools.openapi.responses import by_name, nullable, ref
-from tools.pool_settings import ROUTE, SCHEMAS, TEXT, Words, one_line
+from tools.pool_settings import ROUTE, SCHEMAS, TEXT, Docs, one_line
 from weaveipam.config.pool_settings import DNS_SETTINGS, RANGE_SETTINGS, SETTINGS, Setting, Type
 from weaveipam.daemon.http.fields import Schema
 
@@ -32,16 +32,16 @@ _REQUEST_SCHEMAS: Mapping[Type, Schema] = {
 """The schemas in requests, which accept a single string in place of a list, and null for the default."""
 
 
-def _description(words: Words) -> str:
+def _description(docs: Docs) -> str:
     """Returns a setting's description as plain sentences, without Markdown links and in JSON terms."""
-    text = words.get("manual", words["explain"]) + (
-        f". Default: {words['default']}" if "default" in words else ""
+    text = docs.get("manual", docs["explain"]) + (
+        f". Default: {docs['default']}" if "default" in docs else ""
     )
     text = re.sub(r"\[([^]]*)\]\([^)]*\)", r"\1", one_line(text)).replace("table", "object")
     return text[0].upper() + text[1:].replace("a object", "an object").removesuffix(".") + "."
 
 
-def _properties(settings: Iterable[Setting], words: Words, *, is_request: bool) -> Schema:
+def _properties(settings: Iterable[Setting], docs: Docs, *, is_request: bool) -> Schema:
     """Returns the schema of each setting by its key, in the form that requests or responses use."""
     properties = {}
     for setting in settings:
@@ -59,7 +59,7 @@ def _properties(settings: Iterable[Setting], words: Words, *, is_request: bool) 
                 "items": {"anyOf": [TEXT, ref("RangeSettings" if is_request else "Range")]},
             }
             schema = {"anyOf": [entries, TEXT]} if is_request else entries
-        schema = {"description": _description(words[setting.key]).replace("A object", "An object"), **schema}
+        schema = {"description": _description(docs[setting.key]).replace("A object", "An object"), **schema}
         properties[setting.key] = nullable(schema) if is_request else schema
     return properties
 
@@ -71,11 +71,11 @@ def _object(description: str, properties: Schema, *required: str, is_request: bo
 
 def schemas() -> dict[str, Schema]:
     """Returns the schemas for pool settings in requests and responses, by name."""
-    words = tomllib.loads((Path(__file__).parents[1] / "pool_settings.toml").read_text())
+    docs = tomllib.loads((Path(__file__).parents[1] / "pool_settings.toml").read_text())
     found = {}
     for is_request, suffix in ((False, ""), (True, "Settings")):
-        dns = _properties(DNS_SETTINGS, words["dns"], is_request=is_request)
-        range_settings = _properties(RANGE_SETTINGS, words, is_request=is_request)
+        dns = _properties(DNS_SETTINGS, docs["dns"], is_request=is_request)
+        range_settings = _properties(RANGE_SETTINGS, docs, is_request=is_request)
         range_settings["range"] = {"description": "A CIDR, `FIRST-LAST`, or one address.", **TEXT}
         route: Schema = {**ROUTE}["properties"]  # type: ignore[assignment] # a schema
         found[f"Dns{suffix}"] = _object(
@@ -89,7 +89,7 @@ def schemas() -> dict[str, Schema]:
             "A route, returned with each address.", route, "dst", is_request=is_request
         )
     in_response, in_request = (
-        _properties(SETTINGS.values(), words, is_request=is_request) for is_request in (False, True)
+        _properties(SETTINGS.values(), docs, is_request=is_request) for is_request in (False, True)
     )
     in_request["hold"] = {
         "description": "Replaces the addresses that are held for a restore. Default: they stay held.",

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from weaveipam.cli.common import WrongConfiguration, common, configured, failing_on, note, socket_flag
+from weaveipam.cli.common import WrongConfiguration, common, failing_on, load_or_fail, note, socket_flag
 from weaveipam.cli.flags import config_option, flags_of
 from weaveipam.config.config import OPTIONS, Config, load
 from weaveipam.daemon.keyring import KeyringFile
@@ -49,7 +49,7 @@ def agent(*, config: Path | None, check_config: bool, **flags: object) -> None:
         on_terminal=sys.stderr.isatty(),
         check=_check_keyring,
     )
-    loaded = configured(partial(read, at_start=not check_config))
+    loaded = load_or_fail(partial(read, at_start=not check_config))
     if check_config:
         for warning in loaded.warnings:
             note(f"warning: {warning}")

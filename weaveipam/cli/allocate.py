@@ -10,7 +10,16 @@ import click
 
 from weaveipam.cli.allocations import allocation_table, user_of
 from weaveipam.cli.cluster_requests import ask_cluster, names_of
-from weaveipam.cli.common import Failure, Refused, Unreachable, ask, common, duration, filled, note
+from weaveipam.cli.common import (
+    Failure,
+    Refused,
+    Unreachable,
+    ask,
+    common,
+    note,
+    parse_duration,
+    require_nonempty,
+)
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import emit
 from weaveipam.client.silent_members import advice_for
@@ -37,7 +46,7 @@ _durable = click.option(
 )
 _ttl = click.option(
     "--ttl",
-    type=duration,
+    type=parse_duration,
     metavar="TIME",
     help="Release the allocation after this duration (90s, 15m, 1h, 2d), unless you renew it by repeating "
     "the request. Default: never.",
@@ -143,14 +152,14 @@ def claim(**body: Any) -> None:
 @click.option(
     "--key",
     metavar="KEY",
-    callback=filled,
+    callback=require_nonempty,
     shell_complete=complete_key,
     help="Release the addresses of this key.",
 )
 @click.option(
     "--address",
     metavar="A",
-    callback=filled,
+    callback=require_nonempty,
     help="Release this address and all others in the same allocation.",
 )
 @_network

@@ -13,7 +13,7 @@ import click
 
 from ring.address import Family, format_address, parse_address, parse_range
 from weaveipam.cli.cluster_requests import ask_cluster
-from weaveipam.cli.common import Failure, ask, common, filled
+from weaveipam.cli.common import Failure, ask, common, require_nonempty
 from weaveipam.cli.completion import complete_key, complete_member, complete_network, complete_pool
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.watch_and_wait import watchable
@@ -29,12 +29,12 @@ LIST_COLUMNS = (
 """The columns for a list of allocations that can belong to different pods or keys."""
 FREE_COLUMNS = "range key? pool owner owner_incarnation+"
 """The columns for an address that is not in use."""
-SET_APART = {
+SPECIAL_USES = {
     "gateways": "as the gateway of its pool",
     "excluded": "no, and its pool never allocates it",
 }
 """The "in use" text for an unallocated gateway or excluded address, by the pool field that lists it."""
-NOT_KNOWN = "unknown, because a member that may have it is not responding"
+USE_UNKNOWN = "unknown, because a member that may have it is not responding"
 """The "in use" text for an address that was not found, if some members did not respond."""
 
 
@@ -78,7 +78,9 @@ def allocations(*, pool: str | None, namespace: str | None, node: str | None, ev
     "weaveipam lookup cni/pods/4f2a/eth0",
 )
 @click.command()
-@click.argument("subject", metavar="ADDRESS-or-KEY-or-POD", shell_complete=complete_key, callback=filled)
+@click.argument(
+    "subject", metavar="ADDRESS-or-KEY-or-POD", shell_complete=complete_key, callback=require_nonempty
+)
 @click.option(
     "--network",
     metavar="NAME",
@@ -104,16 +106,16 @@ def lookup(subject: str, network: str | None) -> None:
         raise Failure(f"not-found: {who} has {_describe_not_found(subject)}")
     else:
         address = parse_address(subject)
-        in_use = NOT_KNOWN if document["unanswered"] else "no"
+        in_use = USE_UNKNOWN if document["unanswered"] else "no"
         facts = {"in use": _describe_special_use(document["pool"], address) or in_use}
         row = {**document, "range": format_address(*address)}
         emit(document, Table(FREE_COLUMNS, [row]), facts=facts)
 
 
 def _describe_special_use(name: str, address: tuple[Family, int]) -> str | None:
-    """Returns the `SET_APART` text for an address in the pool `name`, or None if it can be allocated."""
+    """Returns the `SPECIAL_USES` text for an address in the pool `name`, or None if it can be allocated."""
     pools = [pool for pool in ask("GET", "/v1/pools") if pool["name"] == name]
-    for field, use in SET_APART.items():
+    for field, use in SPECIAL_USES.items():
         ranges = [parse_range(text) for pool in pools for text in pool[field]]
         if any(family is address[0] and address[1] in addresses for family, addresses in ranges):
             return use

@@ -117,7 +117,7 @@ def common(*examples: str, remote: bool = True) -> Callable[[C], C]:
     return decorate
 
 
-def duration(text: str) -> int:
+def parse_duration(text: str) -> int:
     """
     Converts a duration such as `90s`, `15m`, `1h`, `2d` or `90` to seconds.
 
@@ -131,7 +131,7 @@ def duration(text: str) -> int:
     return seconds
 
 
-def filled(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:
+def require_nonempty(_context: click.Context, _parameter: click.Parameter, value: str | None) -> str | None:
     """
     Rejects an empty option or argument, which often comes from an unset shell variable.
 
@@ -303,7 +303,7 @@ def _report_stalls(daemon: Transport, timeout_s: float, responded: threading.Eve
                 reported.add(why)
 
 
-def configured(read: Callable[[], T]) -> T:
+def load_or_fail(read: Callable[[], T]) -> T:
     """Calls `read` to load a configuration, and converts its errors to `WrongConfiguration`."""
     try:
         return read()

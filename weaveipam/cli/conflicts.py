@@ -42,8 +42,8 @@ def conflicts(context: click.Context) -> None:
         ),
         Table(LENT_COLUMNS, [{**lent, "lent": _display_range(lent)} for lent in document["lent"]]),
     ]
-    filled = [table for table in tables if table.rows]
-    emit(document, *filled, facts={} if filled else {"conflicts": "none"})
+    nonempty = [table for table in tables if table.rows]
+    emit(document, *nonempty, facts={} if nonempty else {"conflicts": "none"})
 
 
 @common(

@@ -9,8 +9,8 @@ from typing import Literal
 
 import click
 
-from weaveipam.cli.common import Failure, common, duration, socket_flag
-from weaveipam.cli.flags import endpoint, log_format_of, log_format_option
+from weaveipam.cli.common import Failure, common, parse_duration, socket_flag
+from weaveipam.cli.flags import log_format_of, log_format_option, parse_endpoint_option
 from weaveipam.errors import ConfigError
 
 
@@ -25,7 +25,7 @@ from weaveipam.errors import ConfigError
     default="60s",
     show_default=True,
     metavar="TIME",
-    type=duration,
+    type=parse_duration,
     help="How long a deleted node's daemon must be unresponsive before it is removed.",
 )
 @click.option(
@@ -64,7 +64,10 @@ from weaveipam.errors import ConfigError
     help="Namespace for the controller's resources. Default: the pod's namespace.",
 )
 @click.option(
-    "--http", metavar="HOST:PORT", callback=endpoint, help="Serve /healthz on this address. Default: off."
+    "--http",
+    metavar="HOST:PORT",
+    callback=parse_endpoint_option,
+    help="Serve /healthz on this address. Default: off.",
 )
 @click.option(
     "--webhook-port",

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from weaveipam.cli.common import Failure, ask, client, common, filled, format_flag, note
+from weaveipam.cli.common import Failure, ask, client, common, format_flag, note, require_nonempty
 from weaveipam.cli.output import Table, emit, printable
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ COLUMNS = "where kind namespace+ name prefix gateway? outcome"
     default="default",
     show_default=True,
     metavar="NAME",
-    callback=filled,
+    callback=require_nonempty,
     help="Namespace for resources that do not specify one.",
 )
 def fill(files: tuple[str, ...], namespace: str, **options: bool) -> None:

@@ -42,7 +42,7 @@ class Decorator(Protocol):
         """Adds the options to `function`, and returns it."""
 
 
-def combined(*options: Decorator) -> Decorator:
+def combine_options(*options: Decorator) -> Decorator:
     """Combines several option decorators into one. The help lists the options in the given order."""
 
     def add(function: F) -> F:
@@ -82,7 +82,7 @@ def flags_of(options: Iterable[Option], *, without: Collection[str] = ()) -> Dec
             f"{option.flag} {option.metavar}", option.help, key=option.key, multiple=multiple
         )
 
-    return combined(*(flag(option) for option in options if option.help and option.key not in without))
+    return combine_options(*(flag(option) for option in options if option.help and option.key not in without))
 
 
 def config_option(text: str) -> Decorator:
@@ -111,7 +111,9 @@ def log_format_of(chosen: str | None) -> Literal["json", "console"]:
     return "console" if is_console else "json"
 
 
-def endpoint(_context: click.Context, _option: click.Parameter, value: str | None) -> Endpoint | None:
+def parse_endpoint_option(
+    _context: click.Context, _option: click.Parameter, value: str | None
+) -> Endpoint | None:
     """Parses the value of a `HOST:PORT` option. This is a click callback."""
     from weaveipam.config.config import parse_endpoint  # noqa: PLC0415 - slow to import
 

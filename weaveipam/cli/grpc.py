@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from weaveipam.cli.common import Failure, client, common, failing_on
-from weaveipam.cli.flags import endpoint, log_format_of, log_format_option
+from weaveipam.cli.flags import log_format_of, log_format_option, parse_endpoint_option
 from weaveipam.errors import ConfigError
 
 if TYPE_CHECKING:
@@ -54,7 +54,9 @@ def _parse_group(_context: click.Context, _option: click.Parameter, value: str |
     callback=_parse_group,
     help="Also allow this group (name or GID) to use the socket. Default: only the current user and root.",
 )
-@click.option("--tcp", metavar="HOST:PORT", callback=endpoint, help="Listen on this TCP address, with TLS.")
+@click.option(
+    "--tcp", metavar="HOST:PORT", callback=parse_endpoint_option, help="Listen on this TCP address, with TLS."
+)
 @click.option("--tls-cert", metavar="FILE", type=_PATH, help="Server certificate for --tcp, in PEM format.")
 @click.option("--tls-key", metavar="FILE", type=_PATH, help="Private key for --tls-cert.")
 @click.option(
@@ -66,7 +68,7 @@ def _parse_group(_context: click.Context, _option: click.Parameter, value: str |
 @click.option(
     "--insecure-nephio",
     metavar="HOST:PORT",
-    callback=endpoint,
+    callback=parse_endpoint_option,
     help="Listen on this address without TLS, for k8s-ipam clients. Anyone who can reach it can modify "
     "network instances.",
 )

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from weaveipam.cli.check.cluster_problems import member_problems, with_full_pools
-from weaveipam.cli.check.symptoms import without_repeats
+from weaveipam.cli.check.symptoms import drop_redundant
 from weaveipam.cli.cluster_requests import short_names
 from weaveipam.cli.common import Failure, ask, output_format, reads_bundle
 from weaveipam.cli.output import Table, emit
@@ -63,7 +63,7 @@ def _assess(status: Mapping[str, Any]) -> tuple[str, list[dict[str, Any]]]:
     except Failure as failure:
         return f"UNKNOWN: cannot check the cluster: {failure.message}", []
     definitions = [pool["definition"] for pool in status["pools"]]
-    problems = without_repeats(with_full_pools(member_problems(checked, status["name"]), counts, definitions))
+    problems = drop_redundant(with_full_pools(member_problems(checked, status["name"]), counts, definitions))
     if not problems:
         return "OK", counts
     kinds = short_names(list(dict.fromkeys(problem["kind"] for problem in problems)))

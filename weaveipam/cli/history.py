@@ -11,9 +11,9 @@ import click
 
 from weaveipam.cli.allocations import allocation_rows
 from weaveipam.cli.cluster_requests import ask_cluster
-from weaveipam.cli.common import common, filled, note
+from weaveipam.cli.common import common, note, require_nonempty
 from weaveipam.cli.output import Table, emit
-from weaveipam.cli.timestamps import period
+from weaveipam.cli.timestamps import parse_period
 from weaveipam.client.sync_transport import path_of
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
@@ -31,23 +31,23 @@ Period: TypeAlias = tuple[str, str]
     "weaveipam history shop/web-7d4b9",
 )
 @click.command()
-@click.argument("subject", metavar="ADDRESS-or-KEY-or-POD", callback=filled)
+@click.argument("subject", metavar="ADDRESS-or-KEY-or-POD", callback=require_nonempty)
 @click.option(
     "--at",
-    type=period,
+    type=parse_period,
     metavar="TIME",
     help="Show allocations during this day, minute or second. TIME is local, unless it ends with UTC or an "
     "offset such as +01:00.",
 )
 @click.option(
     "--since",
-    type=period,
+    type=parse_period,
     metavar="TIME",
     help="Show allocations from the start of this day, minute or second.",
 )
 @click.option(
     "--until",
-    type=period,
+    type=parse_period,
     metavar="TIME",
     help="Show allocations up to the end of this day, minute or second.",
 )

@@ -16,7 +16,7 @@ import click
 
 from weaveipam.cli.allocations import allocation_rows
 from weaveipam.cli.cluster_requests import ask_cluster, names_of, short_time
-from weaveipam.cli.common import Failure, ask, common, duration, filled, note
+from weaveipam.cli.common import Failure, ask, common, note, parse_duration, require_nonempty
 from weaveipam.cli.output import Table, emit
 from weaveipam.client.names import NAMED_RANGE
 from weaveipam.client.sync_transport import path_of, query_of
@@ -35,11 +35,14 @@ PROGRESS_EVERY = 100
 )
 @click.command("idle-names")
 @click.option(
-    "--namespace", metavar="NAME", callback=filled, help="Select only the names of pods in this namespace."
+    "--namespace",
+    metavar="NAME",
+    callback=require_nonempty,
+    help="Select only the names of pods in this namespace.",
 )
 @click.option(
     "--older-than",
-    type=duration,
+    type=parse_duration,
     metavar="TIME",
     help="Select only names that have been idle for this long (15m, 1h, 30d).",
 )

@@ -90,7 +90,7 @@ def _parse_string(expression: str) -> str:
         raise ValueError(f"{{{expression}}} is not a valid string") from None
 
 
-def _bracketed(field: re.Match[str]) -> str:
+def _to_bracket_notation(field: re.Match[str]) -> str:
     """Rewrites a field whose name contains dots in JSONPath's bracket notation."""
     name = re.sub(r"\\(.)", r"\1", field[1])
     return f"[{json.dumps(name)}]"
@@ -101,7 +101,7 @@ def _compile_path(expression: str) -> Path:
     path = expression.strip().lstrip("$@")
     if path[:1] not in {".", "[", ""} or not expression:
         raise ValueError(f"{{{expression}}} is not a path. Paths begin with a dot: {{.name}}")
-    path = _DOTTED.sub(_bracketed, path)
+    path = _DOTTED.sub(_to_bracket_notation, path)
     try:
         return jsonpath.compile("$" + path.replace(".[", "[") if path != "." else "$")
     except jsonpath.JSONPathError as error:

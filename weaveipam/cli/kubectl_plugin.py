@@ -77,7 +77,7 @@ OPTIONS_WITH_VALUE = frozenset(
     | {"--node", "--timeout", "--config", "--port", "--key"}
 )
 """Options of weaveipam whose value could be mistaken for a command, a local file or another option."""
-PROBE_S, PROBES_MAX = 5.0, 3
+PROBE_TIMEOUT_S, PROBES_MAX = 5.0, 3
 """The timeout in seconds for checking that a pod responds, and the maximum number of pods to check."""
 PROGRAM = ("env", "TMPDIR=/var/lib/weaveipam", "weaveipam")
 """
@@ -239,7 +239,7 @@ def _running_pods(call: Invocation) -> list[Pod]:
 
 def _responds(call: Invocation, pod: Pod) -> bool:
     with suppress(subprocess.TimeoutExpired):
-        if _capture(call.in_pod(pod.name, "true"), PROBE_S, subprocess.DEVNULL).returncode == 0:
+        if _capture(call.in_pod(pod.name, "true"), PROBE_TIMEOUT_S, subprocess.DEVNULL).returncode == 0:
             return True
     _note(f"cannot run commands on {pod.node}; trying the next node")
     return False

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, configured, note, socket_flag
-from weaveipam.cli.flags import combined, config_option, flags_of, log_format_of
+from weaveipam.cli.common import EXIT_PROBLEMS, Failure, Unreachable, common, load_or_fail, note, socket_flag
+from weaveipam.cli.flags import combine_options, config_option, flags_of, log_format_of
 from weaveipam.client.errors import UnreachableError
 from weaveipam.config.netbox import NETBOX, NetBoxConfig, load_netbox
 
@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 COLUMNS = "address vrf? kind detail"
 _ONLY_SYNC = ("interval", "verify_interval", "http")
-_settings = combined(
+_settings = combine_options(
     config_option(
         "The daemon's configuration file, with a [netbox] table. Flags and WEAVEIPAM_NETBOX_ variables "
         "override it."
@@ -82,7 +82,7 @@ def diff(**flags: Any) -> None:
 
 def _load(flags: dict[str, Any]) -> NetBoxConfig:
     values = {**flags, "socket": socket_flag()}
-    return configured(lambda: load_netbox(values, os.environ, flags["config"]))
+    return load_or_fail(lambda: load_netbox(values, os.environ, flags["config"]))
 
 
 def _show_differences(config: NetBoxConfig) -> bool:
@@ -140,7 +140,7 @@ def _run(config: NetBoxConfig, work: Callable[[Synchronizer], Awaitable[T]], *, 
     from weaveipam.system.log import PlainLog  # noqa: PLC0415 - slow to import
 
     token = token_reader(config.token_file, os.environ)
-    client = configured(lambda: NetBox(config.url, token, config.ca_file, config.timeout))
+    client = load_or_fail(lambda: NetBox(config.url, token, config.ca_file, config.timeout))
     log = PlainLog(
         log_format_of(config.log_format),
         Level.ERROR if quiet else Level[config.log_level.upper()],

@@ -30,18 +30,18 @@ POLL_S = 0.5
 
 REMOVED_COLUMNS = "name incarnation"
 
-CONTINUES = "the removal continues in the background. Repeat the command to see its progress"
+CONTINUES_MESSAGE = "the removal continues in the background. Repeat the command to see its progress"
 
-CLOSED_CONTINUES = (
+CLOSED_MESSAGE = (
     "nothing else is blocked. This continues in the background, so you need not repeat the command"
 )
 
-MAY_BE_LOST = (
+DATA_LOSS_WARNING = (
     "durable allocations and sticky names may be lost if only the removed daemons had replicas of them. "
     "If you have a backup, restore it now: weaveipam backup restore FILE"
 )
 
-RISK = """\
+FORCE_WARNING = """\
 --force removes these daemons even though they responded recently.
 If one of them is still running, it and the daemons that reclaim its addresses may allocate
 duplicate IPs until they are in contact again. Its pods keep addresses that other daemons own.
@@ -140,7 +140,7 @@ def _handle_durable(removed: Sequence[Mapping[str, Any]], *, release: bool, had_
         return
     report_kept(names)
     if had_survivors:
-        note(MAY_BE_LOST)
+        note(DATA_LOSS_WARNING)
 
 
 def _report(
@@ -154,7 +154,7 @@ def _report(
     """
     advice = [view["advice"]] if view.get("advice") else []
     if _is_closed(view, identities):
-        progress = final = f"{_closed_progress(view, names)}; {CLOSED_CONTINUES}"
+        progress = final = f"{_closed_progress(view, names)}; {CLOSED_MESSAGE}"
     else:
         progress = _progress(view)
         final = f"{progress}; {_next_step(view, names)}"
@@ -164,7 +164,7 @@ def _report(
 
 
 def _confirm(names: Sequence[str]) -> None:
-    print(RISK, file=sys.stderr, end="")
+    print(FORCE_WARNING, file=sys.stderr, end="")
     typed = click.prompt("Type the names again to confirm", err=True, default="", show_default=False)
     if typed.split() != list(names):
         raise Failure("the names do not match, so nothing was done")
@@ -263,7 +263,7 @@ def _next_step(view: Mapping[str, Any], names: Sequence[str]) -> str:
             "add it to the command"
         )
     others = set(view["awaited"]).difference(names)
-    return CONTINUES if others or view["agreed"] else "repeat the command to continue"
+    return CONTINUES_MESSAGE if others or view["agreed"] else "repeat the command to continue"
 
 
 def _closed_progress(view: Mapping[str, Any], names: Sequence[str]) -> str:

@@ -14,7 +14,7 @@ from typing import IO, Any
 import click
 
 from weaveipam.cli.common import Failure
-from weaveipam.cli.flags import Decorator, combined, setting_option
+from weaveipam.cli.flags import Decorator, combine_options, setting_option
 from weaveipam.config.file_formats import read_table
 from weaveipam.config.pool_settings import DNS_SETTINGS, SETTINGS, Setting, Type
 
@@ -43,7 +43,7 @@ def _option(setting: Setting) -> Decorator:
     )
 
 
-pool_options = combined(
+pool_options = combine_options(
     *map(_option, _WITH_FLAG),
     click.option(
         "--file",

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from weaveipam.cli.common import Failure, common, configured, failing_on, socket_flag
+from weaveipam.cli.common import Failure, common, failing_on, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, setting_option
 from weaveipam.config.config import load
 from weaveipam.daemon.lock import DaemonLock
@@ -36,7 +36,7 @@ def restored(*, config: Path | None, data_dir: str | None) -> None:
     the command that weaveipam check suggests.
     """
     values = {"data_dir": data_dir, "socket": socket_flag()}
-    loaded = configured(partial(load, values, os.environ, config, host_name=socket.gethostname()))
+    loaded = load_or_fail(partial(load, values, os.environ, config, host_name=socket.gethostname()))
     directory = loaded.data_dir
     with failing_on(OSError, ConfigError):
         if not (directory / STORE_NAME).exists():

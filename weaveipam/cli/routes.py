@@ -17,7 +17,7 @@ from pathlib import Path
 import click
 
 from weaveipam.cli.cni import conf_dir_option, explain_unused_conflist, install_routed_conflist, offers_1_1
-from weaveipam.cli.common import Failure, common, configured, socket_flag
+from weaveipam.cli.common import Failure, common, load_or_fail, socket_flag
 from weaveipam.cli.flags import config_option, flags_of, log_format_of
 from weaveipam.config.routes import ROUTES, RoutesConfig, load_routes
 from weaveipam.core.protocol.reports import Level, Report
@@ -91,7 +91,7 @@ def routes(
     if migration_labels and not install_cni:
         raise click.UsageError("--migration-labels needs --install-cni")
     values = {**flags, "socket": socket_flag()}
-    loaded = configured(lambda: load_routes(values, os.environ, config, allow_no_pools=remove or check))
+    loaded = load_or_fail(lambda: load_routes(values, os.environ, config, allow_no_pools=remove or check))
     if check:
         _check(loaded)
     elif remove:
@@ -100,10 +100,10 @@ def routes(
         if not loaded.pod_network:
             raise Failure("--install-cni installs a pod network, but routes.pod_network is off. Remove one")
         with_1_1 = offers_1_1(loaded.cni_version, cni_network, "--cni-network")
-        place = partial(
+        installer = partial(
             install_routed_conflist, conf_dir, Path(loaded.socket), network=cni_network, with_1_1=with_1_1
         )
-        _run_routes(loaded, conf_dir, place, migration_labels)
+        _run_routes(loaded, conf_dir, installer, migration_labels)
     else:
         _run_routes(loaded, conf_dir, None)
 
@@ -135,12 +135,12 @@ def _remove(config: RoutesConfig) -> None:
 
 
 def _run_routes(
-    config: RoutesConfig, conf_dir: Path, place: ConflistInstaller | None, labels: Path | None = None
+    config: RoutesConfig, conf_dir: Path, installer: ConflistInstaller | None, labels: Path | None = None
 ) -> None:
     """
     Runs the routing loop until SIGTERM or SIGINT.
 
-    If `place` is not None, it is called once the node is ready for pods. `labels` is the file from
+    If `installer` is not None, it is called once the node is ready for pods. `labels` is the file from
     `--migration-labels`, which delays that call until the node is labelled for migration.
     """
     from weaveipam.routing.lazy_imports import import_messages_only  # noqa: PLC0415 - must be imported first
@@ -150,7 +150,7 @@ def _run_routes(
 
     log = PlainLog(log_format_of(config.log_format), Level[config.log_level.upper()], sys.stderr)
     exit_on_thread_error()
-    ready: Callable[[int], None] | None = partial(_install, place, conf_dir, log) if place else None
+    ready: Callable[[int], None] | None = partial(_install, installer, conf_dir, log) if installer else None
     checks: list[Callable[[], list[Report]]] = [partial(_cni_findings, config, conf_dir)]
     if ready and labels:
         from cni.migration import NetworkSwitch  # noqa: PLC0415 - only needed here
@@ -174,10 +174,10 @@ def _cni_findings(config: RoutesConfig, conf_dir: Path) -> list[Report]:
     return [] if why is None else [Report.warning("cni-not-first", why=why)]
 
 
-def _install(place: ConflistInstaller, conf_dir: Path, log: PlainLog, mtu: int) -> None:
+def _install(installer: ConflistInstaller, conf_dir: Path, log: PlainLog, mtu: int) -> None:
     """Writes the CNI configuration unless it was edited manually, and logs the outcome."""
     try:
-        path = place(mtu)
+        path = installer(mtu)
     except OSError as error:
         log.update("cni", Report.error("cni-not-installed", why=f"{error.filename}: {error.strerror}"))
         return

@@ -37,14 +37,14 @@ _OFFSETS_H = (-12, 14)
 _USE_RANGE = "For a range of times, use --since and --until"
 
 
-def period(text: str, now: datetime | None = None) -> tuple[str, str]:
+def parse_period(text: str, now: datetime | None = None) -> tuple[str, str]:
     """
     Returns the first and the last second of the day, minute or second that `text` specifies, in UTC.
 
     A timestamp without a year means its latest occurrence before `now`. Raises ValueError if the text is
     invalid or ambiguous.
 
-    >>> period("2026-12-22 14:03 +01:00")
+    >>> parse_period("2026-12-22 14:03 +01:00")
     ('2026-12-22T13:03:00Z', '2026-12-22T13:03:59Z')
     """
     try:

@@ -26,7 +26,7 @@ CNI_DIRECTORIES = (
 """Pairs of CNI plugin and configuration directories: the default, OpenShift's and MicroK8s's."""
 DATA_DIR = Path("/var/lib/weaveipam")
 """The daemon's default data directory."""
-PODS_SHOWN = 5
+NAMES_SHOWN_MAX = 5
 _PAUSE_S = 2.0
 """Seconds between checks with `--wait`."""
 
@@ -68,23 +68,23 @@ def uninstall(*, root: Path, wait: bool, force: bool, bin_dir: str, conf_dir: st
     """
     if bool(bin_dir) != bool(conf_dir):
         raise click.UsageError("--bin-dir and --conf-dir must be used together")
-    places = [(bin_dir.strip("/"), conf_dir.strip("/"))] if bin_dir else CNI_DIRECTORIES
+    cni_dirs = [(bin_dir.strip("/"), conf_dir.strip("/"))] if bin_dir else CNI_DIRECTORIES
     last = ""
     with failing_on(OSError):
         while (
-            obstacle := _find_obstacle(root, places) or _find_docker_obstacle(root, force=force)
+            obstacle := _find_obstacle(root, cni_dirs) or _find_docker_obstacle(root, force=force)
         ) is not None:
             if not wait:
                 raise Failure(obstacle)
             last = print_progress(f"waiting: {obstacle}", last)
-            _restore_cni_config(root, places)
-            _keep_node_ready(root, places)
+            _restore_cni_config(root, cni_dirs)
+            _keep_node_ready(root, cni_dirs)
             time.sleep(_PAUSE_S)
-        for message in _remove_all(root, places, force=force):
+        for message in _remove_all(root, cni_dirs, force=force):
             print(message.replace(f"{root}/", "/") if root != Path("/") else message, flush=True)
 
 
-def _find_obstacle(root: Path, places: Sequence[tuple[str, str]]) -> str | None:
+def _find_obstacle(root: Path, cni_dirs: Sequence[tuple[str, str]]) -> str | None:
     """Describes a process or pod that must stop first, or returns None if nothing blocks the uninstall."""
     from weaveipam.routing.state import NAME, StateFile  # noqa: PLC0415 - slow to import
 
@@ -93,7 +93,7 @@ def _find_obstacle(root: Path, places: Sequence[tuple[str, str]]) -> str | None:
         return "the daemon is running on this host. Stop it first"
     if socket.with_name(NAME).exists() and not StateFile(str(socket)).lock():
         return "weaveipam routes is running on this host. Stop it first"
-    pods = attached_pods(root, [root / plugin_dir for plugin_dir, _ in places])
+    pods = attached_pods(root, [root / plugin_dir for plugin_dir, _ in cni_dirs])
     return f"pods have addresses from weaveipam: {_list_names(pods)}. Delete them first" if pods else None
 
 
@@ -119,24 +119,24 @@ def _find_docker_obstacle(root: Path, *, force: bool) -> str | None:
 
 
 def _list_names(names: Sequence[str]) -> str:
-    more = f" and {len(names) - PODS_SHOWN} more" if len(names) > PODS_SHOWN else ""
-    return ", ".join(names[:PODS_SHOWN]) + more
+    more = f" and {len(names) - NAMES_SHOWN_MAX} more" if len(names) > NAMES_SHOWN_MAX else ""
+    return ", ".join(names[:NAMES_SHOWN_MAX]) + more
 
 
-def _restore_cni_config(root: Path, places: Sequence[tuple[str, str]]) -> None:
+def _restore_cni_config(root: Path, cni_dirs: Sequence[tuple[str, str]]) -> None:
     """Restores a missing CNI configuration, without which the container runtime cannot delete our pods."""
     # Secondary interfaces do not mean that weaveipam is the pod network.
     if not attached_pods(root, with_multus=False):
         return
     socket = Path(DEFAULT_SOCKET).with_name(CNI_SOCKET_NAME)
-    for plugin_dir, config_dir in places:
+    for plugin_dir, config_dir in cni_dirs:
         if install.restore_conflist(root / plugin_dir, root / config_dir, socket):
             print(
                 f"put a network configuration into /{config_dir}: runtimes need it to delete pods", flush=True
             )
 
 
-def _keep_node_ready(root: Path, places: Sequence[tuple[str, str]]) -> None:
+def _keep_node_ready(root: Path, cni_dirs: Sequence[tuple[str, str]]) -> None:
     """
     Removes CNI 1.1.0 from the configuration while the daemon is down, so that runtimes stop calling STATUS.
 
@@ -144,7 +144,7 @@ def _keep_node_ready(root: Path, places: Sequence[tuple[str, str]]) -> None:
     """
     if _daemon_responds(_host_path(root, DEFAULT_SOCKET)):
         return
-    for _, config_dir in places:
+    for _, config_dir in cni_dirs:
         if install.withdraw_1_1(root / config_dir):
             print(f"took CNI 1.1.0 out of /{config_dir}, so the node stays ready", flush=True)
 
@@ -160,11 +160,11 @@ def _daemon_responds(socket: Path) -> bool:
     return True
 
 
-def _remove_all(root: Path, places: Sequence[tuple[str, str]], *, force: bool) -> Iterator[str]:
+def _remove_all(root: Path, cni_dirs: Sequence[tuple[str, str]], *, force: bool) -> Iterator[str]:
     """Removes all files and network configuration, and yields a message about each item."""
     from weaveipam.routing.cleanup import undo_kernel  # noqa: PLC0415 - slow to import
 
-    for plugin_dir, config_dir in places:
+    for plugin_dir, config_dir in cni_dirs:
         removed, kept = install.uninstall(root / plugin_dir, root / config_dir, force=force)
         yield from (f"removed {path}" for path in removed)
         yield from (f"kept {path}: {reason}. To remove it, use --force" for path, reason in kept.items())

@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from weaveipam.cli.common import Failure
-from weaveipam.cli.flags import Decorator, F, combined, timeout_option
+from weaveipam.cli.flags import Decorator, F, combine_options, timeout_option
 from weaveipam.cli.output import print_progress
 from weaveipam.core.protocol.wording import same_reason
 
@@ -51,7 +51,7 @@ def wait_options(until: str) -> Decorator:
 
     `until` completes the help text "Wait until ...".
     """
-    return combined(
+    return combine_options(
         click.option("--wait", is_flag=True, help=f"Wait until {until}."),
         timeout_option(60.0, "Seconds after which --wait gives up with a nonzero exit status."),
     )

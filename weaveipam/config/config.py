@@ -27,7 +27,7 @@ from weaveipam.config.options import (
     check_keys,
     choice,
     gather,
-    normal,
+    normalize,
     option,
     options_of,
     switch,
@@ -35,7 +35,7 @@ from weaveipam.config.options import (
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pools
 from weaveipam.config.routes import ROUTES
-from weaveipam.config.sections import parsed
+from weaveipam.config.sections import parse_settings
 from weaveipam.core.forming.election import CONSENSUS_MAX
 from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init
 from weaveipam.core.gossip.settings import GossipSettings
@@ -370,7 +370,7 @@ def pools_in(text: str, where: str) -> tuple[Pool, ...]:
     try:
         table = read_table(text.encode())
         listed = table.get("pool", [])
-        tables = normal("pools", [listed] if isinstance(listed, dict) else listed)
+        tables = normalize("pools", [listed] if isinstance(listed, dict) else listed)
     except ValueError as error:
         raise ConfigError(f"{where}: {error}") from None
     known = (*OPTIONS, ROUTES.name, NETBOX.name)
@@ -415,7 +415,9 @@ class _ConfigParser:
 
     def _parse_option(self, key: str) -> dict[str, Any]:
         """Returns `{field: value}` for one option, or an empty dict if the option is unset or invalid."""
-        return parsed([(self._options[key].where, key, self._options[key].value)], self._problems, OPTIONS)
+        return parse_settings(
+            [(self._options[key].where, key, self._options[key].value)], self._problems, OPTIONS
+        )
 
     def _parse_join(self) -> tuple[Endpoint, ...]:
         option = self._options["join"]

@@ -39,7 +39,12 @@ def gateways_in(table: Table) -> tuple[Address, ...] | None:
 
 
 def set_gateways(
-    table: Table, drafts: Sequence[Draft], *, subnets: bool, current: Pool | None, kept: Collection[Address]
+    table: Table,
+    drafts: Sequence[Draft],
+    *,
+    subnets: bool,
+    current: Pool | None,
+    preallocated: Collection[Address],
 ) -> None:
     """
     Assigns the pool's explicit gateway, or else the default gateway, to each range without its own.
@@ -49,33 +54,33 @@ def set_gateways(
         drafts: All ranges of the pool, sorted. They are modified in place.
         subnets: Whether the pool's CIDRs are subnets, which have a gateway by default.
         current: The existing pool, or None if the pool is new.
-        kept: The preallocated addresses, which cannot become the default gateway of a new pool.
+        preallocated: The addresses in `preallocate`, which cannot become the default gateway of a new pool.
     """
     explicit = gateways_in(table)
     if explicit is not None:
         _assign_explicit(table, explicit, [draft for draft in drafts if draft.omits_gateway])
     # `_ExistingGateways` keeps a change from adding, dropping or converting a gateway as a side effect.
     existing = _ExistingGateways(current, subnets=subnets)
-    for link, members in _group_by_link(drafts).items():
-        gateway, is_explicit = _gateway_of(link, members, subnets=subnets)
+    for link, link_ranges in _group_by_link(drafts).items():
+        gateway, is_explicit = _gateway_of(link, link_ranges, subnets=subnets)
         first = link[2] + 1  # the link's first usable address
-        if gateway is None and existing.keeps(members, first):
+        if gateway is None and existing.keeps(link_ranges, first):
             gateway = first
         if gateway is None:
             continue
-        if is_explicit and gateway == first and existing.stays_default(members, gateway):
+        if is_explicit and gateway == first and existing.stays_default(link_ranges, gateway):
             is_explicit = False
-            for member in members:
-                member.has_default_gateway = member.gateway == gateway
-        for member in members:
-            already_has = existing.has(member, gateway)
-            is_free = (link[0], gateway) not in kept or already_has
+            for part in link_ranges:
+                part.has_default_gateway = part.gateway == gateway
+        for part in link_ranges:
+            already_has = existing.has(part, gateway)
+            is_free = (link[0], gateway) not in preallocated or already_has
             if (
-                member.omits_gateway
+                part.omits_gateway
                 and is_free
-                and (already_has or existing.may_get(member, is_explicit=is_explicit))
+                and (already_has or existing.may_get(part, is_explicit=is_explicit))
             ):
-                member.gateway, member.has_default_gateway = gateway, not is_explicit
+                part.gateway, part.has_default_gateway = gateway, not is_explicit
     for lost, draft_range in existing.lost(drafts):
         table.wrong(
             "gateway",
@@ -101,22 +106,22 @@ def _assign_explicit(table: Table, gateways: Sequence[Address], drafts: Sequence
             table.wrong("gateway", f"{format_address(*gateway)} is not on the link of any range of the pool")
 
 
-def _gateway_of(link: _Link, members: Sequence[Draft], *, subnets: bool) -> tuple[int | None, bool]:
+def _gateway_of(link: _Link, link_ranges: Sequence[Draft], *, subnets: bool) -> tuple[int | None, bool]:
     """Returns the gateway for a link's ranges that lack their own, and whether it is explicit."""
-    for member in members:
-        if member.gateway is not None:
-            return member.gateway, True
-    if _has_default(members, subnets=subnets):
+    for part in link_ranges:
+        if part.gateway is not None:
+            return part.gateway, True
+    if _has_default(link_ranges, subnets=subnets):
         # The default gateway is the address after the link's first address.
         return link[2] + 1, False
     return None, False
 
 
-def _has_default(members: Iterable[Draft], *, subnets: bool) -> bool:
+def _has_default(link_ranges: Iterable[Draft], *, subnets: bool) -> bool:
     """Returns whether a link with these ranges would get a default gateway in a new pool."""
     return subnets and any(
-        member.is_cidr and member.aside and _is_subnet(member.family, member.range, member.length)
-        for member in members
+        part.is_cidr and part.set_aside and _is_subnet(part.family, part.range, part.length)
+        for part in link_ranges
     )
 
 
@@ -153,7 +158,7 @@ class _ExistingGateways:
         """Returns whether the address is a default gateway of the existing pool."""
         return (family, gateway) in self._default_gateways
 
-    def stays_default(self, members: Sequence[Draft], gateway: int) -> bool:
+    def stays_default(self, link_ranges: Sequence[Draft], gateway: int) -> bool:
         """
         Returns whether an explicitly specified gateway should remain the link's default gateway.
 
@@ -161,16 +166,16 @@ class _ExistingGateways:
         describes the pool has to specify it. Specifying it must therefore not turn it into an explicit
         gateway.
         """
-        if not self.is_default(members[0].family, gateway):
+        if not self.is_default(link_ranges[0].family, gateway):
             return False
-        parts = overlapping(self._ranges, members[0].family, members[0].link)
+        parts = overlapping(self._ranges, link_ranges[0].family, link_ranges[0].link)
         _, was_implicit = _can_omit_gateway(parts, subnets=self._subnets)
-        return not (was_implicit and _has_default(members, subnets=self._subnets))
+        return not (was_implicit and _has_default(link_ranges, subnets=self._subnets))
 
-    def keeps(self, members: Sequence[Draft], first: int) -> bool:
+    def keeps(self, link_ranges: Sequence[Draft], first: int) -> bool:
         """Returns whether a link keeps `first` as its default gateway, even if a new pool would get none."""
-        return self.is_default(members[0].family, first) and any(
-            member.is_cidr and self.has(member, first) for member in members
+        return self.is_default(link_ranges[0].family, first) and any(
+            part.is_cidr and self.has(part, first) for part in link_ranges
         )
 
     def has(self, draft: Draft, gateway: int) -> bool:
@@ -223,7 +228,7 @@ def gateway_entries(
     links: dict[_Link, list[PoolRange]] = {}
     for part in ranges:
         links.setdefault(_link_key(part), []).append(part)
-    omittable = {link: _can_omit_gateway(members, subnets=subnets) for link, members in links.items()}
+    omittable = {link: _can_omit_gateway(link_ranges, subnets=subnets) for link, link_ranges in links.items()}
     entries: list[dict[str, Any]] = []
     for part in ranges:
         omit_none, omit_default = omittable[_link_key(part)]
@@ -255,19 +260,19 @@ def _link_key(part: PoolRange) -> _Link:
     return part.family, part.prefix_length, link_of(part.family, part.range.start, part.prefix_length).start
 
 
-def _can_omit_gateway(members: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bool]:
+def _can_omit_gateway(link_ranges: Sequence[PoolRange], *, subnets: bool) -> tuple[bool, bool]:
     """
     Returns whether a link's table can omit `gateway`, as two flags.
 
     The first flag is for the ranges that have no gateway, and the second for those with the default gateway.
     """
-    gateways = {member.gateway for member in members} - {None}
-    defaults = len(gateways) == 1 and any(is_default(member) for member in members)
+    gateways = {part.gateway for part in link_ranges} - {None}
+    defaults = len(gateways) == 1 and any(is_default(part) for part in link_ranges)
     cidrs = [
-        member
-        for member in (members if subnets else ())
-        if cidr_length(member.family, member.range) is not None
-        and _is_subnet(member.family, member.range, member.prefix_length)
+        part
+        for part in (link_ranges if subnets else ())
+        if cidr_length(part.family, part.range) is not None
+        and _is_subnet(part.family, part.range, part.prefix_length)
     ]
     omit_none = not (gateways or cidrs)
     omit_default = defaults and any(written_of(cidr).set_aside is not False for cidr in cidrs)

@@ -15,8 +15,8 @@ from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 from pathlib import Path
 from typing import Any, TypeAlias
 
-from weaveipam.config.options import REQUIRED, check_keys, choice, normal, option, options_of, switch
-from weaveipam.config.sections import Section, SharedConfig, parsed
+from weaveipam.config.options import REQUIRED, check_keys, choice, normalize, option, options_of, switch
+from weaveipam.config.sections import Section, SharedConfig, parse_settings
 from weaveipam.errors import ConfigError
 
 Network: TypeAlias = IPv4Network | IPv6Network
@@ -32,7 +32,7 @@ The names are validated here, because NetBox would silently ignore a misspelt fi
 
 
 def _parse_text(value: object) -> str:
-    return str(normal("text", value)).strip()
+    return str(normalize("text", value)).strip()
 
 
 def _parse_name(value: object) -> str:
@@ -56,7 +56,7 @@ def _parse_gateway(value: object) -> str:
 
 
 def _parse_seconds(value: object) -> float:
-    seconds = float(normal("number", value))
+    seconds = float(normalize("number", value))
     if not 0 < seconds < float("inf"):
         raise ValueError(f"expected seconds above 0, not {value!r}")
     return seconds
@@ -88,13 +88,13 @@ def _parse_pairs(texts: Iterable[str], example: str) -> dict[str, str]:
 
 def _parse_vrfs(value: object) -> dict[str, str]:
     if not isinstance(value, dict):
-        texts = value.split(",") if isinstance(value, str) else normal("texts", value)
+        texts = value.split(",") if isinstance(value, str) else normalize("texts", value)
         value = _parse_pairs(texts, "NETWORK=VRF")
     return {_parse_name(network): _parse_text(vrf) for network, vrf in value.items()}
 
 
 def _parse_names(value: object) -> tuple[str, ...]:
-    return tuple(normal("texts", ",".join(normal("texts", value))))
+    return tuple(normalize("texts", ",".join(normalize("texts", value))))
 
 
 def _parse_fields(known: tuple[str, ...], value: object) -> dict[str, Any]:
@@ -147,7 +147,7 @@ def _parse_source(entry: object) -> Source:
     problems = check_keys(table, tuple(_SOURCE_OPTIONS))
     problems += [f"{key} is missing, as in {example}" for key in ("pool", "prefix") if key not in table]
     settings = [(key, key, value) for key, value in table.items() if key in _SOURCE_OPTIONS]
-    values = parsed(settings, problems, _SOURCE_OPTIONS)
+    values = parse_settings(settings, problems, _SOURCE_OPTIONS)
     if problems:
         raise ValueError("; ".join(problems))
     prefix: Network = values["prefix"]

@@ -33,7 +33,7 @@ LOG_FORMATS = ("json", "console")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 
 OptionKind: TypeAlias = Literal["text", "texts", "number", "switch", "pools"]
-"""The type of an option's raw value. `texts` and `pools` are repeatable. `normal` parses each kind."""
+"""The type of an option's raw value. `texts` and `pools` are repeatable. `normalize` parses each kind."""
 _KINDS: Mapping[type, OptionKind] = {tuple: "texts", float: "number", bool: "switch"}
 REQUIRED: Any = MISSING
 """Pass this as the default of an option that has no default."""
@@ -96,7 +96,7 @@ def option(
 
 def switch(text: str = "", *, default: bool = False) -> bool:
     """Declares a boolean option, with `text` as its help."""
-    return option(default, partial(normal, "switch"), "", text)
+    return option(default, partial(normalize, "switch"), "", text)
 
 
 def choice(default: T, choices: Sequence[str], text: str = "") -> T | str:
@@ -182,7 +182,7 @@ def gather(
         for found in sources:
             if found.value is not None and found.value != ():
                 try:
-                    values[option.key] = found._replace(value=normal(option.kind, found.value))
+                    values[option.key] = found._replace(value=normalize(option.kind, found.value))
                 except ValueError as error:
                     problems.append(f"{found.where}: {error}")
                 break
@@ -227,7 +227,7 @@ def _unknown_name_message(name: str, known: Collection[str]) -> str:
     return f"there is no {name!r}; {hint}"
 
 
-def normal(kind: OptionKind, value: object) -> Any:
+def normalize(kind: OptionKind, value: object) -> Any:
     """
     Normalizes a value, so that it has the same form whether it came from a flag, a variable or a file.
 

@@ -24,40 +24,41 @@ _Values: TypeAlias = Mapping[str, Any]
 _FamilyRange: TypeAlias = tuple[Family, Range]
 
 
-def merged(current: Pool, settings: _Values, formerly: Sequence[_Values]) -> Pool:
+def merge_pool(current: Pool, settings: _Values, former_tables: Sequence[_Values]) -> Pool:
     """
     Returns the pool that results from reloading its table.
 
     Args:
         current: The existing pool.
         settings: The pool's table in the file, in the form that `parse_pool` accepts.
-        formerly: The pool's tables in earlier versions of the file. Settings that appear only in these tables
-            are reset.
+        former_tables: The pool's tables in earlier versions of the file. Settings that appear only in these
+            tables are reset.
 
     Raises:
         ValueError: the table is invalid, or conflicts with the pool's other settings.
     """
-    tables = (settings, *formerly)
+    tables = (settings, *former_tables)
     # Pool-level settings: start from the file, and keep the existing values that no version of it has set.
     wanted = {key: value for key, value in settings.items() if key != "ranges"}
     for key, value in pool_table(current).items():
         if key in MERGED_KEYS:
-            removed = {name for table in formerly for name in table.get(key, {})}
+            removed = {name for table in former_tables for name in table.get(key, {})}
             kept = {name: entry for name, entry in value.items() if name not in removed}
             wanted[key] = {**kept, **settings.get(key, {})}
         elif key not in ("ranges", *RANGE_SETTING_KEYS) and not any(key in table for table in tables):
             wanted[key] = value
     # Per-range settings: likewise, but separately for each range.
     unspecified_keys = [key for key in RANGE_SETTING_KEYS if not any(key in table for table in tables)]
-    existing, former = _ExistingSettings(current), _FormerSettings(formerly)
+    existing, former = _ExistingSettings(current), _FormerSettings(former_tables)
     wanted["ranges"] = [
         {
             **existing.entry(
-                place, [key for key in unspecified_keys if key not in entry and not former.has(key, place)]
+                family_range,
+                [key for key in unspecified_keys if key not in entry and not former.has(key, family_range)],
             ),
             **entry,
         }
-        for entry, place in _range_entries(settings)
+        for entry, family_range in _range_entries(settings)
     ]
     return parse_pool(wanted, current)
 
@@ -78,9 +79,9 @@ class _FormerSettings:
                     found.setdefault((key, family), []).append(addresses)
         self._ranges_by_key = {key: union(ranges) for key, ranges in found.items()}
 
-    def has(self, key: str, place: _FamilyRange) -> bool:
+    def has(self, key: str, family_range: _FamilyRange) -> bool:
         """Returns whether an earlier version of the file set `key` for any of these addresses."""
-        family, addresses = place
+        family, addresses = family_range
         return bool(meeting(self._ranges_by_key.get((key, family), ()), addresses))
 
 
@@ -100,9 +101,9 @@ class _ExistingSettings:
         self._dns = dns_of_ranges[0] if all(dns == dns_of_ranges[0] for dns in dns_of_ranges) else None
         """The DNS settings that all ranges share, which new ranges inherit. None if the ranges differ."""
 
-    def entry(self, place: _FamilyRange, keys: Collection[str]) -> dict[str, Any]:
-        """Returns the existing values of the settings `keys` for the range `place`, as a table."""
-        family, wanted = place
+    def entry(self, family_range: _FamilyRange, keys: Collection[str]) -> dict[str, Any]:
+        """Returns the existing values of the settings `keys` for the range `family_range`, as a table."""
+        family, wanted = family_range
         parts = overlapping(self._ranges, family, wanted)
         settings: dict[str, Any] = {"dns": self._dns} if self._dns else {}
         if parts:  # if several existing ranges overlap it, the first takes precedence

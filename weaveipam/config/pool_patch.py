@@ -15,7 +15,7 @@ MERGED_KEYS = ("labels", "preallocate")
 """The settings whose entries are merged with the existing entries instead of replacing them."""
 
 
-def replaced(current: Pool, settings: Mapping[str, Any]) -> Pool:
+def apply_replacement(current: Pool, settings: Mapping[str, Any]) -> Pool:
     """
     Returns the pool that results from replacing all settings of an existing pool.
 
@@ -29,7 +29,7 @@ def replaced(current: Pool, settings: Mapping[str, Any]) -> Pool:
     return parse_pool({**kept, **without_unset(settings), "name": current.name}, current)
 
 
-def patched(current: Pool, settings: Mapping[str, Any]) -> Pool:
+def apply_patch(current: Pool, settings: Mapping[str, Any]) -> Pool:
     """
     Returns the pool with some of its settings changed.
 

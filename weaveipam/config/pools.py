@@ -124,7 +124,9 @@ def _fields(table: Table, current: Pool | None) -> dict[str, Any]:
     labels = _labels(table)
     for_services = SERVICES_LABEL in dict(labels)
     subnets = kind not in NON_SUBNET_KINDS and not for_services
-    ranges = read_ranges(table, subnets=subnets, current=current, kept=preallocated.keys(), limit=limit)
+    ranges = read_ranges(
+        table, subnets=subnets, current=current, preallocated=preallocated.keys(), limit=limit
+    )
     fields = {
         "limit": limit,
         "kind": kind,

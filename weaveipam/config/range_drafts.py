@@ -23,7 +23,7 @@ _LENGTH_MAX = {Family.V4: 30, Family.V6: 126}
 
 @dataclass(slots=True, eq=False)
 class Draft:
-    """A pool range that is still being parsed. `finished` converts it to an immutable `PoolRange`."""
+    """A pool range that is still being parsed. `to_pool_range` converts it to an immutable `PoolRange`."""
 
     family: Family
     range: Range
@@ -31,7 +31,7 @@ class Draft:
     """The prefix length of the link. If none is configured, this is 32 for IPv4 and 128 for IPv6."""
     is_cidr: bool
     """Whether the range was written as a CIDR."""
-    aside: bool
+    set_aside: bool
     """Whether the edges of the link are excluded (`set_aside`)."""
     overrides_set_aside: bool = False
     """Whether the configuration sets `set_aside` to a non-default value."""
@@ -52,7 +52,7 @@ class Draft:
         """The addresses of the link that contains the start of the range."""
         return link_of(self.family, self.range.start, self.length)
 
-    def finished(self, *, gateway_in_pool: bool = False) -> PoolRange:
+    def to_pool_range(self, *, gateway_in_pool: bool = False) -> PoolRange:
         """
         Returns the `PoolRange` for this draft, with its excluded and reserved addresses computed.
 
@@ -62,18 +62,18 @@ class Draft:
         own_edges = self._clip(edges(self.family, self.length, self.link))
         gateway = () if self.gateway is None else self._clip([Range(self.gateway, self.gateway + 1)])
         written = Written(
-            self.aside if own_edges or self.overrides_set_aside else None,
+            self.set_aside if own_edges or self.overrides_set_aside else None,
             self._clip(self.excluded),
             self._clip(self.reserved),
             self.has_default_gateway and (bool(gateway) or not gateway_in_pool),
         )
-        holes, kept = [*written.exclude, *(own_edges if self.aside else ())], [*written.reserve]
+        unusable, to_reserve = [*written.exclude, *(own_edges if self.set_aside else ())], [*written.reserve]
         if self.has_default_gateway:
-            kept.extend(gateway)
+            to_reserve.extend(gateway)
         else:
-            holes.extend(gateway)
-        excluded = union(holes)
-        reserved = subtract(kept, excluded) if kept else ()
+            unusable.extend(gateway)
+        excluded = union(unusable)
+        reserved = subtract(to_reserve, excluded) if to_reserve else ()
         link = (self.length, self.gateway)
         return PoolRange(self.family, self.range, *link, excluded, reserved, self.attributes, written=written)
 
@@ -115,7 +115,7 @@ def compact(part: PoolRange) -> PoolRange:
 R = TypeVar("R", Draft, PoolRange)
 
 
-def draft_of(text: str, length: int | None, aside: bool | None) -> Draft:
+def draft_of(text: str, length: int | None, set_aside: bool | None) -> Draft:
     """
     Parses the text of a range into a draft.
 
@@ -123,7 +123,7 @@ def draft_of(text: str, length: int | None, aside: bool | None) -> Draft:
         text: A CIDR, `FIRST-LAST`, or a single address.
         length: The prefix length of the link. None selects the CIDR's own length, or the full address length
             if the range is not a CIDR.
-        aside: Whether to exclude the edges of the link. None excludes them only for a CIDR.
+        set_aside: Whether to exclude the edges of the link. None excludes them only for a CIDR.
 
     Raises:
         ValueError: the text is not a range, has host bits set, or spans more than one link. The message
@@ -141,7 +141,7 @@ def draft_of(text: str, length: int | None, aside: bool | None) -> Draft:
     if length is None:
         length = own_length
     is_cidr = "/" in text
-    draft = Draft(family, addresses, length, is_cidr, is_cidr if aside is None else aside)
+    draft = Draft(family, addresses, length, is_cidr, is_cidr if set_aside is None else set_aside)
     if length > family.bits:
         raise ValueError(f"/{length} is too long for {text}: IPv{int(family)} has {family.bits} bits")
     if length < family.bits and not draft.link.covers(addresses):

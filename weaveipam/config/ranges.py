@@ -38,7 +38,7 @@ _DNS_KEYS = tuple(setting.key for setting in DNS_SETTINGS)
 
 
 def read_ranges(
-    table: Table, *, subnets: bool, current: Pool | None, kept: Collection[Address], limit: int | None
+    table: Table, *, subnets: bool, current: Pool | None, preallocated: Collection[Address], limit: int | None
 ) -> tuple[PoolRange, ...]:
     """
     Parses a pool's ranges and their settings, and returns the ranges sorted and disjoint.
@@ -51,14 +51,14 @@ def read_ranges(
         table: The pool's table, which also collects any problems.
         subnets: Whether the pool's CIDRs are subnets. If not, they are treated like any other range.
         current: The existing pool, or None if the pool is new.
-        kept: The pool's preallocated addresses.
+        preallocated: The pool's preallocated addresses.
         limit: How many addresses of each family can be allocated, or None for no limit.
     """
     set_aside, length = SETTINGS["set_aside"].read(table), SETTINGS["prefix_length"].read(table)
     attributes = _parse_attributes(table, NO_ATTRIBUTES)
     drafts: list[Draft] = []
     for entry in _range_tables(table):
-        draft = _parse_range_entry(entry, length, attributes, aside=set_aside, subnets=subnets)
+        draft = _parse_range_entry(entry, length, attributes, set_aside=set_aside, subnets=subnets)
         if draft is not None:
             drafts.append(draft)
     drafts.sort(key=lambda part: (part.family, part.range.start, part.range.stop))
@@ -67,11 +67,11 @@ def read_ranges(
     for part, other in pairwise(drafts):
         if part.family is other.family and part.range.meet(other.range):
             table.wrong("ranges", f"{part} and {other} overlap")
-    set_gateways(table, drafts, subnets=subnets, current=current, kept=kept)
+    set_gateways(table, drafts, subnets=subnets, current=current, preallocated=preallocated)
     _check_routes(table, attributes.routes, drafts)
     _distribute_exclusions(table, drafts)
-    ranges = [part.finished(gateway_in_pool=_is_gateway_in_pool(drafts, part)) for part in drafts]
-    return tuple(map(compact, limited(ranges, limit)))
+    ranges = [part.to_pool_range(gateway_in_pool=_is_gateway_in_pool(drafts, part)) for part in drafts]
+    return tuple(map(compact, apply_limit(ranges, limit)))
 
 
 def _is_gateway_in_pool(drafts: Sequence[Draft], part: Draft) -> bool:
@@ -92,7 +92,7 @@ def _distribute_exclusions(table: Table, drafts: Sequence[Draft]) -> None:
                 (part.excluded if key == "exclude" else part.reserved).append(addresses)
 
 
-def limited(ranges: Sequence[PoolRange], limit: int | None) -> tuple[PoolRange, ...]:
+def apply_limit(ranges: Sequence[PoolRange], limit: int | None) -> tuple[PoolRange, ...]:
     """
     Returns the ranges with all but the first `limit` allocatable addresses of each family excluded.
 
@@ -108,10 +108,10 @@ def limited(ranges: Sequence[PoolRange], limit: int | None) -> tuple[PoolRange, 
             (Range(part.gateway, part.gateway + 1),) if part.gateway is not None and is_default(part) else ()
         )
         for piece in subtract((part.range,), (*part.excluded, *gateway)):
-            kept = min(piece.size, remaining[part.family])
-            remaining[part.family] -= kept
-            if kept < piece.size:
-                beyond.append(Range(piece.start + kept, piece.stop))
+            allowed = min(piece.size, remaining[part.family])
+            remaining[part.family] -= allowed
+            if allowed < piece.size:
+                beyond.append(Range(piece.start + allowed, piece.stop))
         excluded = union((*part.excluded, *beyond))
         reserved = subtract(part.reserved, excluded)
         result.append(replace(part, excluded=excluded, reserved=reserved, beyond_limit=union(beyond)))
@@ -132,22 +132,22 @@ def _range_tables(table: Table) -> list[Table]:
 
 
 def _parse_range_entry(
-    entry: Table, length: int | None, attributes: Attributes, *, aside: bool | None, subnets: bool
+    entry: Table, length: int | None, attributes: Attributes, *, set_aside: bool | None, subnets: bool
 ) -> Draft | None:
     """Parses one range, with the pool-level settings as defaults. Returns None if the range is malformed."""
-    own_length, own_aside = SETTINGS["prefix_length"].read(entry), SETTINGS["set_aside"].read(entry)
-    aside = aside if own_aside is None else own_aside
+    own_length, own_set_aside = SETTINGS["prefix_length"].read(entry), SETTINGS["set_aside"].read(entry)
+    set_aside = set_aside if own_set_aside is None else own_set_aside
     try:
         draft = draft_of(
             entry.text("range"),
             length if own_length is None else own_length,
-            aside if aside is not None or subnets else False,
+            set_aside if set_aside is not None or subnets else False,
         )
     except ValueError as error:
         entry.problems.append(str(error))  # the message already identifies the range
         return None
-    default_aside = subnets and cidr_length(draft.family, draft.range) is not None
-    draft.overrides_set_aside = aside not in (None, default_aside)
+    default_set_aside = subnets and cidr_length(draft.family, draft.range) is not None
+    draft.overrides_set_aside = set_aside not in (None, default_set_aside)
     explicit = gateways_in(entry)
     gateways = explicit or ()
     draft.omits_gateway = explicit is None

@@ -14,7 +14,7 @@ from weaveipam.config.config import HOST_LABEL, OPTIONS, Config
 from weaveipam.config.gateways import for_display
 from weaveipam.config.pool_change_order import PoolStep, in_order
 from weaveipam.config.pool_holds import why_hold_is_lost
-from weaveipam.config.pool_merge import merged
+from weaveipam.config.pool_merge import merge_pool
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.values import Endpoint, Pool, is_identical
@@ -77,7 +77,7 @@ def option_values(config: Config) -> dict[str, Any]:
     }
 
 
-def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) -> ReloadPlan:
+def plan(running: Config, new: Config, cluster_pools: Sequence[Pool] | None) -> ReloadPlan:
     """
     Returns the changes that lead from the running configuration to a new one.
 
@@ -86,10 +86,10 @@ def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) ->
 
     Args:
         running: The daemon's current configuration.
-        read: The newly loaded configuration.
+        new: The newly loaded configuration.
         cluster_pools: The cluster's pools, or None if there is no cluster yet.
     """
-    before, after = option_values(running), option_values(read)
+    before, after = option_values(running), option_values(new)
     changed_keys = [key for key in before if before[key] != after[key]]
     not_reported = () if cluster_pools is None else (*UNTIL_FORMED, "pool")
     immediate = RELOADABLE if cluster_pools is not None else (*RELOADABLE, *UNTIL_FORMED)
@@ -98,13 +98,13 @@ def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) ->
     if cluster_pools is None:
         return ReloadPlan(applied, restart)
     current = {pool.name: pool for pool in cluster_pools}
-    listed = {pool.name: pool for pool in read.pools}
-    if read.options["pool"].source in {"flag", "environment"}:
-        ignored = _ignored_outcomes(read, listed.keys() - current.keys())
+    listed = {pool.name: pool for pool in new.pools}
+    if new.options["pool"].source in {"flag", "environment"}:
+        ignored = _ignored_outcomes(new, listed.keys() - current.keys())
         remaining = sorted(current.keys() - {pool.name for pool in ignored})
         kept = [PoolOutcome(name, "unchanged" if name in listed else "unlisted") for name in remaining]
         return ReloadPlan(applied, restart, others=(*kept, *ignored))
-    wanted, rejected = _merge_pools(listed, current, _pool_tables(read), _pool_tables(running))
+    wanted, rejected = _merge_pools(listed, current, _pool_tables(new), _pool_tables(running))
     changed = {target.name for target in wanted if not is_identical([current.get(target.name)], [target])}
     unchanged = [PoolOutcome(target.name, "unchanged") for target in wanted if target.name not in changed]
     unlisted = [PoolOutcome(name, "unlisted") for name in sorted(current.keys() - listed.keys())]
@@ -116,20 +116,20 @@ def plan(running: Config, read: Config, cluster_pools: Sequence[Pool] | None) ->
     )
 
 
-def _ignored_outcomes(read: Config, late: Collection[str]) -> list[PoolOutcome]:
+def _ignored_outcomes(new: Config, missing: Collection[str]) -> list[PoolOutcome]:
     """
-    Returns `ignored` outcomes for the pools in `late`, and for overridden pools in the file.
+    Returns `ignored` outcomes for the pools in `missing`, and for overridden pools in the file.
 
-    `late` names the pools in a flag or an environment variable that the cluster does not have.
+    `missing` names the pools in a flag or an environment variable that the cluster does not have.
     """
-    where, in_file = read.options["pool"].where, read.options["pool"].overridden
+    where, in_file = new.options["pool"].where, new.options["pool"].overridden
     tables = in_file if isinstance(in_file, list) else []
     names = [table.get("name") for table in tables if isinstance(table, dict)]
     overridden = f"{where} overrides the pools in the file. Start the daemon without it to use them."
     too_late = (
         f"{where} only sets the initial pools of a new cluster. Use weaveipam pool create, or the file."
     )
-    ignored = dict.fromkeys(late, too_late)
+    ignored = dict.fromkeys(missing, too_late)
     ignored |= {name: overridden for name in names if isinstance(name, str)}
     return [PoolOutcome(name, "ignored", why) for name, why in sorted(ignored.items())]
 
@@ -138,7 +138,7 @@ def _merge_pools(
     listed: Mapping[str, Pool],
     current: Mapping[str, Pool],
     tables: Mapping[str, Sequence[Mapping[str, Any]]],
-    formerly: Mapping[str, Sequence[Mapping[str, Any]]],
+    former_tables: Mapping[str, Sequence[Mapping[str, Any]]],
 ) -> tuple[list[Pool], list[PoolOutcome]]:
     """Merges the file's pools into the existing ones. Returns the results, and the rejected pools."""
     wanted: list[Pool] = []
@@ -146,7 +146,9 @@ def _merge_pools(
     for name, pool in listed.items():
         try:
             target = (
-                merged(current[name], tables[name][0], formerly.get(name, ())) if name in current else pool
+                merge_pool(current[name], tables[name][0], former_tables.get(name, ()))
+                if name in current
+                else pool
             )
         except ValueError as error:
             detail = f"{Reason.INVALID.value}: {'; '.join(str(error).splitlines())}"
@@ -159,21 +161,21 @@ def _merge_pools(
     return wanted, rejected
 
 
-def applied_to(running: Config, read: Config, keys: Sequence[str]) -> Config:
+def applied_to(running: Config, new: Config, keys: Sequence[str]) -> Config:
     """Returns the running configuration with the options `keys` taken from the new one."""
-    options = {key: (read if key in keys else running).options[key] for key in running.options}
+    options = {key: (new if key in keys else running).options[key] for key in running.options}
     fields = [OPTIONS[key].field for key in keys]
-    return replace(running, options=options, **{name: getattr(read, name) for name in fields})
+    return replace(running, options=options, **{name: getattr(new, name) for name in fields})
 
 
-def edited_pools(running: Config, read: Config) -> set[str]:
+def edited_pools(running: Config, new: Config) -> set[str]:
     """
     Returns the names of the pools whose table in the file is new or edited.
 
     An edit counts even if it has no effect, such as adding a setting with its default value.
     """
     before = _pool_tables(running)
-    return {name for name, tables in _pool_tables(read).items() if tables[:1] != before.get(name, [])[:1]}
+    return {name for name, tables in _pool_tables(new).items() if tables[:1] != before.get(name, [])[:1]}
 
 
 def with_former_tables(config: Config, before: Config, names: Collection[str]) -> Config:
@@ -221,9 +223,9 @@ class Difference(NamedTuple):
     after: Any
 
 
-def option_differences(running: Config, read: Config, keys: Iterable[str]) -> tuple[Difference, ...]:
+def option_differences(running: Config, new: Config, keys: Iterable[str]) -> tuple[Difference, ...]:
     """Returns the current and the new value of each option in `keys`."""
-    before, after = option_values(running), option_values(read)
+    before, after = option_values(running), option_values(new)
     return tuple(Difference(key, before[key], after[key]) for key in keys)
 
 

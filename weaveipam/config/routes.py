@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 from pathlib import Path
 
-from weaveipam.config.options import CNI_VERSIONS, choice, normal, option, options_of, switch
+from weaveipam.config.options import CNI_VERSIONS, choice, normalize, option, options_of, switch
 from weaveipam.config.sections import Section, SharedConfig
 from weaveipam.errors import ConfigError
 
@@ -31,7 +31,7 @@ def _integer_parser(least: int, greatest: int) -> Callable[[object], int]:
 
 
 def _parse_names(value: object) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(normal("texts", value)))
+    return tuple(dict.fromkeys(normalize("texts", value)))
 
 
 def _parse_address(value: object) -> IPv4Address | IPv6Address:
@@ -39,7 +39,7 @@ def _parse_address(value: object) -> IPv4Address | IPv6Address:
 
 
 def _parse_patterns(value: object) -> tuple[str, ...]:
-    patterns = tuple(value.split() if isinstance(value, str) else normal("texts", value))
+    patterns = tuple(value.split() if isinstance(value, str) else normalize("texts", value))
     for pattern in patterns:
         try:
             re.compile(pattern)
@@ -49,7 +49,7 @@ def _parse_patterns(value: object) -> tuple[str, ...]:
 
 
 def _parse_networks(value: object) -> tuple[IPv4Network | IPv6Network, ...]:
-    texts = (text for entry in normal("texts", value) for text in normal("texts", entry))
+    texts = (text for entry in normalize("texts", value) for text in normalize("texts", entry))
     return tuple(dict.fromkeys(map(_parse_network, texts)))
 
 

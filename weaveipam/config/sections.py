@@ -20,7 +20,7 @@ from weaveipam.config.options import (
     Option,
     check_keys,
     choice,
-    normal,
+    normalize,
     option,
     options_of,
     read_file,
@@ -34,7 +34,7 @@ _RawSetting: TypeAlias = tuple[str, str, object]
 class SharedConfig:
     """The daemon's options that also apply to the other processes."""
 
-    socket: str = option(DEFAULT_SOCKET, partial(normal, "text"))
+    socket: str = option(DEFAULT_SOCKET, partial(normalize, "text"))
     log_format: str | None = choice(None, LOG_FORMATS)
     """None selects `console` if the log goes to a terminal, and `json` otherwise."""
     log_level: str = choice("info", LOG_LEVELS)
@@ -65,12 +65,12 @@ class Section(NamedTuple):
             variable = self.options[key].variable("" if key in _SHARED else self.name)
             settings.append((f"${variable}", key, environ.get(variable)))
             settings.append((self.options[key].flag, key, flags.get(key)))
-        return parsed(settings, problems, self.options)
+        return parse_settings(settings, problems, self.options)
 
     def problems(self, table: object, where: str) -> list[str]:
         """Validates the section, and returns a message for each problem. `where` is its location."""
         problems: list[str] = []
-        parsed(self._raw_settings(table, where, problems), problems, self.options)
+        parse_settings(self._raw_settings(table, where, problems), problems, self.options)
         return problems
 
     def _raw_settings(self, table: object, where: str, problems: list[str]) -> list[_RawSetting]:
@@ -83,7 +83,7 @@ class Section(NamedTuple):
         return [(f"{where}.{key}", key, value) for key, value in table.items() if key in known]
 
 
-def parsed(
+def parse_settings(
     settings: Iterable[_RawSetting], problems: list[str], options: Mapping[str, Option]
 ) -> dict[str, Any]:
     """Parses raw settings, and returns their values by field name. Later settings override earlier ones."""

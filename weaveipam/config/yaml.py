@@ -80,7 +80,7 @@ def first_document(text: str) -> object:
     stream = events(text)
     for event in stream:
         if isinstance(event, yaml.DocumentStartEvent):
-            return _ValueBuilder(stream, fractions=False, repeats=True).value(next(stream))
+            return _ValueBuilder(stream, fractions=False, allows_duplicates=True).value(next(stream))
     return None
 
 
@@ -144,7 +144,7 @@ def plain(text: str, *, fractions: bool = False) -> Any:
     return float(text) if fractions and _FRACTION.fullmatch(text) else text
 
 
-def merged(entries: dict[str, Any]) -> dict[str, Any]:
+def expand_merge_key(entries: dict[str, Any]) -> dict[str, Any]:
     """Expands a mapping's merge key (`<<`). The mapping's own keys take precedence over merged ones."""
     shared = entries.get(MERGE)
     sources = shared if isinstance(shared, list) else [shared]
@@ -230,8 +230,8 @@ class _Limits:
 class _ValueBuilder:
     """Builds the Python value of one document from the parser's events."""
 
-    def __init__(self, stream: Iterator[Any], *, fractions: bool, repeats: bool = False) -> None:
-        self._allows_duplicates = repeats
+    def __init__(self, stream: Iterator[Any], *, fractions: bool, allows_duplicates: bool = False) -> None:
+        self._allows_duplicates = allows_duplicates
         self._stream = stream
         self._fractions = fractions
         self._anchors: dict[str, Any] = {}
@@ -275,7 +275,7 @@ class _ValueBuilder:
             if name in table and not self._allows_duplicates:
                 raise repeated_key(_line(event), name)
             table[name] = self.value(next(self._stream))
-        return merged(table) if MERGE in table else table
+        return expand_merge_key(table) if MERGE in table else table
 
     def _sequence(self) -> list[Any]:
         items = []

@@ -38,7 +38,7 @@ class PlainLog:
         self._stream = stream
         self._clock = clock
         self._lock = threading.Lock()
-        self._standing: dict[str, Report] = {}
+        self._unresolved: dict[str, Report] = {}
         """The latest report on each unresolved topic."""
 
     def __call__(self, report: Report) -> None:
@@ -52,18 +52,18 @@ class PlainLog:
 
     def update(self, topic: str, report: Report | None) -> None:
         """Writes a report unless it repeats the topic's latest one. None marks the topic as resolved."""
-        if self._standing.get(topic) == report:
+        if self._unresolved.get(topic) == report:
             return
         if report is None:
-            del self._standing[topic]
+            del self._unresolved[topic]
             return
-        self._standing[topic] = report
+        self._unresolved[topic] = report
         self(report)
 
     def update_all(self, group: str, reports: Mapping[str, Report]) -> None:
         """Calls `update` for each subject in `reports`, and marks the group's other subjects as resolved."""
         topics = {f"{group}: {subject}": report for subject, report in reports.items()}
-        group_topics = [topic for topic in self._standing.copy() if topic.startswith(f"{group}: ")]
+        group_topics = [topic for topic in self._unresolved.copy() if topic.startswith(f"{group}: ")]
         for topic, report in {**dict.fromkeys(group_topics), **topics}.items():
             self.update(topic, report)
 
@@ -73,7 +73,7 @@ class PlainLog:
 
         `weaveipam.routing.check.findings` turns the warnings and errors among them into findings.
         """
-        return list(self._standing.copy().values())
+        return list(self._unresolved.copy().values())
 
     def _format_json(self, report: Report) -> str:
         line = {"ts": self._timestamp(), "level": report.level.name.lower(), "event": report.event}

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from weaveipam.cli.check.symptoms import without_repeats
+from weaveipam.cli.check.symptoms import drop_redundant
 
 
 def refused(message: str, node: str = "a") -> dict[str, Any]:
@@ -41,12 +41,12 @@ def test_explained_refusals_are_dropped(kind: str, cause: str, message: str, is_
     """Rejections that another finding explains are dropped, unless it is about another pool or object."""
     problems = [{"kind": kind, "nodes": [], "detail": cause}, refused(message)]
 
-    assert without_repeats(problems) == (problems[:1] if is_repeat else problems)
+    assert drop_redundant(problems) == (problems[:1] if is_repeat else problems)
 
 
 def test_nodes_with_the_same_refusals_are_one_problem() -> None:
     """Nodes with the same rejections form one problem, with the count and example of the first node."""
-    (problem,) = without_repeats([refused("range r is full", node) for node in "abc"])
+    (problem,) = drop_redundant([refused("range r is full", node) for node in "abc"])
 
     assert problem["nodes"] == ["a", "b", "c"]
     assert "2 so far on a, most recently for key a" in problem["detail"]
@@ -63,4 +63,4 @@ def test_an_outage_that_the_routes_process_reports_is_dropped(why: str, is_repea
         {"kind": "service-unannounced", "nodes": [], "detail": detail},
     ]
 
-    assert without_repeats(problems) == (problems[:1] if is_repeat else problems)
+    assert drop_redundant(problems) == (problems[:1] if is_repeat else problems)

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ring.address import Family
-from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
@@ -49,7 +49,7 @@ def test_remaining_addresses_keep_their_settings(table: Any, kept: set[int], add
     before, kept = settings_by_address(pool), kept | {5}
 
     def change(ranges: list[Any]) -> Pool:
-        return patched(pool, {**dict.fromkeys(RANGE_SETTING_KEYS), "ranges": ranges})
+        return apply_patch(pool, {**dict.fromkeys(RANGE_SETTING_KEYS), "ranges": ranges})
 
     pool = change(restrict_ranges(pool_table(pool), address_set(f"10.0.0.{number}" for number in kept)))
     narrowed = settings_by_address(pool)

@@ -12,7 +12,7 @@ from cni.framing import Call
 from cni.plugin import Plugin
 from ring.address import parse_cidr
 from support.cluster import Cluster, MakeCluster
-from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.codec import decode_record, encode_record
 from weaveipam.core.protocol.records import ConfigRecord
@@ -237,7 +237,7 @@ async def test_an_ipv6_pool_serves_pods_as_in_the_release_that_created_it(
     runtime.cluster.run(10)
     assert families == len(await runtime.add("c1", {"type": "weaveipam"}))
 
-    changed = patched(six, {"vlan": 7})
+    changed = apply_patch(six, {"vlan": 7})
     assert PoolChanged(changed) == await runtime.ask(ChangePool("six", six, changed))
     runtime.cluster.add("b", join="a")
     runtime.cluster.run(10)
@@ -252,7 +252,7 @@ async def test_a_change_that_only_excludes_the_gateway_is_stored(cluster: MakeCl
     A later change of the gateway therefore does not make the old address allocatable.
     """
     before = parse_pool({"name": "p", "ranges": ["10.65.0.0/29"], "gateway": "10.65.0.1"})
-    after = patched(before, {"exclude": "10.65.0.1"})
+    after = apply_patch(before, {"exclude": "10.65.0.1"})
     runtime = Runtime(cluster(), before, nodes="ab")
     runtime.cluster.run(10)
 

@@ -11,7 +11,7 @@ from ring.address import Family, format_address, format_range, parse_cidr, parse
 from ring.ring import Ring
 from support.cluster import Cluster, MakeCluster, MakePool
 from weaveipam.config.pool_holds import with_held_blocks, with_hold
-from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol import codec
 from weaveipam.core.protocol.messages.anti_entropy import Sync
@@ -408,7 +408,7 @@ def test_a_held_block_waits_for_its_node(cluster: MakeCluster, make_pool: MakePo
     pool = with_hold(pool, map(parse_range, ["10.244.0.5", "10.244.3.5"]))
     wanted = {"a": "10.244.3.0/24", "z": "10.244.0.0/24", "b": "10.244.2.0/24", "c": "10.244.0.5"}
     pool = with_held_blocks(pool, (HeldBlock(node, *parse_range(text)) for node, text in wanted.items()))
-    pool = patched(pool, {"manual": True})
+    pool = apply_patch(pool, {"manual": True})
     made.answer("b", ChangePool("pods", None, pool))
     made.run(10)
     for name in "cz":

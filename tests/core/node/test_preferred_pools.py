@@ -6,7 +6,7 @@ import pytest
 
 from ring.address import Family, parse_range
 from support.cluster import MakeCluster
-from weaveipam.config.pool_patch import patched
+from weaveipam.config.pool_patch import apply_patch
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests import Reason
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
@@ -87,7 +87,7 @@ def test_a_restricted_pool_serves_only_the_pods_that_it_selects(cluster: MakeClu
     A pod with unknown labels waits, but pods that do not request the pool still start.
     """
     made = cluster(1)
-    made.form("a", GENERAL, patched(SHOP, {"restricted": True, "labels": {"tier": "gold"}}))
+    made.form("a", GENERAL, apply_patch(SHOP, {"restricted": True, "labels": {"tier": "gold"}}))
     made.run(2)
     unknown, guest, shop = (Subject("x", "p", (), labels) for labels in (None, (), POD.namespace_labels))
 

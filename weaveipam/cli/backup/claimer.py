@@ -56,7 +56,7 @@ class BackupClaimer(RecordClaimer):
         self._moving: list[AllocationRecord] = []
         """The existing allocations to release first, because they will be claimed on another member."""
 
-    def target_of(self, record: AllocationRecord) -> str:
+    def node_for(self, record: AllocationRecord) -> str:
         """
         Returns the name of the daemon that claims a record, which is normally the record's own node.
 
@@ -66,7 +66,7 @@ class BackupClaimer(RecordClaimer):
         """
         members = self._members
         if record.unique_name:
-            if record.node in members.names and record.node not in members.unable:
+            if record.node in members.names and record.node not in members.unavailable:
                 return record.node
             return self.node
         holders = (self._block_holder(record.network, address) for address in record.addresses)
@@ -78,13 +78,9 @@ class BackupClaimer(RecordClaimer):
             return holder or next(owners, self.node)
         return self.node
 
-    def _compare_place(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:
+    def _compare_node(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:
         """Checks that an existing allocation is on the right node. Returns None if it will be moved there."""
-        if (
-            record.unique_name
-            or record.node not in self._members.names
-            or held.node == self.target_of(record)
-        ):
+        if record.unique_name or record.node not in self._members.names or held.node == self.node_for(record):
             return Result.present()
         if record.node not in self._chosen:
             detail = (
@@ -103,10 +99,10 @@ class BackupClaimer(RecordClaimer):
         return failure
 
     def _check(self, record: AllocationRecord) -> Result | None:
-        target = self.target_of(record)
+        target = self.node_for(record)
         if failure := self._check_pools(record) or self._check_blocks(record, target):
             return failure
-        if why := self._members.unable.get(target):
+        if why := self._members.unavailable.get(target):
             detail = f"{target} {why}. Restore again when it is back, upgraded or removed"
             return Result.failed(Reason.NOT_READY, detail)
         if record.unique_name and not self._members.has_quorum:
@@ -128,7 +124,7 @@ class BackupClaimer(RecordClaimer):
                     Reason.INVALID, f"pool {pool.name} has per_node, so it cannot keep names"
                 )
             holder = self._block_holder(record.network, each)
-            # If the record's node is gone and no node has this block, `target_of` has chosen the address's
+            # If the record's node is gone and no node has this block, `node_for` has chosen the address's
             # owner, which inherited it.
             is_heir = not (holder or pool.pod_cidr or record.node in self._members.names)
             if holder == target or is_heir or (self._dry_run and pool.name not in self._pools_with_blocks):
@@ -174,7 +170,7 @@ class BackupClaimer(RecordClaimer):
             target = target_of("cluster", "allocations", held.key, network=held.network, node=held.node)
             if ask("DELETE", target)["unanswered"]:
                 raise Failure(f"no response from {held.node}", "repeat the command to finish the restore")
-        prefetches = [*self._prefetches(records, existing), *self._block_pieces(records)]
+        prefetches = [*self._prefetches(records, existing), *self._split_block_prefetches(records)]
         return restore_claims([self._claim(record) for record in records], prefetches)
 
     def _transferable(self, pool: Pool, part: PoolRange, node: str) -> Sequence[Range]:
@@ -194,10 +190,12 @@ class BackupClaimer(RecordClaimer):
             if name != node
         ]
 
-    def _block_pieces(self, records: Sequence[AllocationRecord]) -> Iterator[tuple[str, dict[str, Any]]]:
+    def _split_block_prefetches(
+        self, records: Sequence[AllocationRecord]
+    ) -> Iterator[tuple[str, dict[str, Any]]]:
         """Yields a prefetch for each part of an allocated block that has several owners."""
         for record in records:
-            first, node = record.addresses[0], self.target_of(record)
+            first, node = record.addresses[0], self.node_for(record)
             runs = self._owners_of(record.network, first) if first.range.size > 1 else []
             if len(runs) <= 1:
                 continue

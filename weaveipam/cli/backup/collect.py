@@ -59,9 +59,11 @@ def merge_passes(
 
     A record from the first pass is kept only if the second has no record with its key or its addresses.
     """
-    later = Holders(second)
+    second_pass = Holders(second)
     missed = (
-        record for record in first if not later.of_addresses(record) and not later.of_key(record, record.node)
+        record
+        for record in first
+        if not second_pass.of_addresses(record) and not second_pass.of_key(record, record.node)
     )
     unique = {
         (record.network, record.key, "" if record.unique_name else record.node, record.ranges): record

@@ -19,9 +19,9 @@ from weaveipam.cli.common import (
     common,
     consensus_timeout_option,
     failing_on,
-    filled,
     note,
     require_daemon,
+    require_nonempty,
 )
 from weaveipam.cli.output import Table, emit
 from weaveipam.cli.records.listing import ready_status
@@ -76,7 +76,7 @@ def backup(context: click.Context, *, from_replicas: bool) -> None:
     "kubectl weaveipam backup create ipam.json",
 )
 @backup.command()
-@click.argument("file", metavar="[FILE]", default=STDOUT, callback=filled)
+@click.argument("file", metavar="[FILE]", default=STDOUT, callback=require_nonempty)
 @_from_replicas
 def create(*, file: str, from_replicas: bool) -> None:
     """

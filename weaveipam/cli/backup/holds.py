@@ -44,12 +44,12 @@ class Addresses:
 
 
 def widened_hold(
-    pool: Pool, missing: Addresses, inner: Sequence[Range], *, with_gaps: bool = True
+    pool: Pool, missing: Addresses, nested: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
     """
     Yields the ranges that a pool holds during a restore.
 
-    These are its current hold, the `missing` addresses that will be claimed, and the `inner` ranges of nested
+    These are its current hold, the `missing` addresses that will be claimed, and the ranges of the `nested`
     pools that will be created.
     """
     # Nodes avoid blocks that are entirely reserved, so gaps would change which node gets which block.
@@ -58,16 +58,16 @@ def widened_hold(
         wanted = join_ranges(
             missing.within(pool.network, part.family, part.range), gap_max, ranges_per_part(pool)
         )
-        yield from ((part.family, each) for each in union((*held_in(part), *wanted, *inner)))
+        yield from ((part.family, each) for each in union((*held_in(part), *wanted, *nested)))
 
 
 def narrowed_hold(
-    pool: Pool, backup: Addresses, missing: Addresses, inner: Sequence[Range], *, with_gaps: bool = True
+    pool: Pool, backup: Addresses, missing: Addresses, nested: Sequence[Range], *, with_gaps: bool = True
 ) -> Iterator[tuple[Family, Range]]:
     """
     Yields the ranges that a pool still holds after a restore.
 
-    The addresses of the `backup` and the `inner` ranges of nested pools are removed from its current hold,
+    The addresses of the `backup` and the ranges of the `nested` pools are removed from its current hold,
     except for the addresses that are still `missing`.
     """
     for part in pool.ranges:
@@ -79,6 +79,6 @@ def narrowed_hold(
         # which includes the gaps between them.
         if with_gaps:
             found = ((Range(each[0].start, each[-1].stop),) for each in found if each)
-        spans = union((*chain.from_iterable(found), *inner))
+        spans = union((*chain.from_iterable(found), *nested))
         kept = join_ranges(missing.within(pool.network, part.family, part.range), 0, ranges_per_part(pool))
         yield from ((part.family, each) for each in subtract(held, subtract(spans, kept)))

@@ -23,7 +23,7 @@ class Members:
     """The names of all members, including those that are down."""
     running: frozenset[tuple[str, str]]
     """The name and incarnation of each member that responds."""
-    unable: dict[str, str]
+    unavailable: dict[str, str]
     """The reason why a member cannot accept claims, by member name."""
     has_quorum: bool
 
@@ -60,11 +60,11 @@ def read_members(local: str) -> Members:
     for elector in ask("GET", "/v1/decisions")["electors"]:
         name, incarnation = elector["name"], elector["incarnation"]
         electors[Peer(name, int(incarnation, 16))] = (name, incarnation) in running
-    unable: dict[str, str] = {}
+    unavailable: dict[str, str] = {}
     for member in unanswered:
         if member["name"] in silent:
-            unable[member["name"]] = f"did not respond ({state_of(member)})"
+            unavailable[member["name"]] = f"did not respond ({state_of(member)})"
         else:
-            unable[member["name"]] = "runs an earlier release"
+            unavailable[member["name"]] = "runs an earlier release"
     has_quorum = RULES.is_majority(electors, [peer for peer, is_running in electors.items() if is_running])
-    return Members(local, frozenset(member["name"] for member in members), running, unable, has_quorum)
+    return Members(local, frozenset(member["name"] for member in members), running, unavailable, has_quorum)

@@ -20,7 +20,7 @@ from weaveipam.cli.output import StepCounter
 from weaveipam.cli.records.results import Result
 from weaveipam.client.sync_transport import path_of, target_of
 from weaveipam.config.pool_holds import hold_of, with_held_blocks, with_hold
-from weaveipam.config.pool_patch import replaced
+from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pool
@@ -164,7 +164,7 @@ class PoolRestorer:
             method, path = "PUT", path_of("v1", "pools", name)
             body = {"network": DEFAULT_NETWORK, "disabled": False, **definition}
         try:
-            pool = wanted if current is None else replaced(current, body)
+            pool = wanted if current is None else apply_replacement(current, body)
         except ValueError as error:
             return Result.failed(Reason.INVALID, "; ".join(str(error).splitlines()))
         pool = with_hold(

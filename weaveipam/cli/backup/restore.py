@@ -59,14 +59,14 @@ def restore_backup(
     def is_missing(record: AllocationRecord) -> bool:
         return _is_missing(record, holders, is_rebuilt=is_rebuilt, may_move=record.node in nodes)
 
-    missing, waiting = list(map(is_missing, chosen)), list(filter(is_missing, others))
+    missing, missing_elsewhere = list(map(is_missing, chosen)), list(filter(is_missing, others))
     to_hold = [record for record, was_missing in zip(chosen, missing, strict=True) if was_missing]
     restorer = PoolRestorer(
         overwrite=replace_pools, dry_run=dry_run, has_quorum=members.has_quorum, timeout_s=timeout_s
     )
     networks = restorer.create_networks(backup.networks)
     # In the backup's own cluster, the missing keys of other nodes were probably released on purpose.
-    restorer.prepare(backup, Addresses.of([*to_hold, *(waiting if is_rebuilt else ())]))
+    restorer.prepare(backup, Addresses.of([*to_hold, *(missing_elsewhere if is_rebuilt else ())]))
     blocks = _node_blocks(restorer, members, dry_run=dry_run)
     claimer = BackupClaimer(members, restorer.pools, blocks, nodes, dry_run=dry_run)
     claimed = claimer.claim_all(chosen, existing)
@@ -75,7 +75,7 @@ def restore_backup(
         for (allocation, result), was_missing in zip(claimed, missing, strict=True)
         if was_missing and result.reason
     ]
-    restorer.finish(everything, Addresses.of([*failed, *waiting]))
+    restorer.finish(everything, Addresses.of([*failed, *missing_elsewhere]))
     _note_moved_keys(claimed, claimer, dry_run=dry_run)
     return Restoration(networks, restorer, claimed)
 
@@ -141,7 +141,7 @@ def _note_moved_keys(
         (record.node, target)
         for record, result in claimed
         if result.outcome is Outcome.RESTORED and not record.unique_name
-        if record.node not in {"", target := claimer.target_of(record)}
+        if record.node not in {"", target := claimer.node_for(record)}
     ]
     if moves:
         origins, targets = (listed(sorted(set(names))) for names in zip(*moves, strict=True))

@@ -42,18 +42,18 @@ class RangeUse(NamedTuple):
     node: str
 
 
-def member_problems(checked: Mapping[str, Any], asked: str = "") -> Iterator[Problem]:
+def member_problems(checked: Mapping[str, Any], local_name: str = "") -> Iterator[Problem]:
     """
-    Yields the problems in a cluster check, for which the daemon named `asked` has queried all members.
+    Yields the problems in a cluster check, for which the daemon named `local_name` has queried all members.
 
     These are that daemon's own findings, the silent members, the problems that members report, and the
     settings in which members differ. Every member reports the silent ones, so that problem is listed only
-    once, as `asked` sees it.
+    once, as `local_name` sees it.
     """
     # COMPAT(0.2.0, stored): support bundles from that release have no `findings`.
     found = [*map(finding_problem, checked.get("findings", ()))]
     if not any(problem["kind"] == "no-answer" for problem in found):
-        found += _summarize_silent_reports(asked, checked)
+        found += _summarize_silent_reports(local_name, checked)
     named = {name for problem in found if problem["kind"] == "no-answer" for name in problem["nodes"]}
     yield from found
     yield from silent_problems(member for member in checked["unanswered"] if member["name"] not in named)
@@ -78,7 +78,7 @@ def member_problems(checked: Mapping[str, Any], asked: str = "") -> Iterator[Pro
         yield from _differences(using, f"routes.{key}", lambda member, k=key: member["routes"][k], advice)
 
 
-def with_absent_owners(problems: Sequence[Problem], checked: Mapping[str, Any]) -> list[Problem]:
+def with_silent_reports(problems: Sequence[Problem], checked: Mapping[str, Any]) -> list[Problem]:
     """
     Returns `problems` plus one entry for each of the `_SILENT_KINDS` that members have reported.
 
@@ -104,7 +104,7 @@ def finding_problem(finding: Mapping[str, Any]) -> Problem:
     return {**problem, "services": finding["services"]} if finding["services"] else problem
 
 
-def _summarize_silent_reports(asked: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
+def _summarize_silent_reports(local_name: str, checked: Mapping[str, Any]) -> Iterator[Problem]:
     """Yields at most one problem that replaces all members' reports about silent members."""
     seen = {
         member["name"]: problems
@@ -115,10 +115,10 @@ def _summarize_silent_reports(asked: str, checked: Mapping[str, Any]) -> Iterato
     if dead:
         # COMPAT(0.2.0, stored): a support bundle without `findings` has a separate problem for each owner and
         # ring, so none of them can serve as the summary.
-        if asked in seen and "findings" in checked:
-            yield _problem(dead, "no-answer", seen[asked][0]["detail"])
-    elif asked in seen:
-        yield _problem(list(seen), seen[asked][0]["kind"], seen[asked][0]["detail"])
+        if local_name in seen and "findings" in checked:
+            yield _problem(dead, "no-answer", seen[local_name][0]["detail"])
+    elif local_name in seen:
+        yield _problem(list(seen), seen[local_name][0]["kind"], seen[local_name][0]["detail"])
     elif seen and not checked["unanswered"]:
         names = short_names(list(seen))
         detail = (

@@ -17,12 +17,12 @@ from weaveipam.cli.check.cluster_problems import (
     finding_problem,
     member_problems,
     silent_problems,
-    with_absent_owners,
     with_full_pools,
+    with_silent_reports,
 )
 from weaveipam.cli.check.network_probes import network_document, probe_problems, probe_tables
 from weaveipam.cli.check.notices import notices
-from weaveipam.cli.check.symptoms import without_repeats
+from weaveipam.cli.check.symptoms import drop_redundant
 from weaveipam.cli.common import (
     EXIT_PROBLEMS,
     Failure,
@@ -38,9 +38,9 @@ from weaveipam.client.sync_transport import query_of
 from weaveipam.core.protocol.symptoms import OBJECT_UNSERVED, REQUESTS_REFUSED
 
 PROBLEM_COLUMNS = "kind node? detail"
-PROBE_S = 20.0
+PROBE_WAIT_S = 20.0
 """How many seconds the daemon may wait for the probe results of all members."""
-AUDIT_S = 300.0
+AUDIT_WAIT_S = 300.0
 """How many seconds the daemon may take to list the pods and allocations of a large cluster."""
 DUPLICATES_MAX = 100
 """The maximum number of duplicate IPs that `check --all` reports."""
@@ -92,7 +92,7 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
         """Collects the problems into `document`, and returns a reason to keep waiting if there are any."""
         nonlocal response
         if network:
-            response = ask("POST", "/v1/cluster/probe", waits_s=PROBE_S)
+            response = ask("POST", "/v1/cluster/probe", waits_s=PROBE_WAIT_S)
             probed.update(network_document(response))
             document[:] = [
                 *(_check_all(response) if everywhere else member_problems(response, _own_name())),
@@ -113,13 +113,13 @@ def check(*, everywhere: bool, network: bool, wait: bool, timeout: float) -> Non
             "small / large packets" if probed["probes"] else "none: fewer than two nodes run weaveipam routes"
         )
         emit(
-            {**probed, "problems": with_absent_owners(document, response)},
+            {**probed, "problems": with_silent_reports(document, response)},
             *probe_tables(probed),
             *tables,
             facts=facts,
         )
     else:
-        emit(with_absent_owners(document, response), *tables, facts=facts)
+        emit(with_silent_reports(document, response), *tables, facts=facts)
     for notice in notices():
         print(f"notice: {notice}", file=sys.stderr)
     if document:
@@ -168,7 +168,7 @@ def _check_all(checked: Mapping[str, Any]) -> list[dict[str, Any]]:
     """
     pools = ask("GET", "/v1/cluster/pools")["pools"]
     definitions = [pool["definition"] for pool in ask("GET", "/v1/pools")]
-    problems = without_repeats(with_full_pools(member_problems(checked, _own_name()), pools, definitions))
+    problems = drop_redundant(with_full_pools(member_problems(checked, _own_name()), pools, definitions))
     silent: list[dict[str, Any]] = []
 
     def allocations() -> Iterator[dict[str, Any]]:
@@ -200,7 +200,7 @@ def _audit(known: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
     """
     if reads_bundle() or any(problem["kind"] == "kubernetes-unchecked" for problem in known):
         return []
-    found = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_S))
+    found = map(finding_problem, ask("GET", "/v1/cluster/audit", waits_s=AUDIT_WAIT_S))
     reporting = {node for item in known if item["kind"] == "pod-unallocated" for node in item["nodes"]}
     return [item for item in found if item["kind"] != "unallocated-ip" or reporting.isdisjoint(item["nodes"])]
 

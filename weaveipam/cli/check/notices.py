@@ -8,12 +8,12 @@ from typing import Any
 from weaveipam.cli.common import Failure, ask
 from weaveipam.core.protocol.wording import listed
 
-UNSEALED = (
+UNENCRYPTED_NOTICE = (
     "this daemon accepts unencrypted gossip, so any host that can reach it can change the ownership of "
     "addresses. On Kubernetes, run weaveipam keyring rotate. Elsewhere, see weaveipam keyring --help"
 )
-_ON_HOSTS = "See weaveipam reload --dry-run. Edit the file, or apply it with weaveipam reload"
-_ON_KUBERNETES = (
+_HOST_ADVICE = "See weaveipam reload --dry-run. Edit the file, or apply it with weaveipam reload"
+_KUBERNETES_ADVICE = (
     "The controller applies changes to the file, and keeps other edits. See kubectl describe weavepools. "
     "To make them match, edit your Helm values or the WeavePool"
 )
@@ -22,12 +22,12 @@ _ON_KUBERNETES = (
 def notices() -> Iterator[str]:
     """Yields the text of each notice that applies to the daemon."""
     if not ask("GET", "/v1/status")["sealed"]:
-        yield UNSEALED
+        yield UNENCRYPTED_NOTICE
     if differing := _differing_pools():
         on_kubernetes = ask("GET", "/v1/config")["options"]["kubernetes"]["value"]
         yield (
             "the configuration file differs from the cluster's pools, which remain in effect: "
-            f"{listed(differing)}. {_ON_KUBERNETES if on_kubernetes else _ON_HOSTS}"
+            f"{listed(differing)}. {_KUBERNETES_ADVICE if on_kubernetes else _HOST_ADVICE}"
         )
 
 

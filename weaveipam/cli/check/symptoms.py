@@ -20,7 +20,7 @@ Each daemon has already dropped the symptoms that its own problems explain.
 """
 
 
-def without_repeats(problems: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+def drop_redundant(problems: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
     """Drops explained symptoms, and merges the nodes that reject the same requests into one problem."""
     causes = [(cause["kind"], cause["detail"]) for cause in problems if cause["kind"] in _CLUSTER_WIDE_CAUSES]
     kept: list[dict[str, Any]] = []

@@ -26,13 +26,13 @@ from weaveipam.integrations.migration.cluster import SourceCluster
 from weaveipam.integrations.migration.entries import Address, Attachment, Fault, Findings, SourceEntry
 from weaveipam.integrations.migration.range_index import Ranges
 
-LOOP = """\
+IMPORT_LOOP = """\
   for node in $(kubectl get nodes -l kubernetes.io/os=linux -o name | cut -d/ -f2); do
     kubectl weaveipam --node "$node" import {source} - < {source}.json
   done"""
 """The shell loop that is suggested for running the import on every Kubernetes node."""
 
-_UNRECORDED = (
+_UNRECORDED_MESSAGE = (
     "the pod uses this address, but the input has no entry for it. Export and import again. If the entry is "
     "still missing, restart the pod"
 )
@@ -49,7 +49,7 @@ class _Results:
     """The number of this node's entries that were skipped because their containers no longer exist."""
     reserved: dict[str, list[str]] = field(default_factory=dict)
     """The addresses that remain reserved for a later import, as ranges by pool name."""
-    is_last: bool = True
+    others_are_imported: bool = True
     """Whether all entries of the other nodes have already been imported."""
     is_protected: bool = True
     """Whether every address that failed to import is nevertheless unavailable to new pods."""
@@ -89,7 +89,7 @@ def import_cluster(found: SourceCluster, options: ImportOptions, node: str | Non
         pools=results.pools,
         node=name,
         elsewhere=dict(elsewhere),
-        complete=results.is_last and results.is_protected,
+        complete=results.others_are_imported and results.is_protected,
     )
 
 
@@ -128,16 +128,18 @@ def _import_network(found: SourceCluster, options: ImportOptions, node: str, res
 
     local = _without_excluded(found.at(node), adopter.addresses("excluded"))
     entries = _without_released(local, network, adopter.addresses("reserved"))
-    faults = tuple(Fault(entry.where, _UNRECORDED, entry.address) for entry in unrecorded)
+    faults = tuple(Fault(entry.where, _UNRECORDED_MESSAGE, entry.address) for entry in unrecorded)
     rows = claim_all(Findings(entries, faults), options, adopter.planned)
 
     members = {peer["name"] for peer in ask("GET", "/v1/members")}
-    allocated = adopter.release(lambda: _allocated(network), members - {node})
+    allocated = adopter.release(lambda: _allocated_addresses(network), members - {node})
     withheld = adopter.addresses("excluded", "gateways")
     failed = [row for row in (*rows, *pools) if row["outcome"] == Outcome.FAILED]
     others = [entry.address for entry in found.entries if entry.node != node]
     imported = adopter.imported()
-    results.is_last &= all(each in allocated or each in imported or each in withheld for each in others)
+    results.others_are_imported &= all(
+        each in allocated or each in imported or each in withheld for each in others
+    )
     results.is_protected &= all(_is_unavailable(row, withheld) for row in failed)
     results.addresses += rows
     results.pools += [{**pool, "network": network} for pool in pools]
@@ -211,7 +213,7 @@ def _list_allocations(network: str) -> Iterator[Mapping[str, Any]]:
     return (allocation for kind, allocation in ask_entries(target) if kind == "allocations")
 
 
-def _allocated(network: str) -> set[Address]:
+def _allocated_addresses(network: str) -> set[Address]:
     """Returns the addresses in a network that are allocated on the daemons that respond."""
     allocations = _list_allocations(network)
     return {parse_address(each["address"]) for allocation in allocations for each in allocation["addresses"]}
@@ -235,7 +237,11 @@ def _facts(results: _Results, elsewhere: Mapping[str, int]) -> dict[str, str]:
     if elsewhere.get(""):
         parts.append(f"{elsewhere['']} addresses of pods that are on other nodes, or gone")
     if parts:
-        state = "all are imported" if results.is_last else "each stays reserved until its node imports it"
+        state = (
+            "all are imported"
+            if results.others_are_imported
+            else "each stays reserved until its node imports it"
+        )
         facts["other nodes"] = f"{', '.join(parts)}; {state}"
     if results.reserved:
         pools = [f"{listed(ranges)} in pool {pool}" for pool, ranges in results.reserved.items()]
@@ -252,7 +258,7 @@ def _advise(elsewhere: Mapping[str, int], options: ImportOptions, source: str, u
     if options.dry_run and "" in elsewhere:
         note("run the import on every node, each time with the pods of that node")
     elif options.dry_run:
-        loop = LOOP.format(source=source)
+        loop = IMPORT_LOOP.format(source=source)
         note(f"run the import on every node. On Kubernetes:\n{loop}")
     if unmatched_node:
         other = min(filter(None, elsewhere), default="NAME")

@@ -11,7 +11,7 @@ from typing import Any
 import click
 
 from weaveipam.cli.common import Failure, ask, common, failing_on
-from weaveipam.cli.flags import combined
+from weaveipam.cli.flags import combine_options
 from weaveipam.cli.imports.addresses import ImportOptions, claim_all, show
 from weaveipam.cli.imports.cluster_import import import_cluster
 from weaveipam.cli.imports.own_allocations import import_allocations, is_json
@@ -34,7 +34,7 @@ _ifname = functools.partial(
     show_default=True,
     help="Interface name to assume if the source does not record one.",
 )
-_options = combined(
+_options = combine_options(
     click.option("--network", metavar="NAME", help="The network to import into. Default: default."),
     click.option(
         "--pool",
@@ -222,15 +222,15 @@ def from_metallb(*, files: tuple[Any, ...], dry_run: bool) -> None:
     create_pools(found, dry_run=dry_run)
 
 
-def _load_objects(files: Sequence[Any], places: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
+def _load_objects(files: Sequence[Any], api_versions: Mapping[str, Sequence[str]], **more: Any) -> list[Any]:
     """
     Reads Kubernetes objects from the files, or from the API server if there are no files.
 
-    `places` and `more` are passed to `from_server`.
+    `api_versions` and `more` are passed to `from_server`.
     """
     from weaveipam.cli.imports.kubernetes_objects import from_files, from_server  # noqa: PLC0415 - slow to import
 
-    return from_files(files, _read_all) if files else from_server(places, **more)
+    return from_files(files, _read_all) if files else from_server(api_versions, **more)
 
 
 @contextmanager

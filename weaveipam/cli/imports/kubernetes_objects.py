@@ -38,14 +38,14 @@ def from_files(files: Sequence[Any], read: Callable[[Any], bytes]) -> list[Objec
 
 
 def from_server(
-    places: Mapping[str, Sequence[str]], keep: Keep = lambda item: item, *, pods_of: str = ""
+    api_versions: Mapping[str, Sequence[str]], keep: Keep = lambda item: item, *, pods_of: str = ""
 ) -> list[Object]:
     """
     Lists all objects of the given kinds, using the kubeconfig or the pod's service account.
 
     Args:
-        places: The possible API versions of each kind. The first version that the server has is used. If it
-            has none of them, the kind contributes no objects.
+        api_versions: The possible API versions of each kind. The first version that the server has is used.
+            If it has none of them, the kind contributes no objects.
         keep: Returns the part of an object to keep, which saves memory.
         pods_of: A node name. If it is set, only the pods on that node are listed.
 
@@ -53,14 +53,14 @@ def from_server(
         Failure: the API server is unreachable, or rejects a request.
     """
     try:
-        return asyncio.run(_list_objects(places, keep, pods_of))
+        return asyncio.run(_list_objects(api_versions, keep, pods_of))
     except ConfigError as error:
         raise Failure(f"{error}. Set $KUBECONFIG, or specify a file with the resources: see --help") from None
     except ApiError as error:
         raise Failure(str(error), "You can also specify a file with kubectl's output: see --help") from None
 
 
-async def _list_objects(places: Mapping[str, Sequence[str]], keep: Keep, pods_of: str) -> list[Object]:
+async def _list_objects(api_versions: Mapping[str, Sequence[str]], keep: Keep, pods_of: str) -> list[Object]:
     found: list[Object] = []
     progress = StepCounter("objects read")
 
@@ -69,7 +69,7 @@ async def _list_objects(places: Mapping[str, Sequence[str]], keep: Keep, pods_of
         return keep(item)
 
     async with Client(from_environment(os.environ)) as client:
-        for name, versions in places.items():
+        for name, versions in api_versions.items():
             for version in versions:
                 group, _, number = version.rpartition("/")
                 kind = Kind(_plural(name), group, number)

@@ -215,8 +215,8 @@ class PoolAdopter:
         if list(parts) != [wanted.range]:
             settings |= _link_settings(wanted)
             settings["labels"] = self._derived_labels(wanted)
-        kept_out = (self._permanent, self._busy, self._unrecorded)
-        reserved = [part for addresses in kept_out for part in _inside(addresses, ranges, family)]
+        to_reserve = (self._permanent, self._busy, self._unrecorded)
+        reserved = [part for addresses in to_reserve for part in _inside(addresses, ranges, family)]
         settings["reserve"] = [*settings.get("reserve", ()), *texts(family, union(reserved))]
         if digest := self._digest(texts(family, [wanted.range])):
             settings["labels"] = {**settings.get("labels", {}), DIGEST_LABEL: digest}
@@ -316,7 +316,7 @@ class PoolAdopter:
         pools = (pool for pool in self._overlapping(subnet) if not _is_for_services(pool))
         return any(_digest_of(pool) == self._subnet_digest(pool) for pool in pools)
 
-    def _settled(self) -> list[tuple[Family, Range]]:
+    def _settled_ranges(self) -> list[tuple[Family, Range]]:
         """Returns the ranges of the settled subnets."""
         subnets = (each for each in self._wanted if each.assignable is not None)
         return [(each.family, each.range) for each in subnets if self._is_settled(each)]
@@ -330,7 +330,7 @@ class PoolAdopter:
         """
 
         def plan() -> dict[str, Patch]:
-            settled = Ranges(self._settled())
+            settled = Ranges(self._settled_ranges())
             return {pool["name"]: self._plan_reserve(pool, settled) for pool in self._pools}
 
         self._update(plan)
@@ -444,7 +444,7 @@ class PoolAdopter:
 
     def imported(self) -> Ranges:
         """Returns the addresses that no longer await an import, because their reservation was lifted."""
-        done = self._settled()
+        done = self._settled_ranges()
         for pool in filter(self._has_reserved, self._pools):
             done += map(parse_range, pool["ranges"])
         reserved = {
@@ -463,8 +463,8 @@ class PoolAdopter:
         for pool in self._pools:
             left = [each for each in self._entries_in(pool["ranges"]) if each.address not in allocated]
             for family in Family:
-                singles = union(_entry_ranges(each for each in left if each.address[0] is family))
-                if reserved := subtract(singles, subtract(singles, _reserved(pool, family))):
+                unallocated = union(_entry_ranges(each for each in left if each.address[0] is family))
+                if reserved := subtract(unallocated, subtract(unallocated, _reserved(pool, family))):
                     found.setdefault(pool["name"], []).extend(texts(family, reserved))
         return found
 

@@ -109,7 +109,7 @@ class RecordClaimer:
             results[index] = result or Result.restored()
             if result is None:
                 missing.append((index, record))
-                holders.add(replace(record, node=self.target_of(record)))
+                holders.add(replace(record, node=self.node_for(record)))
         if missing and not self._dry_run:
             sent = self._send([record for _, record in missing], existing)
             results |= {index: result for (index, _), result in zip(missing, sent, strict=True)}
@@ -145,7 +145,7 @@ class RecordClaimer:
                     results |= dict.fromkeys(self._claim_all_but_one(record), result)
         return results
 
-    def target_of(self, record: AllocationRecord) -> str:  # noqa: ARG002 - used by BackupClaimer
+    def node_for(self, record: AllocationRecord) -> str:  # noqa: ARG002 - used by BackupClaimer
         """Returns the name of the daemon that claims a record."""
         return self.node
 
@@ -200,7 +200,7 @@ class RecordClaimer:
 
     def _claim(self, record: AllocationRecord) -> Claim:
         body = self._request(record)
-        return Claim(self._interrupted.get(body["key"]) or self.target_of(record), body, record.is_idle)
+        return Claim(self._interrupted.get(body["key"]) or self.node_for(record), body, record.is_idle)
 
     def _prefetches(
         self, records: Sequence[AllocationRecord], existing: Sequence[AllocationRecord]
@@ -223,14 +223,14 @@ class RecordClaimer:
                 if each.range.size > 1:
                     used.append((RingId(record.network, each.family), each.range))
                 elif found := self._find_pool(record.network, each):
-                    place = found[0].name, each.family, found[1].range
-                    parts[place] = found
-                    wanted.setdefault(place, {}).setdefault(self.target_of(record), []).append(
+                    part_id = found[0].name, each.family, found[1].range
+                    parts[part_id] = found
+                    wanted.setdefault(part_id, {}).setdefault(self.node_for(record), []).append(
                         each.range.start
                     )
         taken = {ring: union(ranges) for ring, ranges in by_ring(used).items()}
-        for place, by_node in wanted.items():
-            pool, part = parts[place]
+        for part_id, by_node in wanted.items():
+            pool, part = parts[part_id]
             in_use = meeting(taken.get(RingId(pool.network, part.family), ()), part.range)
             claimed = sorted(address for addresses in by_node.values() for address in addresses)
             for node, addresses in by_node.items():
@@ -246,18 +246,18 @@ class RecordClaimer:
 
     def _with_unique_keys(self, records: Sequence[AllocationRecord]) -> Iterator[AllocationRecord]:
         """Renames node-local keys that would collide on one daemon, as `weaveipam leave` does."""
-        places = [(record.network, record.key, self.target_of(record)) for record in records]
+        slots = [(record.network, record.key, self.node_for(record)) for record in records]
         keepers: dict[tuple[str, str, str], str] = {}
         # Decide which record keeps a contested key: a cluster-wide key first, and then a record that stays on
         # its own node.
         by_priority = sorted(
-            zip(records, places, strict=True),
+            zip(records, slots, strict=True),
             key=lambda pair: (not pair[0].cluster_key, pair[0].node != pair[1][2]),
         )
-        for record, place in by_priority:
-            keepers.setdefault(place, record.node)
-        for record, place in zip(records, places, strict=True):
-            if keepers[place] != record.node and not (record.cluster_key or record.is_idle):
+        for record, slot in by_priority:
+            keepers.setdefault(slot, record.node)
+        for record, slot in zip(records, slots, strict=True):
+            if keepers[slot] != record.node and not (record.cluster_key or record.is_idle):
                 yield replace(record, key=keys_of(record)[1])
             else:
                 yield record
@@ -270,7 +270,7 @@ class RecordClaimer:
 
         `original` is the record before `_with_unique_keys` renamed it.
         """
-        target = self.target_of(record)
+        target = self.node_for(record)
         for held in holders.of_addresses(record):
             if held.ranges != record.ranges or held.unique_name != record.unique_name:
                 return _in_use(held)
@@ -285,11 +285,11 @@ class RecordClaimer:
             # Claiming again with the same key makes the existing allocation durable.
             if record.durable and not held.durable and not record.is_idle and held.node == target:
                 return None if held.key == record.key else Result.present()
-            return self._compare_place(record, held)
+            return self._compare_node(record, held)
         other = holders.of_key(record, target) or holders.of_key(original, record.node)
         return _key_conflict(other) if other else None
 
-    def _compare_place(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:  # noqa: ARG002 - used by BackupClaimer
+    def _compare_node(self, record: AllocationRecord, held: AllocationRecord) -> Result | None:  # noqa: ARG002 - used by BackupClaimer
         """Returns the result for a record that exists as `held`, or None to claim it on another daemon."""
         return Result.present()
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from weaveipam.config.pool_patch import replaced
+from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pool_printer import pool_table
 from weaveipam.config.pools import parse_pool
 from weaveipam.controller.pools.config_plan import Drain, Plan, plan
@@ -46,4 +46,4 @@ def _normalize(current: Table, wanted: Table) -> Table:
     # WeaveReservations may still cover addresses in a removed range, so drop those from `reserve`.
     reserve = address_set(wanted.get("reserve", ()))
     inside = common(reserve, address_set(ranges_of(wanted)))
-    return pool_table(replaced(parse_pool(current), {**wanted, "reserve": texts_of(inside) or None}))
+    return pool_table(apply_replacement(parse_pool(current), {**wanted, "reserve": texts_of(inside) or None}))

@@ -15,7 +15,7 @@ from typing import Any, TypeAlias
 
 from ring.address import Family, Range, format_range, parse_range, subtract, union
 from weaveipam.config.gateways import NO_GATEWAY
-from weaveipam.config.pool_patch import replaced
+from weaveipam.config.pool_patch import apply_replacement
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.ranges import RANGE_SETTING_KEYS
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Pool, is_identical
@@ -105,7 +105,7 @@ def is_same(table: Table, current: Pool, *, exactly: bool = False) -> bool:
     COMPAT(0.1.0, stored): early pools of that release lack such settings.
     """
     try:
-        wanted = replaced(current, table)
+        wanted = apply_replacement(current, table)
     except ValueError:
         return False
     return is_identical([wanted], [current]) if exactly else wanted == current

@@ -21,7 +21,7 @@ from ring.address import Family, Range, format_range, parse_range
 from ring.limits import NAME_BYTES_MAX
 from weaveipam.config.file_formats import parse_body
 from weaveipam.config.pool_holds import why_hold_is_lost, with_held_blocks, with_hold
-from weaveipam.config.pool_patch import patched, replaced, without_unset
+from weaveipam.config.pool_patch import apply_patch, apply_replacement, without_unset
 from weaveipam.config.pool_settings import name_problem
 from weaveipam.config.pools import parse_pool
 from weaveipam.config.tables import Table
@@ -100,11 +100,11 @@ class _Handlers:
 
     async def replace(self, request: web.Request, query: Fields) -> web.Response:
         """Replaces all settings of a pool."""
-        return await self._edit(request, query, replaced)
+        return await self._edit(request, query, apply_replacement)
 
     async def patch(self, request: web.Request, query: Fields) -> web.Response:
         """Changes some settings of a pool."""
-        return await self._edit(request, query, patched)
+        return await self._edit(request, query, apply_patch)
 
     async def _edit(
         self, request: web.Request, query: Fields, edit: Callable[[Pool, Mapping[str, Any]], Pool]

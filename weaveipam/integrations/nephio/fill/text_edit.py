@@ -13,7 +13,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from weaveipam.integrations.nephio.fill.tree import BREAK, MERGE, TextError, TextNode, merged, parse
+from weaveipam.integrations.nephio.fill.tree import BREAK, MERGE, TextError, TextNode, expand_merge_key, parse
 
 _PLAIN = re.compile(r"[A-Za-z0-9][\w ./:-]*(?<![ :])", re.ASCII)
 _SPECIAL = re.compile(r"(?i:y|n|yes|no|on|off|true|false|null|0[xob].*|[\d_:e-]*\.?[\d_e-]*)|.*: .*")
@@ -69,7 +69,7 @@ def _verify(result: str, documents: Sequence[TextNode], statuses: Mapping[TextNo
         if node in statuses:
             return _with_status(node.value, statuses[node])
         if node.form == "mapping":
-            return merged({name: expected(value) for name, (_, value) in node.entries.items()})
+            return expand_merge_key({name: expected(value) for name, (_, value) in node.entries.items()})
         return [expected(item) for item in node.items] if node.form == "sequence" else node.value
 
     try:

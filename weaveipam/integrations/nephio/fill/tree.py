@@ -13,9 +13,9 @@ from typing import Any, Literal
 
 import yaml
 
-from weaveipam.config.yaml import MERGE, TextError, events, merged, plain, repeated_key
+from weaveipam.config.yaml import MERGE, TextError, events, expand_merge_key, plain, repeated_key
 
-__all__ = ["BREAK", "MERGE", "TextError", "TextNode", "merged", "parse"]
+__all__ = ["BREAK", "MERGE", "TextError", "TextNode", "expand_merge_key", "parse"]
 
 BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
 """The line breaks that the parser accepts."""
@@ -114,4 +114,4 @@ class _Builder:
                 raise repeated_key(key.line, name)
             node.entries[name] = (key, value)
         node.form = "mapping"
-        node.value = merged({name: value.value for name, (_, value) in node.entries.items()})
+        node.value = expand_merge_key({name: value.value for name, (_, value) in node.entries.items()})

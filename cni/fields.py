@@ -54,7 +54,7 @@ class Block(Table):
                 found = value
         return found
 
-    def wrong(self, key: str, sentence: str) -> NoReturn:
+    def reject(self, key: str, sentence: str) -> NoReturn:
         """Rejects the value of a key, with `sentence` as the explanation."""
         wrong(f"{self.place}{key}", sentence)
 
@@ -62,7 +62,7 @@ class Block(Table):
         """Returns the value of a key as a list of non-empty strings."""
         texts = super().texts(key)
         if "" in texts:
-            self.wrong(key, "expected a list of strings, none of them empty")
+            self.reject(key, "expected a list of strings, none of them empty")
         return texts
 
     def inner(self, values: Document, _keys: object, place: str) -> Self:

@@ -206,7 +206,7 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
     range_sets = read_range_sets(ipam, runtime, read_whereabouts(ipam))
     needs_gateway = needs_gateways(document)
     if ipam.get("exclude") and not any(ipam.get(key) for key in ("subnet", "range", "ipRanges")):
-        ipam.wrong(
+        ipam.reject(
             "exclude",
             "has no meaning without ipam.range or ipam.subnet; with ipam.ranges, set it in each range",
         )
@@ -236,7 +236,7 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
 def _read_network(ipam: Block) -> str:
     name = ipam.text("network")
     if name and not NAME.fullmatch(name):
-        ipam.wrong("network", f"{name!r} is not the name of a network; a CIDR belongs in subnet or range")
+        ipam.reject("network", f"{name!r} is not the name of a network; a CIDR belongs in subnet or range")
     return name
 
 
@@ -246,9 +246,9 @@ def _read_families(ipam: Block, *, alone: bool) -> tuple[Family, ...]:
         return ()
     families = _FAMILIES.get(str(family)) if isinstance(family, (str, int)) else None
     if families is None:
-        ipam.wrong("family", "expected 4, 6, dual or all")
+        ipam.reject("family", "expected 4, 6, dual or all")
     if str(family) and not alone:
-        ipam.wrong(
+        ipam.reject(
             "family", "has no meaning together with ranges or addresses, which each provide one address"
         )
     return families
@@ -262,11 +262,11 @@ def _read_static_addresses(ipam: Block) -> tuple[Span, ...]:
         family, address, length = entry.interface("address")
         gateway = entry.address("gateway")
         if gateway is not None and gateway[0] is not family:
-            entry.wrong("gateway", "is not of the address's family")
+            entry.reject("gateway", "is not of the address's family")
         addresses = Range(address, address + 1)
         found.append(Span(family, addresses, length, None if gateway is None else gateway[1]))
     if len(found) > IPS_MAX:
-        ipam.wrong("addresses", f"at most {IPS_MAX} addresses can be requested")
+        ipam.reject("addresses", f"at most {IPS_MAX} addresses can be requested")
     return tuple(found)
 
 
@@ -293,7 +293,7 @@ def _read_routes(ipam: Block) -> tuple[Route, ...]:
         numbers = tuple((name, value) for name, value in values if value is not None)
         for name, value in numbers:
             if type(value) is not int:
-                route.wrong(name, f"expected a whole number, not {value!r}")
+                route.reject(name, f"expected a whole number, not {value!r}")
         routes.append(Route(route.text("dst"), route.text("gw"), numbers))
     return tuple(routes)
 

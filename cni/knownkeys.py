@@ -116,7 +116,7 @@ def refuse_unknown(block: Block, keys: KnownKeys) -> None:
     """
     for name, value in block.values.items():
         if value is not None and name not in keys.known and (meant := _suggest_key(name, keys)):
-            block.wrong(name, f"there is no such key; the nearest one is {meant}")
+            block.reject(name, f"there is no such key; the nearest one is {meant}")
 
 
 @lru_cache(NAMES_MAX)

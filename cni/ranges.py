@@ -101,7 +101,7 @@ def read_excluded(block: Block, family: Family) -> tuple[Range, ...]:
     """
     texts = block.texts("exclude")
     if len(texts) > RANGES_MAX:
-        block.wrong("exclude", f"{len(texts)} entries; at most {RANGES_MAX} are allowed")
+        block.reject("exclude", f"{len(texts)} entries; at most {RANGES_MAX} are allowed")
     entries = [interface_of(text, f"{block.place}exclude", needs_length=False) for text in texts]
     return tuple(link_of(*entry) for entry in entries if entry[0] is family)
 
@@ -112,24 +112,24 @@ def _read_single_range(ipam: Block) -> list[RangeSet]:
         return [(_read_span(ipam),)]
     for key in ("rangeStart", "rangeEnd"):
         if ipam.get(key):
-            ipam.wrong(key, "has no meaning without ipam.subnet")
+            ipam.reject(key, "has no meaning without ipam.subnet")
     return []
 
 
 def _read_sets(block: Block, key: str) -> list[RangeSet]:
     value = block.get(key) or []
     if not isinstance(value, list) or not all(isinstance(ranges, list) for ranges in value):
-        block.wrong(key, "expected a list of lists of objects")
+        block.reject(key, "expected a list of lists of objects")
     if len(value) > RANGES_MAX:
-        block.wrong(key, f"{len(value)} range sets; at most {RANGES_MAX} are allowed")
+        block.reject(key, f"{len(value)} range sets; at most {RANGES_MAX} are allowed")
     sets: list[RangeSet] = []
     for index, ranges in enumerate(value):
         place = f"{key}[{index}]"
         spans = tuple(map(_read_span, Block({place: ranges}, block.place).tables(place)))
         if not spans:
-            block.wrong(place, "a range set must have at least one range")
+            block.reject(place, "a range set must have at least one range")
         if len({span.family for span in spans}) > 1:
-            block.wrong(place, "a range set provides one address, so its ranges must be of one family")
+            block.reject(place, "a range set provides one address, so its ranges must be of one family")
         sets.append(spans)
     return sets
 
@@ -147,16 +147,16 @@ def _read_span(block: Block) -> Span:
     text = block.text("subnet")
     family, subnet, length = subnet_of(text, f"{block.place}subnet")
     if family.bits - length < _HOST_BITS_MIN:
-        block.wrong("subnet", f"{text} is too small to allocate from")
+        block.reject("subnet", f"{text} is too small to allocate from")
     broadcast = 1 if family is Family.V4 else 0
     start = bound(block, "rangeStart", family, subnet, subnet.start + 1)
     end = bound(block, "rangeEnd", family, subnet, subnet.stop - 1 - broadcast)
     if end < start:
-        block.wrong("rangeEnd", "is before rangeStart")
+        block.reject("rangeEnd", "is before rangeStart")
     # The gateway must have the same family, but some routers have an address outside the subnet.
     gateway = block.address("gateway") or (family, subnet.start + 1)
     if gateway[0] is not family:
-        block.wrong("gateway", f"is not of the same family as {text}")
+        block.reject("gateway", f"is not of the same family as {text}")
     span = Span(family, Range(start, end + 1), length, gateway[1], read_excluded(block, family))
     return not_empty(span, block)
 
@@ -182,7 +182,7 @@ def bound(block: Block, key: str, family: Family, subnet: Range, default: int) -
     """
     bound_family, address = block.address(key) or (family, default)
     if bound_family is not family or address not in subnet:
-        block.wrong(key, f"{block.get(key)} is not in {format_range(family, subnet)}")
+        block.reject(key, f"{block.get(key)} is not in {format_range(family, subnet)}")
     return address
 
 

@@ -91,10 +91,10 @@ def read_whereabouts(ipam: Block) -> tuple[RangeSet, ...]:
     else:
         for key in ("range_start", "range_end"):
             if ipam.get(key):
-                ipam.wrong(key, "has no meaning without ipam.range")
+                ipam.reject(key, "has no meaning without ipam.range")
     ranges = ipam.get("ipRanges")
     if isinstance(ranges, list) and any(isinstance(entry, list) for entry in ranges):
-        ipam.wrong("ipRanges", "expected objects with a range; lists of subnets are called ranges")
+        ipam.reject("ipRanges", "expected objects with a range; lists of subnets are called ranges")
     for block in ipam.tables("ipRanges"):
         refuse_unknown(block, WHEREABOUTS_RANGE)
         span = _read_span(block, gateway)

@@ -53,9 +53,9 @@ def read_block_size(table: Table, ranges: Sequence[PoolRange]) -> tuple[BlockSiz
         for part in ranges:
             _check_size(table, "block_size", part, by_family[part.family])
     if by_family and (table.get("per_node") or table.get("pod_cidr")):
-        table.wrong("block_size", "each node has one block of this pool already. Remove block_size")
+        table.reject("block_size", "each node has one block of this pool already. Remove block_size")
     if by_family and table.get("order") == "sequential":
-        table.wrong("block_size", 'with order = "sequential", nodes have no blocks. Remove one of the two')
+        table.reject("block_size", 'with order = "sequential", nodes have no blocks. Remove one of the two')
     return tuple(BlockSize(family, length) for family, length in by_family.items())
 
 
@@ -70,7 +70,7 @@ def _lengths(table: Table, key: str, ranges: Sequence[PoolRange]) -> dict[Family
         return by_family
     names = " and ".join(f"IPv{int(version)}" for version in families)
     shown = ", ".join(f"/{number}" for number in lengths)
-    table.wrong(key, f"expected one prefix length for each family ({names}), not {shown}")
+    table.reject(key, f"expected one prefix length for each family ({names}), not {shown}")
     return {}
 
 
@@ -87,7 +87,7 @@ def _check_size(table: Table, key: str, part: PoolRange, length: int) -> None:
     text = format_range(part.family, part.range)
     # Round the start of the range up to a multiple of `size`, and check that a block fits from there.
     if -(-part.range.start // size) * size + size > part.range.stop:
-        table.wrong(key, f"{text} has no whole /{length}. Widen the range, or give nodes smaller blocks")
+        table.reject(key, f"{text} has no whole /{length}. Widen the range, or give nodes smaller blocks")
 
 
 def _check_gateway(table: Table, part: PoolRange) -> None:
@@ -95,7 +95,7 @@ def _check_gateway(table: Table, part: PoolRange) -> None:
     first = first_of_link(part.family, part.range.start, part.prefix_length)
     if part.gateway not in (None, first):
         gateway = format_address(part.family, part.gateway)
-        table.wrong(
+        table.reject(
             "gateway",
             f"{gateway} cannot be the gateway of every node. Remove it, and each node uses the first usable "
             'address of its block, or write "none"',

@@ -82,7 +82,7 @@ def set_gateways(
             ):
                 part.gateway, part.has_default_gateway = gateway, not is_explicit
     for lost, draft_range in existing.lost(drafts):
-        table.wrong(
+        table.reject(
             "gateway",
             f"{lost} is the gateway of this pool. Specify the gateway of {draft_range}, or write none",
         )
@@ -97,13 +97,13 @@ def _assign_explicit(table: Table, gateways: Sequence[Address], drafts: Sequence
         on_link = [each for each in ordered[first : first + 2] if each[0] is draft.family and each[1] in link]
         used.update(on_link)
         if on_link[1:]:
-            table.wrong("gateway", f"{format_address(*on_link[1])} is a second gateway for {draft}")
+            table.reject("gateway", f"{format_address(*on_link[1])} is a second gateway for {draft}")
         if on_link or not gateways:
             draft.gateway = on_link[0][1] if on_link else None
             draft.omits_gateway = False
     for gateway in gateways:
         if gateway not in used:
-            table.wrong("gateway", f"{format_address(*gateway)} is not on the link of any range of the pool")
+            table.reject("gateway", f"{format_address(*gateway)} is not on the link of any range of the pool")
 
 
 def _gateway_of(link: _Link, link_ranges: Sequence[Draft], *, subnets: bool) -> tuple[int | None, bool]:

@@ -84,12 +84,12 @@ class Setting:
             case Type.NAME:
                 value = self.default if table.get(self.key) is None else table.get(self.key)
                 if problem := name_problem(value):
-                    table.wrong(self.key, problem)
+                    table.reject(self.key, problem)
             case Type.SELECTOR:
                 try:
                     value = str(parse_selector(table.text(self.key)))
                 except ValueError as error:
-                    table.wrong(self.key, str(error))
+                    table.reject(self.key, str(error))
                     value = ""
             case _:
                 raise AssertionError(f"{self.key} needs a reader of its own in pools.py")
@@ -99,7 +99,7 @@ class Setting:
         """Records a problem in the table if `text` is neither the default nor one of the choices."""
         if self.choices and text not in (*self.choices, self.default or ""):
             *others, last = self.choices if self.default else (*self.choices, "nothing")
-            table.wrong(self.key, f"expected {', '.join(others)} or {last}, not {text!r}")
+            table.reject(self.key, f"expected {', '.join(others)} or {last}, not {text!r}")
 
 
 def name_problem(value: object, characters_max: int = NAME_CHARACTERS_MAX) -> str:

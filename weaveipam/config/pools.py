@@ -149,23 +149,23 @@ def _labels(table: Table) -> tuple[tuple[str, str], ...]:
     """Returns the pool's labels, including the reserved labels in which some settings are stored."""
     labels = table.pairs("labels")
     for problem in labels_problems(labels):
-        table.wrong("labels", problem)
+        table.reject("labels", problem)
     if mode := table.text("services") or labels.get(SERVICES_LABEL):
         labels = {**labels, SERVICES_LABEL: mode}
         services = SETTINGS["services"]
         services.check_choice(table, mode)
         if mode in services.choices and table.text("network", DEFAULT_NETWORK) != DEFAULT_NETWORK:
-            table.wrong("services", f"only pools of the network {DEFAULT_NETWORK} can serve Services")
+            table.reject("services", f"only pools of the network {DEFAULT_NETWORK} can serve Services")
     if (masquerade := SETTINGS["masquerade"].read(table)) is not None:
         labels = {**labels, MASQUERADE_LABEL: "true" if masquerade else "false"}
     if labels.get(MASQUERADE_LABEL, "true") not in {"true", "false"}:
-        table.wrong("labels", f"{MASQUERADE_LABEL} is reserved. Write masquerade = true or false instead")
+        table.reject("labels", f"{MASQUERADE_LABEL} is reserved. Write masquerade = true or false instead")
     if SETTINGS["restricted"].read(table):
         labels = {**labels, RESTRICTED_LABEL: "true"}
     if SETTINGS["fast_failover"].read(table):
         labels = {**labels, FAST_LABEL: "true"}
         if SERVICES_LABEL not in labels:
-            table.wrong("fast_failover", _NO_SERVICES)
+            table.reject("fast_failover", _NO_SERVICES)
     return tuple(sorted(_with_announcers(table, labels).items()))
 
 
@@ -176,16 +176,18 @@ def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, st
         try:
             re.compile(pattern)
         except (re.error, OverflowError, RecursionError) as error:
-            table.wrong("announcer_interfaces", f"{pattern!r} is not a name or a regular expression: {error}")
+            table.reject(
+                "announcer_interfaces", f"{pattern!r} is not a name or a regular expression: {error}"
+            )
         if pattern.split() != [pattern]:
-            table.wrong("announcer_interfaces", f"expected one name in each entry, not {pattern!r}")
+            table.reject("announcer_interfaces", f"expected one name in each entry, not {pattern!r}")
     settings = {
         "announcer_selector": (ANNOUNCERS_LABEL, SETTINGS["announcer_selector"].read(table)),
         "announcer_interfaces": (INTERFACES_LABEL, " ".join(patterns)),
     }
     for key, (label, text) in settings.items():
         if text and SERVICES_LABEL not in labels:
-            table.wrong(key, _NO_SERVICES)
+            table.reject(key, _NO_SERVICES)
         # COMPAT(0.1.0, stored): tables exported by that release have the encoded text in their labels.
         if text:
             kept = {name: value for name, value in labels.items() if not name.startswith(f"{label}.")}
@@ -196,9 +198,9 @@ def _with_announcers(table: Table, labels: Mapping[str, str]) -> Mapping[str, st
 def _workload_selector(table: Table, *, for_services: bool) -> str:
     """Returns `service_selector` for a pool that serves Services, and `pod_selector` for any other pool."""
     if for_services and table.text("pod_selector"):
-        table.wrong("pod_selector", "a pool for Services serves no pods. Write service_selector")
+        table.reject("pod_selector", "a pool for Services serves no pods. Write service_selector")
     if not for_services and table.text("service_selector"):
-        table.wrong("service_selector", _NO_SERVICES)
+        table.reject("service_selector", _NO_SERVICES)
     return str(SETTINGS["service_selector" if for_services else "pod_selector"].read(table))
 
 
@@ -214,10 +216,12 @@ def _preallocated(table: Table) -> dict[Address, str]:
     for name in inner.values:
         given = inner.parsed(name, parse_address)
         if not name or len({family for family, _ in given}) < len(given):
-            inner.wrong(name, "expected a name with at most one address of each family")
+            inner.reject(name, "expected a name with at most one address of each family")
         for assigned in given:
             if assigned in found:
-                inner.wrong(name, f"{format_address(*assigned)} is already preallocated to {found[assigned]}")
+                inner.reject(
+                    name, f"{format_address(*assigned)} is already preallocated to {found[assigned]}"
+                )
             found[assigned] = name
     return found
 
@@ -232,8 +236,8 @@ def _checked_preallocations(
             part for part in overlapping(ranges, family, block) if not meeting(part.excluded, block)
         ]
         if not containing:
-            table.wrong(f"preallocate.{name}", f"{text} is not in a range of the pool, or it is excluded")
+            table.reject(f"preallocate.{name}", f"{text} is not in a range of the pool, or it is excluded")
         elif containing[0].gateway == address:
             text = f"{text} is the gateway of {format_range(family, containing[0].range)}"
-            table.wrong(f"preallocate.{name}", f"{text}. Specify another gateway, or write none")
+            table.reject(f"preallocate.{name}", f"{text}. Specify another gateway, or write none")
     return tuple(sorted(Preallocation(name, *address) for address, name in preallocated.items()))

@@ -63,10 +63,10 @@ def read_ranges(
             drafts.append(draft)
     drafts.sort(key=lambda part: (part.family, part.range.start, part.range.stop))
     if not drafts and not table.problems:
-        table.wrong("ranges", "expected at least one")
+        table.reject("ranges", "expected at least one")
     for part, other in pairwise(drafts):
         if part.family is other.family and part.range.meet(other.range):
-            table.wrong("ranges", f"{part} and {other} overlap")
+            table.reject("ranges", f"{part} and {other} overlap")
     set_gateways(table, drafts, subnets=subnets, current=current, preallocated=preallocated)
     _check_routes(table, attributes.routes, drafts)
     _distribute_exclusions(table, drafts)
@@ -87,7 +87,7 @@ def _distribute_exclusions(table: Table, drafts: Sequence[Draft]) -> None:
         for family, addresses in table.parsed(key, parse_range):
             inside = overlapping(drafts, family, addresses)
             if not inside:
-                table.wrong(key, f"{format_range(family, addresses)} is not in a range of the pool")
+                table.reject(key, f"{format_range(family, addresses)} is not in a range of the pool")
             for part in inside:
                 (part.excluded if key == "exclude" else part.reserved).append(addresses)
 
@@ -123,7 +123,7 @@ def _range_tables(table: Table) -> list[Table]:
     ranges = table.get("ranges")
     listed = [ranges] if isinstance(ranges, str) else ranges
     if not isinstance(listed, list) or not all(isinstance(entry, str | dict) for entry in listed):
-        table.wrong("ranges", f"expected a list of ranges{'' if ranges is None else f', not {ranges!r}'}")
+        table.reject("ranges", f"expected a list of ranges{'' if ranges is None else f', not {ranges!r}'}")
         return []
     tables = range_tables(listed)
     return [
@@ -154,15 +154,15 @@ def _parse_range_entry(
     # Use only the first gateway. Any further ones are reported below.
     for family, gateway in gateways[:1]:
         if family is not draft.family or (draft.length < family.bits and gateway not in draft.link):
-            entry.wrong("gateway", f"{format_address(family, gateway)} is not on the link of {draft}")
+            entry.reject("gateway", f"{format_address(family, gateway)} is not on the link of {draft}")
         else:
             draft.gateway = gateway
     if gateways[1:]:
-        entry.wrong("gateway", f"{draft} can have one gateway, not {len(gateways)}")
+        entry.reject("gateway", f"{draft} can have one gateway, not {len(gateways)}")
     for key, target in (("exclude", draft.excluded), ("reserve", draft.reserved)):
         for family, addresses in entry.parsed(key, parse_range):
             if family is not draft.family or not draft.range.meet(addresses):
-                entry.wrong(key, f"{format_range(family, addresses)} is not in {draft}")
+                entry.reject(key, f"{format_range(family, addresses)} is not in {draft}")
             target.append(addresses)
     if attributes.routes:
         attributes = replace(
@@ -198,7 +198,7 @@ def _check_routes(table: Table, routes: Iterable[Route], drafts: Sequence[Draft]
         return
     for route in routes:
         if not any(_is_route_of(draft.family, route) for draft in drafts):
-            table.wrong(
+            table.reject(
                 "routes", f"{route.destination} does not match the IP family of any range of the pool"
             )
 
@@ -211,11 +211,11 @@ def _parse_routes(tables: Iterable[Table]) -> Iterable[Route]:
     for table in tables:
         destinations, gateways = table.parsed("dst", parse_cidr), table.parsed("gw", parse_address)
         if len(destinations) != 1 or len(gateways) > 1:
-            table.wrong("dst", "expected one CIDR, and at most one gw")
+            table.reject("dst", "expected one CIDR, and at most one gw")
             continue
         family, addresses, length = destinations[0]
         if gateways and gateways[0][0] is not family:
-            table.wrong("gw", f"{_format_address(gateways[0])} is not IPv{int(family)}, as dst is")
+            table.reject("gw", f"{_format_address(gateways[0])} is not IPv{int(family)}, as dst is")
         destination = f"{format_address(family, addresses.start)}/{length}"
         yield Route(destination, _format_address(gateways[0]) if gateways else "")
 

@@ -49,7 +49,7 @@ class Table:
         """Returns the value of a key without checking its type, or None if the key is absent."""
         return self.values.get(key)
 
-    def wrong(self, key: str, sentence: str) -> None:
+    def reject(self, key: str, sentence: str) -> None:
         """Records a problem with a key. Subclasses can raise an exception instead."""
         self.problems.append(f"{self.place}{key}: {sentence}")
 
@@ -79,7 +79,7 @@ class Table:
             type(value) is int and least <= value and (greatest is None or value <= greatest)
         ):
             return value
-        self.expected(
+        self.reject_value(
             key, f"a whole number of {least} " + ("or more" if greatest is None else f"to {greatest}")
         )
         return None
@@ -112,15 +112,15 @@ class Table:
             inside = value
         if value is None or (isinstance(value, kind) and all(isinstance(item, items) for item in inside)):
             return value
-        self.expected(key, expected)
+        self.reject_value(key, expected)
         return None
 
-    def expected(self, key: str, expected: str) -> None:
+    def reject_value(self, key: str, expected: str) -> None:
         """Records that a key's value is not what was expected, and quotes the value."""
         shown = repr(self.get(key))
         if len(shown) > SHOWN_CHARACTERS_MAX:
             shown = f"{shown[:SHOWN_CHARACTERS_MAX]}..."
-        self.wrong(key, f"expected {expected}, not {shown}")
+        self.reject(key, f"expected {expected}, not {shown}")
 
     def inner(self, values: Mapping[str, Any], keys: Collection[str], place: str) -> Self:
         """Creates a nested table that shares this table's list of problems."""
@@ -133,5 +133,5 @@ class Table:
             try:
                 values.append(parse(text))
             except ValueError as error:
-                self.wrong(key, str(error))
+                self.reject(key, str(error))
         return values

@@ -47,7 +47,7 @@ def routes(ask: Ask) -> list[web.RouteDef]:
 async def _restore(ask: Ask, request: web.Request, params: Fields) -> web.Response:
     documents = schema.CLAIMS.fields(parse_body(await request.read()))["claims"]
     if documents and not params["node"]:
-        params.wrong("node", "specify the member that gets the allocations")
+        params.reject("node", "specify the member that gets the allocations")
     claims = Claims(
         tuple(json.dumps(each).encode() for each in documents), params["dry_run"], params["release"]
     )

@@ -83,19 +83,19 @@ class Fields(Table):
         if self.values.get(key) is not None:
             return field.read(self, key)
         if field.missing:
-            self.wrong(key, field.missing)
+            self.reject(key, field.missing)
         return field.absent
 
-    def wrong(self, key: str, sentence: str) -> NoReturn:
+    def reject(self, key: str, sentence: str) -> NoReturn:
         """Rejects the value of a field by raising RequestError."""
         raise RequestError(f"{self.place}{key}: {sentence}")
 
     def fitting(self, key: str, text: str, characters_max: int) -> str:
         """Checks the length and characters of a string from the field `key`, and returns the string."""
         if not 0 < len(text) <= characters_max:
-            self.wrong(key, f"expected 1 to {characters_max} characters, not {len(text)}")
+            self.reject(key, f"expected 1 to {characters_max} characters, not {len(text)}")
         if _FORBIDDEN.search(text):
-            self.wrong(key, "control characters and lone surrogates are not allowed")
+            self.reject(key, "control characters and lone surrogates are not allowed")
         return text
 
     def parse(self, key: str, text: str, parse: Callable[[str], T]) -> T:
@@ -104,7 +104,7 @@ class Fields(Table):
         try:
             return parse(checked)
         except ValueError as error:
-            self.wrong(key, str(error))
+            self.reject(key, str(error))
 
 
 class Body(NamedTuple):
@@ -123,7 +123,7 @@ class Body(NamedTuple):
         fields = Fields(document, self.form)
         for key, field in self.form.items():
             if field.missing and document.get(key) is None:
-                fields.wrong(key, field.missing)
+                fields.reject(key, field.missing)
         return fields
 
 
@@ -165,7 +165,7 @@ def short_line(description: str, bytes_max: int) -> Field:
     def read(fields: Fields, key: str) -> str:
         value = fields.fitting(key, fields.text(key), bytes_max)
         if len(value.encode()) > bytes_max:
-            fields.wrong(key, f"expected at most {bytes_max} bytes of UTF-8, not {len(value.encode())}")
+            fields.reject(key, f"expected at most {bytes_max} bytes of UTF-8, not {len(value.encode())}")
         return value
 
     return Field(f"{description} At most {bytes_max} bytes of UTF-8.", line_schema(bytes_max), read, "")
@@ -177,7 +177,7 @@ def names(description: str, characters_max: int = NAME_CHARACTERS_MAX, most: int
     def read(fields: Fields, key: str) -> tuple[str, ...]:
         found = tuple(fields.fitting(key, name, characters_max) for name in fields.texts(key))
         if most is not None and len(found) > most:
-            fields.wrong(key, f"expected at most {most} names, not {len(found)}")
+            fields.reject(key, f"expected at most {most} names, not {len(found)}")
         return found
 
     limit = {} if most is None else {"maxItems": most}
@@ -199,7 +199,7 @@ def parsed_list(description: str, parse: Callable[[str], object], most: int) -> 
     def read(fields: Fields, key: str) -> list[object]:
         texts = fields.texts(key)
         if not 0 < len(texts) <= most:
-            fields.wrong(key, f"expected a list of 1 to {most} addresses")
+            fields.reject(key, f"expected a list of 1 to {most} addresses")
         return [fields.parse(key, address, parse) for address in texts]
 
     items = line_schema(ADDRESSES_CHARACTERS_MAX)
@@ -223,7 +223,7 @@ def labels(description: str, absent: tuple[()] | None = (), characters_max: int 
     def read(fields: Fields, key: str) -> tuple[tuple[str, str], ...]:
         pairs = fields.pairs(key)
         if len(pairs) > LABELS_MAX:
-            fields.wrong(key, f"expected at most {LABELS_MAX} labels, not {len(pairs)}")
+            fields.reject(key, f"expected at most {LABELS_MAX} labels, not {len(pairs)}")
         for part in (*pairs, *filter(None, pairs.values())):
             fields.fitting(key, part, characters_max)
         return tuple(sorted(pairs.items()))
@@ -244,7 +244,7 @@ def flag(description: str) -> Field:
     def read(query: Fields, name: str) -> bool:
         value = query.text(name)
         if value not in {"true", "false"}:
-            query.wrong(name, f"expected true or false, not {value!r}")
+            query.reject(name, f"expected true or false, not {value!r}")
         return value == "true"
 
     return Field(description, {"type": "boolean", "default": False}, read, absent=False)
@@ -259,7 +259,7 @@ def seconds(description: str, default_s: float, most_s: float) -> Field:
         except ValueError:
             raise RequestError(f"{name}: expected a number of seconds") from None
         if not 0 <= value_s <= most_s:
-            query.wrong(name, f"expected 0 to {most_s:g} seconds")
+            query.reject(name, f"expected 0 to {most_s:g} seconds")
         return value_s
 
     schema = {"type": "number", "minimum": 0, "maximum": most_s, "default": default_s}

@@ -24,14 +24,14 @@ _LOST_PLUS = re.compile(r"(?<=:\d\d)([.,]\d+)? (?=\d\d(:?\d\d)?$)")
 
 def _family(query: Fields, name: str) -> Family:
     if query.get(name) not in {"4", "6"}:
-        query.expected(name, "4 or 6")
+        query.reject_value(name, "4 or 6")
     return Family(int(query.get(name)))
 
 
 def _event_id(query: Fields, name: str) -> int:
     digits = query.text(name)
     if not (digits.isascii() and digits.isdigit() and len(digits) <= len(str(2**63))):
-        query.wrong(name, f"expected the number in `last` of an earlier response, not {digits!r}")
+        query.reject(name, f"expected the number in `last` of an earlier response, not {digits!r}")
     return int(digits)
 
 
@@ -40,7 +40,7 @@ def _time(query: Fields, name: str) -> int:
     with suppress(ValueError):
         if (moment := datetime.fromisoformat(written)).tzinfo is not None:
             return max(0, int(moment.timestamp()))
-    return query.wrong(name, f"expected a time such as 2026-12-22T14:03:00Z, not {query.get(name)!r}")
+    return query.reject(name, f"expected a time such as 2026-12-22T14:03:00Z, not {query.get(name)!r}")
 
 
 def _pool_names(query: Fields, name: str) -> tuple[str, ...]:
@@ -59,7 +59,7 @@ def _links(query: Fields, name: str) -> tuple[Link, ...]:
             for link in query.text(name).split(";")
         )
     except ValueError as error:
-        query.wrong(name, f"expected `none`, or CIDRs with `,` and `;` between them: {error}")
+        query.reject(name, f"expected `none`, or CIDRs with `,` and `;` between them: {error}")
 
 
 WAIT_FOR_ADDRESSES = seconds(

@@ -65,14 +65,14 @@ def _family(fields: Fields, key: str) -> Family | str:
     if family == "dual":
         return "dual"
     if type(family) is not int or family not in set(Family):
-        fields.expected(key, '4, 6, "dual" or null')
+        fields.reject_value(key, '4, 6, "dual" or null')
     return Family(family)
 
 
 def _label(fields: Fields, key: str) -> tuple[str, str]:
     name, equals, value = fields.fitting(key, fields.text(key), 2 * LABEL_BYTES_MAX).partition("=")
     if not name or not equals:
-        fields.wrong(key, f"write it as NAME=VALUE, not {fields.get(key)!r}")
+        fields.reject(key, f"write it as NAME=VALUE, not {fields.get(key)!r}")
     return name, value
 
 
@@ -80,20 +80,20 @@ def _secret(fields: Fields, key: str) -> str:
     """Reads an encryption key. Error messages never contain the key."""
     secret = fields.get(key)
     if not isinstance(secret, str) or not 0 < len(secret) <= KEY_LINE_CHARACTERS_MAX:
-        fields.wrong(key, f"expected a string of 1 to {KEY_LINE_CHARACTERS_MAX} characters")
+        fields.reject(key, f"expected a string of 1 to {KEY_LINE_CHARACTERS_MAX} characters")
     return secret
 
 
 def _claims(fields: Fields, key: str) -> list[Any]:
     claims = fields.get(key)
     if not isinstance(claims, list) or len(claims) > CLAIMS_MAX:
-        fields.wrong(key, f"expected a list of at most {CLAIMS_MAX} allocation requests")
+        fields.reject(key, f"expected a list of at most {CLAIMS_MAX} allocation requests")
     return claims
 
 
 def _new_name(fields: Fields, key: str) -> str:
     if problem := name_problem(fields.get(key)):
-        fields.wrong(key, problem)
+        fields.reject(key, problem)
     return fields.text(key)
 
 
@@ -418,7 +418,7 @@ def _wants(fields: Fields) -> tuple[Want, ...]:
     """Returns one `Want` for each requested address. There are several with `addresses` or `dual`."""
     for key, others in ALLOCATION.exclusions.items():
         if _is_given(fields, key) and any(_is_given(fields, other) for other in others):
-            fields.wrong(key, f"leave out {' and '.join(others)}")
+            fields.reject(key, f"leave out {' and '.join(others)}")
     pools = (fields["pool"],) if _is_given(fields, "pool") else fields["pools"]
     family = fields["family"]
     want = Want(
@@ -432,13 +432,13 @@ def _wants(fields: Fields) -> tuple[Want, ...]:
     )
     if listed := fields["addresses"]:
         if len(set(listed)) < len(listed):
-            fields.wrong("addresses", "an address is listed twice")
+            fields.reject("addresses", "an address is listed twice")
         return tuple(_exact_want(fields, "addresses", address, want) for address in listed)
     if within := fields["within"]:
         return (replace(want, family=within[0], within=(within[1],), ranged=True),)
     if family == "dual":
         if fields.get("address") is not None or want.prefix_length is not None:
-            fields.wrong("family", "with dual, leave out address and prefix_length")
+            fields.reject("family", "with dual, leave out address and prefix_length")
         return tuple(replace(want, family=version) for version in Family)
     address = fields["address"]
     return (want if address is None else _exact_want(fields, "address", address, want),)
@@ -453,11 +453,11 @@ def _exact_want(fields: Fields, key: str, given: tuple[Family, int], want: Want)
     family, address = given
     length = family.bits if want.prefix_length is None else want.prefix_length
     if want.family not in {None, family}:
-        fields.wrong("family", f"the address is IPv{family}, not IPv{want.family}")
+        fields.reject("family", f"the address is IPv{family}, not IPv{want.family}")
     if length > family.bits:
-        fields.wrong("prefix_length", f"expected 0 to {family.bits}, not {length}")
+        fields.reject("prefix_length", f"expected 0 to {family.bits}, not {length}")
     size = 1 << (family.bits - length)
     if address % size:
         start = format_address(family, address - address % size)
-        fields.wrong(key, f"no /{length} starts there. The block around it starts at {start}.")
+        fields.reject(key, f"no /{length} starts there. The block around it starts at {start}.")
     return replace(want, family=family, within=(Range(address, address + size),))

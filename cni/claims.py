@@ -54,6 +54,7 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
         return None  # the annotation is missing, or is a comma-separated list of networks
     if not isinstance(elements, list):
         return None
+    # Multus names an interface `net1`, `net2` and so on, unless its element specifies a name.
     for number, element in enumerate(elements, 1):
         if not isinstance(element, dict):
             continue

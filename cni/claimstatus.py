@@ -1,4 +1,8 @@
-"""Writes allocated addresses into the status of IPAMClaims, in the background so that no pod waits."""
+"""
+Writes allocated addresses into the status of IPAMClaims, in the background so that no pod waits.
+
+An IPAMClaim is the custom resource through which a virtual machine keeps its addresses (see `cni.claims`).
+"""
 
 from __future__ import annotations
 
@@ -81,6 +85,7 @@ class ClaimStatuses:
             return
         for allocation in response.allocations:
             claim = claim_of_name(allocation.name)
+            # `waits` means that the addresses are only reserved for the claim, and no pod uses them.
             if claim is not None and not allocation.waits and claim not in self._tasks:
                 pod = dict(allocation.labels).get("pod", "")
                 self._start_write(claim, ClaimStatus(pod, _addresses(allocation)), resumes=True)
@@ -91,7 +96,11 @@ class ClaimStatuses:
             task.cancel()
 
     def _start_write(self, claim: Key, outcome: ClaimStatus, *, resumes: bool = False) -> None:
-        """Starts a status write in the background, and cancels any earlier write for the same claim."""
+        """
+        Starts a status write in the background, and cancels any earlier write for the same claim.
+
+        `resumes` is true if the write repeats one that a previous process may have completed.
+        """
         if earlier := self._tasks.pop(claim, None):
             earlier.cancel()
         task = asyncio.get_running_loop().create_task(self._write(claim, outcome, resumes=resumes))

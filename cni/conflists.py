@@ -124,6 +124,7 @@ def read_example(content: bytes) -> Example | None:
         for example in (*(Example(socket, pools, network, mtu) for network in NetworkKind), offering):
             if content == example.content():
                 return example
+        # This moves `cniVersions` to the front, where 0.2.0 wrote it.
         if content == _encode({"cniVersions": None} | offering.document()):
             return offering._replace(offers_1_1=False)
     except (ValueError, LookupError, TypeError, AttributeError):

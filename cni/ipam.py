@@ -278,6 +278,7 @@ def _read_sticky(ipam: Block) -> tuple[str, ...]:
 
 
 def _parse_requested(texts: tuple[str, ...]) -> tuple[tuple[Family, int], ...]:
+    # The runtime can repeat each address in all three sources that `read_ipam` lists.
     if len(texts) > 3 * IPS_MAX:
         wrong("ips", f"at most {IPS_MAX} addresses can be requested")
     return tuple(dict.fromkeys(interface_of(ip, "ips", needs_length=False)[:2] for ip in texts))

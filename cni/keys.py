@@ -1,4 +1,4 @@
-"""Builds the allocation key of a container's interface outside a CNI call, for example in an import."""
+"""Builds the allocation key of a container's interface outside a CNI call, as `weaveipam import` must."""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
 """
-Reads a NetworkAttachmentDefinition (NAD) of Multus with the parser that an ADD uses.
+Reads a NetworkAttachmentDefinition (NAD) of Multus with the parser that a CNI ADD uses.
 
-The controller and the import therefore see the same ranges, and the same errors, as the pods will.
+The controller, which creates pools for NADs, and `weaveipam import`, which takes over the allocations of
+another IPAM, therefore see the same ranges and the same errors as the pods will.
+
 Source: the multi-network specification 1.3 of the Network Plumbing Working Group, section 3.
 """
 

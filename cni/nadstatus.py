@@ -24,7 +24,9 @@ from weaveipam.kube.client import CONFIG_MAPS, Client, NotFoundError
 from weaveipam.kube.nad_problems import NAME, NadProblem, NadProblems, decode_problems
 
 TIMEOUT_S = 1.0
+"""Seconds to wait for the API server to return the ConfigMap."""
 CACHE_S = 3.0
+"""Seconds for which the ConfigMap is cached."""
 
 _NEUTRAL = (
     "if the controller manages secondary networks, see the events of the NetworkAttachmentDefinition. "
@@ -40,7 +42,9 @@ class _Missing(Enum):
     """Why the controller's list of NAD problems is not available."""
 
     DISABLED = auto()
+    """The ConfigMap does not exist, so the controller does not manage secondary networks."""
     UNKNOWN = auto()
+    """The ConfigMap cannot be read or decoded."""
 
 
 class NadStatus:

@@ -134,7 +134,7 @@ def _is_reserved(text: str, parts: Iterable[PoolRange]) -> bool:
     """
     Returns whether an address is reserved, so that other pods get it only if they request it.
 
-    An import reserves addresses to protect the pods on nodes where it has not run yet.
+    `weaveipam import` reserves addresses to protect the pods on nodes where it has not run yet.
     """
     family, address = parse_address(text)
     return any(

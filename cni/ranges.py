@@ -43,7 +43,7 @@ class Span:
 
     @property
     def free(self) -> tuple[Range, ...]:
-        """The addresses that can be allocated, sorted and never empty."""
+        """The addresses that can be allocated, sorted. Parsing rejects a range that has none."""
         gateway = () if self.gateway is None else (Range(self.gateway, self.gateway + 1),)
         return subtract([self.addresses], (*gateway, *self.excluded))
 

@@ -217,7 +217,9 @@ class _Connection(asyncio.Protocol):
         self._transport: asyncio.Transport
         self._deadline: asyncio.TimerHandle | None = None
         self.task: asyncio.Task[None] | None = None
+        """The task that handles the call. None until the whole request has arrived and has been admitted."""
         self.gone: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        """Completed when the connection has closed."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # This is a stream transport, but uvloop's transports do not derive from asyncio's classes.

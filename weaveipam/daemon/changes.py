@@ -86,6 +86,7 @@ class RecentChanges(_Feed[Change]):
         for persist in persists:
             records = (record for record in persist.put if isinstance(record, Leased))
             allocated = [record.allocation for record in records if record.replicated is None]
+            # The key of an allocation's record is `NETWORK/KEY`.
             ended = [record.key.split("/", 1) for record in persist.delete if record.kind == "Leased"]
             self._add([Change(network, key, None) for network, key in ended])
             self._add([Change(allocation.network, allocation.key, allocation) for allocation in allocated])

@@ -63,6 +63,7 @@ class StoredConfig:
     def write(self, config: ClusterConfig | None) -> ConfigWrite:
         """Returns the changes that store `config`, as parts if that is allowed and the config is large."""
         whole, current = self.whole, self.current
+        # `by_majority` also shows that all members run a release that supports parts.
         if whole is None or current is None or config is None or not config.by_majority or _is_small(config):
             return self.write_whole(config)
         head = ConfigHead(replace(config, pools=(), networks=()))
@@ -78,6 +79,7 @@ class StoredConfig:
 
 
 def _is_small(config: ClusterConfig) -> bool:
+    # Every pool has a range, so the first `WHOLE_MAX + 1` pools are enough to decide.
     ranges = sum(len(pool.ranges) for pool in config.pools[: WHOLE_MAX + 1])
     return ranges + len(config.networks) <= WHOLE_MAX
 

@@ -165,7 +165,7 @@ def sentences(report: Report) -> list[str]:
 
 
 def decision_sentences(decided: DecisionsApplied) -> list[str]:
-    """Returns a message for each member and pool that a decision affects, except for automatic pools."""
+    """Returns a message for each affected member and pool, except the internal pools for sticky names."""
     absent = "{} is marked as absent: it gets no addresses until it is back, and later removals skip it."
     closed = "The removal of {} is decided. It completes when the other members have responded."
     templates = (

@@ -1,5 +1,5 @@
 """
-Rate-limits hosts that send more datagrams, or open more connections, than a daemon ever does.
+Rate-limits hosts that send more datagrams, or open more connections, than a daemon normally does.
 
 Receiving and dropping a datagram takes microseconds, so a host that sends as fast as it can would keep the
 daemon busy. A socket filter in the kernel therefore blocks such a host temporarily, at no cost to the daemon.
@@ -95,6 +95,7 @@ class FloodFilter:
             self._window_ends = now + WINDOW_S
             self._counts.clear()
         if host not in self._counts and len(self._counts) >= HOSTS_MAX:
+            # All hosts beyond the limit share one counter, and are never blocked in the kernel.
             host = ""
         before = self._counts.get(host, 0)
         count = self._counts[host] = before + weight
@@ -134,6 +135,7 @@ def block_hosts(sock: socket.socket | TransportSocket, hosts: Sequence[str]) -> 
             return
         code = _build_bpf_program(sock.family, hosts)
         buffer = ctypes.create_string_buffer(code)  # the kernel makes a copy
+        # A `struct sock_fprog`: the number of 8-byte instructions, and a pointer to them.
         program = struct.pack("@HP", len(code) // 8, ctypes.addressof(buffer))
         sock.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
     except OSError:

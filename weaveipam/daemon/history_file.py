@@ -72,6 +72,7 @@ class HistoryFile:
     def add(self, entries: Sequence[HistoryEntry], now: int) -> None:
         """Stores ended allocations, given oldest first, and deletes entries that exceed the limits."""
         try:
+            # Run at least once, so that old entries expire even if there are no new ones.
             for start in range(0, len(entries) or 1, self._batch_size):
                 with self._transaction(now) as connection:
                     _note_gap(connection, self._gap_at)
@@ -182,6 +183,7 @@ def _query_terms(query: GetHistory) -> list[bytes]:
 
 
 def _block_term(family: Family, start: int, size: int) -> bytes:
+    """Returns the index term of an aligned block: its first address, and one byte for its size."""
     return start.to_bytes(family.bits // 8) + bytes((size.bit_length(),))
 
 

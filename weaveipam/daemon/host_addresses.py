@@ -15,6 +15,7 @@ _SIOCGIFFLAGS, _SIOCGIFADDR = 0x8913, 0x8915  # netdevice(7)
 _UP, _LOOPBACK, _NO_ARP = 0x1, 0x8, 0x80
 """Interface flags. Neighbours cannot reach addresses on an interface without ARP, such as kube-proxy's."""
 _REQUEST_BYTES = 40
+"""The size of `struct ifreq`, which has a 16-byte interface name, followed by the flags or an address."""
 _DISCARD_PORT = 9
 _DUPLICATE, _DEPRECATED, _TENTATIVE, _PERMANENT = 0x08, 0x20, 0x40, 0x80
 """IPv6 address flags (linux/if_addr.h)."""
@@ -102,6 +103,7 @@ def _ipv4_addresses() -> Iterator[_Address]:
             try:
                 response = fcntl.ioctl(sock, _SIOCGIFFLAGS, request)
                 (flags,) = struct.unpack_from("=H", response, 16)
+                # In the `sockaddr_in` after the name, the address follows the family and the port.
                 host = socket.inet_ntoa(fcntl.ioctl(sock, _SIOCGIFADDR, request)[20:24])
                 yield _Address(name, host, flags & (_UP | _LOOPBACK | _NO_ARP) == _UP)
             except OSError:

@@ -69,6 +69,7 @@ def identity_of(config: Config, opened: Opened, machine: str | None, reporter: R
     _report_damage(opened, reporter)
     identity = identity_record(opened.records)
     if identity is None:
+        # The time is in the high bits, so that a later identity has a higher incarnation number.
         milliseconds = time.time_ns() // 1_000_000
         random_bits = secrets.randbits(INCARNATION_RANDOM_BITS)
         peer = Peer(config.name, milliseconds << INCARNATION_RANDOM_BITS | random_bits)
@@ -166,6 +167,7 @@ def _is_in_image(path: Path, mounts: Path) -> bool:
     fs_types: dict[str, str] = {}
     for line in mounts.read_text(encoding="utf-8", errors="replace").splitlines():
         before, _, after = line.partition(" - ")
+        # The fifth field is the mount point, and the file system type follows the separator.
         fs_types[before.split()[4]] = after.split()[0]  # the last mount at a path hides the others
     nearest = next((str(parent) for parent in (path, *path.parents) if str(parent) in fs_types), "")
     return fs_types.get(nearest) == "overlay"

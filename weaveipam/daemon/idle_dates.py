@@ -1,6 +1,8 @@
 """
 Migrates the timestamps of idle sticky names at startup.
 
+A sticky name keeps its addresses after a release, and is *idle* until a client uses it again.
+
 COMPAT(0.3.0, stored): that release and 0.2.0 may have stored the time at which a name's last use started
 instead of the time at which it ended (see `IDLE_LABEL`). The real end is unknown, but it cannot be later than
 now. So the idle time of such a name restarts now, and `idle-names --older-than` never frees it too early.

@@ -1,8 +1,9 @@
 """
 Assembles a daemon from its components, and runs it until it receives a stop signal.
 
-Startup locks the data directory, opens the store, restores the node from it, and opens the sockets. It then
-runs the driver and the background tasks. Shutdown closes the components in reverse order.
+Startup locks the data directory, opens the store, restores the node (the I/O-free state machine in
+`weaveipam.core`) from it, and opens the sockets. It then runs the driver and the background tasks. Shutdown
+closes the components in reverse order.
 """
 
 from __future__ import annotations
@@ -95,14 +96,15 @@ class Read(Protocol):
 
 def run(config: Config, read: Read) -> None:
     """
-    Runs a daemon until SIGTERM or SIGINT.
+    Runs a daemon until SIGTERM or SIGINT, or until it has left its cluster.
 
     Args:
         config: The initial configuration.
         read: Rereads the configuration for a reload.
 
     Raises:
-        ConfigError: the daemon cannot run with this configuration. Nothing was changed.
+        ConfigError: the daemon cannot start with this configuration. It may already have created its store
+            and its identity, or set leftover state aside.
         StorageError: the disk failed, and the daemon has stopped.
         WeaveipamError: the daemon has stopped because of a bug.
     """
@@ -123,6 +125,7 @@ def run(config: Config, read: Read) -> None:
 
 
 def _loop_factory(config: Config) -> Callable[[], asyncio.AbstractEventLoop] | None:
+    """Returns uvloop's event loop factory if it is enabled and installed, or None for asyncio's own."""
     if not config.uvloop:
         return None
     try:
@@ -302,6 +305,7 @@ def _check_pools(config: Config, records: Sequence[Record], reporter: Reporter) 
     """Logs invalid pools, or raises WrongPoolsError if the daemon might form a new cluster with them."""
     if not config.pool_problems:
         return
+    # These records show that the daemon has belonged to a cluster, so it will not form one.
     if not any(isinstance(record, Born | Left) for record in records):
         raise WrongPoolsError("\n".join(config.pool_problems))
     detail = f"{'; '.join(config.pool_problems)}. The daemon serves the pools of its cluster"

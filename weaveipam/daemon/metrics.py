@@ -281,7 +281,7 @@ def _pool_family_metrics(networks: Mapping[str, str], counts: Iterable[PoolCount
     by_state = GaugeMetricFamily("weaveipam_pool_family_addresses", documentation, labels=[*labels, "state"])
     for count in counts:
         if count.pool not in networks:
-            continue  # a pool for names, or one that was created after the status was read
+            continue  # an internal pool for sticky names, or one created after the status was read
         values = [count.pool, networks[count.pool], str(int(count.family))]
         capacity.add_metric(values, count.size)
         states = {"used": count.used, "cooling": count.cooling, "free": count.free}

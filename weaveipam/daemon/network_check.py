@@ -161,6 +161,7 @@ class Inspector:
         began_at = asyncio.get_running_loop().time()
         first = Depth.HOST if depth is Depth.PACKETS else depth
         network = await self._ask_routes({"depth": first.name.lower()})
+        # A probe without a round-trip time for its full-size packet was lost.
         has_losses = any(probe.full_us is None and not probe.skipped for probe in network.probes)
         if not network.routes or depth is Depth.ADDRESSES or not (has_losses or depth is Depth.PACKETS):
             return network
@@ -168,6 +169,7 @@ class Inspector:
         if depth is not Depth.PACKETS and not (isinstance(status, Status) and status.ready):
             return network  # without known members, a probe would wrongly clear the findings
         async with self._probe_lock:
+            # Reuse a probe that has started since this inspection, or recently enough for a periodic poll.
             if self._probed_at >= began_at - (PROBE_AGAIN_S if depth is Depth.LAST else 0):
                 return await self._ask_routes({"depth": "last"})
             self._probed_at = asyncio.get_running_loop().time()

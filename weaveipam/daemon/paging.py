@@ -116,6 +116,8 @@ async def _reports(ask: Ask, request: AskMembers, query: GetReport) -> Response:
     pages: dict[Peer, list[MemberReport]] = {}
     done: list[MemberResponse] = []
     silent = {}
+    # The members to query next, by the pool after which their next page starts. For the first page, an empty
+    # list means all members.
     due = {"": [*request.names]}
     while due:
         names = due.pop(after := min(due))

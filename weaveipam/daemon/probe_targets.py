@@ -32,6 +32,7 @@ def choose(members: Sequence[MemberView]) -> list[str]:
     if len(names) <= TARGETS_MAX + 1:
         return names
     index, count = names.index(me), len(names)
+    # The distances in both directions: this node, its neighbours, and a fifth and two fifths of the list.
     steps = (0, 1, max(2, count // 5), max(3, 2 * count // 5))
     return sorted({names[(index + sign * step) % count] for step in steps for sign in (1, -1)})
 

@@ -45,7 +45,7 @@ _PAGE_RECORDS_MAX = 100
 
 _CONFIG = (ConfigRecord, ConfigHead, ConfigPool, ConfigNetwork)
 _NAMES = (StoredName, EndedName, NamesListed)
-"""An elector's records of sticky names. In a single-node cluster, they are the only copy of idle names."""
+"""An elector's records of sticky names. In a single-node cluster, they are the only copy of unused names."""
 
 _UNRELATED_KINDS = frozenset(
     b"Acquaintance Admitted Adopting Cooled Departing EndedName Identity Leased Lent Noted OnRoster".split()
@@ -86,6 +86,7 @@ def choose_records(salvage: Salvage, incarnation: int, rng: Random) -> Recovery:
     intact: dict[RecordKey, Record] = {}
     lost: list[Row] = []
     optional: list[tuple[Record, bytes]] = []
+    # A row has the columns kind, key and value, and in `optional_records` also the owning identity.
     for row in salvage.rows:
         try:
             record = _decode_row(row)
@@ -139,6 +140,7 @@ def _decode_row(row: Row) -> Record | None:
 
 
 def _successor(old: Identity, incarnation: int, rng: Random) -> Identity:
+    """Returns a new identity whose incarnation is higher than both the old one and `incarnation`."""
     by_clock = Peer(old.peer.name, incarnation)
     return Identity(next_identity((old.peer, by_clock), rng), old.machine)
 

@@ -73,11 +73,14 @@ class _CacheEntry:
 
     addresses: tuple[str, ...] = ()
     turn: int = 0
+    """A counter that selects the next address, round-robin."""
     stale_at: float = 0.0
+    """When the name must be looked up again."""
     looking: bool = False
     failed: bool = False
     """Whether the last lookup failed."""
     waiting: deque[Callable[[str | None], None]] = field(default_factory=deque)
+    """The callbacks that are waiting for the current lookup."""
 
     def next_address(self) -> str | None:
         if not self.addresses:
@@ -117,10 +120,14 @@ class Resolver:
 
     def resolve(self, host: str, then: Callable[[str | None], None]) -> None:
         """
-        Calls `then` with an IP address of the host, or with None if the host has none.
+        Calls `then` with an IP address of the host, or with None if no address is available.
+
+        The result is None if the name does not resolve, or if `host` is an address of the other family. A
+        name without cached addresses also gets None if `LOOKUPS_MAX` other lookups are running, if more than
+        `WAITING_MAX` callers are waiting for it, or if it is evicted from the cache during its lookup.
 
         The callback runs immediately for an IP address and for a cached name, even if the entry has expired.
-        Otherwise it runs after the lookup, or never if the resolver is closed first.
+        If it has to wait for a lookup, it never runs if the resolver is closed first.
         """
         family = numeric_family(host)
         if family is not None:

@@ -46,6 +46,7 @@ def renew_if_restored(config: Config, opened: Opened, reporter: Reporter) -> Ope
     if not marker.exists():
         return opened
     if (identity := identity_record(opened.records)) is not None:
+        # The node is only restored to compute the writes, so its endpoint and session are placeholders.
         settings = replace(config.settings(Endpoint("localhost", 1)), session=bytes(SESSION_BYTES))
         incarnation = time.time_ns() // 1_000_000 << INCARNATION_RANDOM_BITS
         effects = renewal_effects(identity.peer, settings, opened.records, incarnation, Random())

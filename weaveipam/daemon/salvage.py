@@ -103,6 +103,7 @@ class _Pages:
 
     def __init__(self, path: Path) -> None:
         self._content = path.read_bytes()
+        # The file header has the page size at offset 16, and the page count at offset 28.
         size = _read_uint(self._content, 16, 2)
         self.size = size if size in _PAGE_SIZES else _DEFAULT_PAGE_BYTES
         wal = path.with_name(f"{path.name}-wal")
@@ -120,6 +121,8 @@ class _Pages:
 
     def freelist(self) -> set[int] | None:
         """Returns the numbers of the free pages, or None if the freelist is damaged."""
+        # The header has the first trunk page of the freelist, and the total number of free pages. Each trunk
+        # page has the number of the next trunk page, a count, and that many numbers of free pages.
         trunk, expected = _read_uint(self._header, 32), _read_uint(self._header, 36)
         free: set[int] = set()
         while trunk and trunk not in free and (page := self.get(trunk)):
@@ -135,6 +138,7 @@ def _committed_pages(wal: bytes, page_bytes: int) -> dict[int, bytes]:
 
     Like SQLite, it ignores everything from the first frame with a wrong checksum onwards.
     """
+    # The last bit of the WAL's magic number selects the byte order of the checksums.
     order = ">" if _read_uint(wal, 0) & 1 else "<"
     checksum = _read_uint(wal, 24), _read_uint(wal, 28)
     committed: dict[int, bytes] = {}
@@ -212,6 +216,9 @@ def _read_node(pages: _Pages, number: int) -> _Node | None:
 
 
 def _parse(pages: _Pages, page: bytes, *, is_interior: bool) -> _Node:
+    """Parses the cells of a page, assuming that it has the given page type."""
+    # The page header has the cell count at offset 3, the start of the cell content at offset 5, and, in an
+    # interior page, the rightmost child at offset 8. An interior cell starts with its 4-byte left child.
     header_bytes = 12 if is_interior else 8
     count = min(_read_uint(page, 3, 2), (len(page) - header_bytes) // 2)
     rows: list[Row] = []
@@ -242,6 +249,7 @@ def _free_bytes(page: bytes) -> int:
 def _read_payload(pages: _Pages, page: bytes, offset: int) -> tuple[bytes, int]:
     """Returns the payload of the cell at `offset`, including overflow pages, and the cell's end offset."""
     size, start = _read_varint(page, offset)
+    # SQLite's limits on how much of a payload is stored in the page itself.
     local_max, local_min = ((len(page) - 12) * share // 255 - 23 for share in (64, 32))
     if size <= local_max:
         return page[start : start + size], start + size
@@ -256,6 +264,7 @@ def _read_payload(pages: _Pages, page: bytes, offset: int) -> tuple[bytes, int]:
 
 
 def _parse_columns(payload: bytes) -> Row:
+    """Splits a record into its columns. Returns an empty row if neither table has that many columns."""
     header_bytes, offset = _read_varint(payload, 0)
     start = header_bytes
     columns: list[bytes] = []

@@ -10,7 +10,8 @@ Records of `OPTIONAL_KINDS` are kept in a second table, in which a release skips
 know. Such a release cannot delete those records when it takes a new identity. So each row is tagged with an
 identity, and is valid only while the store has that identity.
 
-A large `ConfigRecord` is stored in parts; see `config_parts`.
+A large `ConfigRecord` is stored in parts; see `config_parts`. A write has one of two durabilities: PROCESS
+survives a crash of the daemon, and HOST also survives a power failure.
 """
 
 from __future__ import annotations
@@ -263,6 +264,7 @@ class Store:
         durability: Durability,
         identity: str,
     ) -> None:
+        """Writes one transaction. In `records`, None deletes a key. `identity` is the identity afterwards."""
         records = records if config is None else records | config.records
         # Encode before the transaction starts, so that an invalid record (a bug in the caller) changes
         # nothing.
@@ -340,6 +342,7 @@ def _load(path: Path, optional: frozenset[str]) -> tuple[sqlite3.Connection, tup
     # failure.
     with path.open("r+b") as file:
         header = file.read(20)
+    # Bytes 18 and 19 are the file format's write and read versions, which are 2 in WAL mode.
     if header[:16] != b"SQLite format 3\0" or header[18:] != b"\2\2":
         raise _DamagedError("not an SQLite database in WAL mode")
     with ExitStack() as cleanup:

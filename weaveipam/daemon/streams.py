@@ -155,6 +155,7 @@ class _Outgoing:
         self.task = asyncio.get_running_loop().create_task(self._run(), name=f"stream to {address}")
 
     def offer(self, packet: bytes) -> None:
+        """Queues a packet, and drops the oldest ones if the queue exceeds its limits."""
         self._queue.append(packet)
         self.queue_bytes += len(packet)
         self.busy = True
@@ -172,6 +173,7 @@ class _Outgoing:
         self._something_to_send.set()
 
     async def _run(self) -> None:
+        """Sends the queued packets, connecting as needed, until the connection is idle or fails."""
         stream: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         drop_counter = "dropped.stream-unreachable"
         in_flight_count = 0
@@ -406,6 +408,7 @@ class Streams:
             self._outgoing.pop(address).task.cancel()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Delivers the packets of one incoming connection until it ends."""
         source = Endpoint(*(writer.get_extra_info("peername") or ("", 0))[:2])
         incoming = _Incoming(writer, asyncio.current_task(), source)
         source_id = id(source)

@@ -1,8 +1,9 @@
 """
 The `/v1/announcements` routes, which show the node that announces each Service address.
 
-`weaveipam routes` long-polls the GET route to learn which addresses its node must announce, and uses the POST
-route to report the node's profile. The election itself runs in `daemon/kubernetes/services`.
+`weaveipam routes` long-polls the GET route to learn which addresses its node must announce. It uses the POST
+route to report the node's *profile*, which describes its interfaces and probe results. The election itself
+runs in `daemon/kubernetes/services`.
 """
 
 from __future__ import annotations

@@ -345,7 +345,12 @@ class _Handlers:
         return await reply(await self.ask(ChangeNetwork(name, exists=False, wait_s=wait_s)))
 
     async def healthz(self, _request: web.Request, _query: Fields) -> web.Response:
-        """Reports the daemon as healthy if its node responds, even if it is not ready."""
+        """
+        Reports the daemon as healthy once a status request returns, which shows that the driver is not stuck.
+
+        The response itself is ignored, so a daemon that is not ready, or that rejects the request, is healthy
+        too.
+        """
         await self.ask(GetStatus(only_pools=()))
         return as_json(responses.Health(status="ok"))
 
@@ -424,12 +429,14 @@ def _authorization(
     ) -> web.StreamResponse:
         header = request.headers.get("Authorization", "")
         if login is None or hmac.compare_digest(header.encode(errors="surrogateescape"), expected):
+            # The Unix socket and the main token are unrestricted.
             SCOPE.set(None)
             if login is None or tokens is None:
                 return await handler(request)
             return await tokens.audit("http.token", request, handler(request))
         scheme, _, secret = header.partition(" ")
         bearer = tokens.find(secret) if tokens and scheme == "Bearer" else None
+        # Everyone else may only read, unless a named token in the header lists pools.
         SCOPE.set(Scope(bearer.pools if bearer else ()))
         if tokens and (named := bearer or login.token_of(request)):
             assert isinstance(request.protocol, Connection), "`serve` makes no other connections"

@@ -86,8 +86,10 @@ async def _fetch_from_quorum(ask: Ask, node: str, wait_s: float) -> Sequence[Nam
     """
     electors = (await response_of(ask, GetDecisionProgress(), DecisionProgress)).electors
     holders, others = electors, [peer for peer in electors if peer.name != node]
+    # True if the member is itself an elector, and at most one other elector exists.
     needs_all = len(others) < len(electors) and not others[1:]
     if needs_all:  # the second copy may be on a standby member, which only the elector can identify
+        # Without a query, no member is contacted, so all of them are listed as `silent`.
         members = (await response_of(ask, AskMembers(None), MemberResponses)).silent
         holders = tuple(member.peer for member in members if member.peer.name != node)
     lists = await asyncio.gather(*(_fetch_from_holder(ask, peer, node, wait_s) for peer in holders))

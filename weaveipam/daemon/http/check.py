@@ -48,6 +48,7 @@ def _with_findings(check: Check, findings: Sequence[Finding]) -> Check:
     A finding about unreachable members replaces the node's problems about them, and takes over their kind.
     Findings that are only symptoms of one of the node's problems are omitted.
     """
+    # `SILENT_KINDS` are the kinds of problems that the node reports for unreachable members.
     kind = next((problem.kind for problem in check.problems if problem.kind in SILENT_KINDS), OWNER_AWAY)
     replaced = SILENT_KINDS if any(finding.kind == NO_ANSWER for finding in findings) else ()
     found = (Problem(kind if each.kind == NO_ANSWER else each.kind, each.detail) for each in findings)

@@ -144,6 +144,7 @@ class _Handlers:
             if search := params["search"]:
                 page = [document for document in page if _matches_search(document, search.casefold())]
             if page:
+                # Strip the page's brackets, because all pages form one JSON array.
                 await response.write(separator + json.dumps(page, sort_keys=True).encode()[1:-1])
                 separator = b", "
             await yield_to_clients()
@@ -185,6 +186,7 @@ class _Handlers:
         async def read(query: GetAllocations) -> AsyncIterator[MemberResponses]:
             peers: list[Peer] = []
             if query.address is None:  # for an address, `_pages` queries its owner instead
+                # Without a query, no member is contacted, so all of them are listed as `silent`.
                 members = (await self._members(AskMembers(None))).silent
                 peers = [member.peer for member in members if member.state <= MemberState.SUSPECT]
                 yield MemberResponses((), tuple(each for each in members if each.state > MemberState.SUSPECT))
@@ -221,6 +223,7 @@ class _Handlers:
             return [Peer(node, 0)], []  # members are addressed by name, so the incarnation is ignored
         if not everywhere:
             return [], []  # `_pages` then queries the owners of the range
+        # Without a query, no member is contacted, so all of them are listed as `silent`.
         listed = (await self._members(AskMembers(None))).silent
         reachable = [member.peer for member in listed if member.state <= MemberState.SUSPECT]
         return reachable, [
@@ -313,6 +316,7 @@ def _history_document(
     found = {each.peer: each.response for each in replies.responses if isinstance(each.response, History)}
     entries = [(entry, peer) for peer, history in found.items() for entry in history.entries]
     entries.sort(key=lambda pair: (pair[0].until or FOREVER, pair[0].allocation.since), reverse=True)
+    # Allocations that still exist do not count towards the limit.
     count = ENDED_MAX + sum(entry.until is None for entry, _ in entries)
     return {
         "entries": [

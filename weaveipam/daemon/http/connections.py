@@ -52,6 +52,7 @@ class ConnectionLimit:
     limits: Limits
     report: LogSink
     present: set[Connection] = field(default_factory=set)
+    """The open connections."""
 
     def admit(self, connection: Connection) -> bool:
         """

@@ -401,7 +401,7 @@ def _pool_settings(pool: Pool) -> responses.ChangedPool:
 
 
 def pool_documents(uses: Iterable[PoolUse]) -> list[responses.Pool]:
-    """Converts pools and their usage to JSON, omitting the automatic pools for names."""
+    """Converts pools and their usage to JSON, omitting the internal pools for sticky names."""
     return [_pool(use) for use in uses if not is_automatic(use.pool)]
 
 

@@ -35,7 +35,9 @@ _IPV4_MAPPED = 0xFFFF
 
 def logged_address(text: str) -> tuple[Family, int] | None:
     """
-    The address in a text that may have a port, a prefix length, brackets or the prefix `::ffff:`.
+    Extracts the IP address from text in a log file's format, or returns None if there is none.
+
+    The address may have a port, a prefix length, brackets or the prefix `::ffff:`.
 
     >>> format_address(*logged_address("[::ffff:10.32.0.9]:443"))
     '10.32.0.9'

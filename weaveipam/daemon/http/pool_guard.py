@@ -3,7 +3,7 @@ Restricts the allocations and releases of a named token to the pools in its scop
 
 Each request is rewritten before it reaches the node. An allocation request specifies only the token's pools,
 and a release request specifies the key together with its address. So the node rejects the release if the key
-has moved to another pool since it was checked.
+has moved to another pool since it was checked. See `tokens` and `scopes` for named tokens and their scopes.
 """
 
 from __future__ import annotations
@@ -61,6 +61,7 @@ class _Guard:
     scope: Scope
 
     async def allocate(self, request: Allocate) -> Response:
+        """Allocates from the token's pools, unless the key or its sticky name has addresses elsewhere."""
         name = sticky_name_of(request)
         self._check_key(request.key)
         self._check_key(name)
@@ -105,6 +106,7 @@ class _Guard:
         return replace(want, pools=pools, selector="", fallback=False)
 
     async def release(self, request: Release) -> Response:
+        """Releases an allocation on this daemon, after checking that it is within the scope."""
         found = await response_of(self.ask, self._query(request), Allocations)
         exact = self._exact_release(request, found)
         if exact is None and request.key is None:
@@ -122,6 +124,7 @@ class _Guard:
         )
 
     async def release_at(self, members: AskMembers, request: Release) -> Response:
+        """Releases an allocation on the specified members, after checking that it is within the scope."""
         found = await response_of(self.ask, replace(members, request=self._query(request)), MemberResponses)
         responses: list[MemberResponse] = []
         silent = found.silent
@@ -136,6 +139,7 @@ class _Guard:
         return MemberResponses(tuple(responses), silent)
 
     def _query(self, request: Release) -> GetAllocations:
+        """Returns the query that finds the allocation that `request` would release."""
         self._check_key(request.key or "")
         key = None if request.address else request.key
         return GetAllocations(key=key, address=request.address, network=request.network)

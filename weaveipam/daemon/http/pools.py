@@ -192,7 +192,7 @@ def _parse_held_block(text: str) -> HeldBlock:
 
 
 def _protect_hold(current: Pool, wanted: Pool | None) -> None:
-    """Rejects a change that shrinks the hold, as a controller's would before its objects are restored."""
+    """Rejects a change that shrinks the hold, such as one from a controller whose objects await a restore."""
     if detail := why_hold_is_lost(current, wanted):
         raise NodeRefusalError(Refusal(Reason.IN_USE, detail))
 

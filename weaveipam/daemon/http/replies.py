@@ -87,6 +87,7 @@ def long_reply(
     if len(items) <= ITEMS_PER_CHUNK:
         return as_json(convert(items) if around is None else {**around, "pools": convert(items)})
     others = {name: value for name, value in (around or {}).items() if name != "pools"}
+    # Split the body at the closing bracket of the empty list, where the items are inserted.
     head, _, tail = json.dumps([] if around is None else {**others, "pools": []}).rpartition("]")
 
     async def body() -> AsyncIterator[bytes]:

@@ -35,7 +35,9 @@ from weaveipam.errors import ConfigError
 from weaveipam.system import files
 
 UNKNOWN = "this daemon does not know the token"
+"""The reason that is logged when a client sends an unknown token."""
 PER_DAEMON = "Tokens are per daemon: each works only at the daemon that created it, until it is revoked"
+"""The hint that such a client gets."""
 
 
 class Token(NamedTuple):

@@ -1,8 +1,9 @@
 """
 Discovers a daemon's peers through the API server, and forms the cluster if this daemon is the founder.
 
-`formation.FormationPlanner` decides what to do next. This module performs its steps against the API server
-and the daemon's node (the I/O-free core), and reports what the daemon is waiting for.
+`formation` describes how the daemons choose the founder, and its `FormationPlanner` decides what to do next.
+This module performs the planner's steps against the API server and the daemon's node (the I/O-free core), and
+reports what the daemon is waiting for.
 """
 
 from __future__ import annotations

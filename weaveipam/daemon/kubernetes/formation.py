@@ -252,6 +252,7 @@ class FormationPlanner:
         """Returns the next step for a daemon that belongs to no cluster."""
         self.since = min(self.since, node.now)
         self._seen_at = math.inf
+        # `will_found` means that this daemon is about to nominate itself, and `is_founder` that it has.
         will_found, me = self.is_would_be_founder(node), str(node.peer)
         is_founder = self.entry is not None and self.entry.founder == me
         assert self._entry_at is not None
@@ -268,6 +269,7 @@ class FormationPlanner:
         if self.entry is None or not self._may_form:
             return Pause(self._pause_s)
         if not self.entry.cluster and self.entry.founder in {me, node.peer.name}:
+            # If an operator has specified only the name, add the incarnation before forming the cluster.
             if self.entry.founder != me:
                 return WriteEntry(replace(self.entry, founder=me))
             if self._form_at + PAUSE_S <= node.now:
@@ -310,6 +312,8 @@ class FormationPlanner:
         assert self._entry_at is not None
         if node.others_alive or self._seen_at == math.inf:
             self._seen_at = node.now
+        # Reread the entry if it is unknown or old. Fill it in if it names no cluster, unless this member's
+        # cluster has ended and another daemon is founding its successor.
         if self.entry is None or self._entry_at + IDLE_S * max(1, node.others_alive / 60) <= node.now:
             if not self.missing or self._entry_at + REVIEW_S <= node.now:
                 return ReadEntry()

@@ -5,7 +5,8 @@ Prevents a daemon from using leftover state that belongs to another node or anot
 opens any socket, so that no pod gets an address from that state, and no peer or Secret gets its key. An
 ordinary restart is recognized from the pod's token (see `origin`), and does not wait for the API server.
 
-This module collects the evidence, and `leftover_rules` decides what to do with the state.
+This module collects the evidence, and `leftover_rules` decides what to do with the state. Leftover state is
+*set aside*, that is, moved into a subdirectory (see `weaveipam.daemon.set_aside`).
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ class LeftoverCheck:
         self, config: Config, records: Sequence[Record], access: Access, report: Callable[[Report], None]
     ) -> None:
         self.patience_s = UNKNOWN_ORIGIN_S
+        """Seconds to wait for the API server before state of unknown origin is used anyway."""
         self._name, self._data_dir = config.name, config.data_dir
         self._config, self._records = config, records
         self._access = access
@@ -62,6 +64,7 @@ class LeftoverCheck:
         self._owner = config.name if identity is None else identity.peer.name
         self._cluster = next((cluster_id(it.genesis).hex() for it in records if isinstance(it, Born)), "")
         self._current = origin_of_pod(access)
+        # The recorded origin shows where the state was last used. None means that this is unknown.
         recorded = read_origin(config.data_dir)
         has_left = recorded is not None and any(isinstance(record, Left) for record in records)
         if not self._cluster and not has_left:

@@ -68,6 +68,7 @@ class Evidence:
     joins_outside: bool = False
     """Whether the daemon is configured to join hosts outside Kubernetes, whose cluster survives a rebuild."""
     ready_daemons: int = 0
+    """The number of ready daemons. They are counted only if `is_same_kubernetes` is false."""
 
 
 def judge(evidence: Evidence) -> Verdict:

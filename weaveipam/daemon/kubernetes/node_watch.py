@@ -87,6 +87,7 @@ class NodeWatch:
                         await self._apply(node)
 
     async def _apply(self, node: Object) -> None:
+        """Stores the Node's current state, and passes it to the daemon."""
         state = node["addresses"], is_cordoned(node), node["calico"]
         if (self.addresses, self.is_cordoned, self.calico) != state:
             self.addresses, self.is_cordoned, self.calico = state

@@ -108,6 +108,8 @@ class Late(Found):
 
 
 class _CachedNamespace(NamedTuple):
+    """A namespace, or None if it does not exist, and the time at which it was requested."""
+
     namespace: Namespace | None
     asked_at: float
 
@@ -259,6 +261,7 @@ class PodCache:
         return None if _matching_pod(item, uid) else found
 
     async def _find(self, namespace: str, name: str, uid: str) -> Found:
+        """Looks up a pod like `find`, without logging a warning."""
         pod, now = _matching_pod(self._pods.objects.get((namespace, name)), uid), time.monotonic()
         since = self._arrivals[namespace, name][1] if pod else now
         is_late = False

@@ -89,6 +89,7 @@ class SharedKeys:
 
     async def follow(self, client: Client, ask: Ask) -> None:
         """Polls the Secret and passes its keys to the node, until cancelled."""
+        # `idle_since` is when a member last read the Secret. Minus infinity means that a read is due.
         retry, idle_since = Retry(PAUSE_S, self._read_s), -math.inf
         while True:
             response = await ask(GetForming())

@@ -1,7 +1,8 @@
 """
 Exports the durable allocations of a store before the daemon sets that store aside.
 
-The export is a partial backup in the format that `weaveipam backup restore` reads.
+The daemon sets aside a store that belongs to another node or cluster (see `weaveipam.daemon.set_aside`). The
+export is a partial backup in the format that `weaveipam backup restore` reads.
 """
 
 from __future__ import annotations
@@ -37,6 +38,7 @@ from weaveipam.system import files
 PREFIX, SUFFIX = "previous-cluster-", ".json"
 """The export's file name consists of this prefix, the cluster ID, and this suffix."""
 _RENAMED = "-previous"
+"""The suffix for an exported pool whose name a configured pool with other ranges has taken."""
 
 
 def export_allocations(config: Config, records: Sequence[Record]) -> None:
@@ -67,6 +69,7 @@ def build_backup(records: Sequence[Record], configured: Sequence[Pool], now_s: i
         configured: The pools of the new installation, which a restore must not change.
         now_s: The current Unix time in seconds.
     """
+    # The genesis is the record of how the cluster was formed, including its initial pools.
     genesis = next((record.genesis for record in records if isinstance(record, Born)), None)
     if genesis is None:
         return None

@@ -31,6 +31,7 @@ SETTLE_S = 3.0
 SUSPECTS_MAX = 100
 """The maximum number of suspects that one audit rechecks and reports. Duplicate IPs take priority."""
 _ADDRESSES_PER_TURN = 1000
+"""The number of addresses that are compared before yielding to the daemon's other clients."""
 
 
 class AddressAudit:

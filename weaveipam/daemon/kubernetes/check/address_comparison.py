@@ -54,8 +54,8 @@ class AddressComparison:
         """
         The reserved ranges, by network and family.
 
-        Reserved addresses need no allocation, because an import reserves the addresses that another IPAM
-        still assigns.
+        Reserved addresses need no allocation, because `weaveipam import` reserves the addresses that another
+        IPAM still assigns.
         """
         self._ranges = {
             family: {network: union(parts) for network, parts in by_network.items()}

@@ -148,6 +148,7 @@ class Checker:
         if not isinstance(uses := await self._ask(GetPools()), PoolList):
             return None
         latest = {member.peer.name: member.peer for member in listed.members if not member.removed}
+        # An unreachable peer is an earlier identity if a newer member has the same name.
         earlier = [peer for peer in progress.absent if latest.get(peer.name, peer) > peer]
         unreachable = {peer.name for peer in set(progress.absent).difference(earlier)}
         closed = {member.peer.name for member in listed.members if member.closed and member.owned}

@@ -1,6 +1,9 @@
 """
 Finds NetworkPolicies that are not enforced.
 
+weaveipam relies on a separate *enforcer*, such as kube-router. During a migration from another pod network,
+the *switched* nodes are those that already use weaveipam.
+
 The functions in this module propagate the errors of the API client.
 """
 

@@ -205,6 +205,7 @@ class ServiceCache:
         version: str = ANY_VERSION,
     ) -> None:
         """Passes all changes to `note`, using the first kind and field selector that the server supports."""
+        # The times of the first and the latest denial in the current series of denied requests.
         first_at = last_at = -math.inf
         is_listed = False
 

@@ -3,7 +3,8 @@ Determines which nodes can announce a Service address, from their profiles and t
 
 A node's *profile* is what its daemon publishes about it through gossip, such as its interfaces (*links*). A
 `local` (layer 2) address needs a node with a link on the address's network segment, whereas a `remote` (BGP)
-address does not. This module performs no I/O.
+address does not. A pool can also restrict its *announcers*, by node labels and interface names. This module
+performs no I/O.
 """
 
 from __future__ import annotations

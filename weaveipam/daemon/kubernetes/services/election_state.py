@@ -100,6 +100,7 @@ class _Moment(NamedTuple):
     """This node's profile. None if it is not known yet, or if Services are disabled."""
     live: frozenset[str]
     abandoned: frozenset[str]
+    """The members that have been dead for so long that no node waits for them."""
     strangers: Mapping[str, str]
     """The address of each node whose profile has not arrived since this daemon started, by name."""
     members: Sequence[tuple[str, str, bytes]] | None
@@ -168,6 +169,7 @@ class ElectionState:
     def step(self, inputs: Inputs, now: float) -> Outcome:
         """Runs the election. Call it when the inputs change, and at the `wake_at` of the last outcome."""
         members, is_reported = inputs.members or (), inputs.reported_at != self._reported[0]
+        # The discovery period starts with the first step that knows the members, and never grows.
         until = min(self._discovery_until, now + (DISCOVERY_S if len(members) > 1 else ALONE_S))
         # Members publish their profiles only once they may watch Services, so the wait for profiles starts
         # then.
@@ -205,6 +207,7 @@ class ElectionState:
         return min(inputs.reported_at + ABSENT_S, self._changed_at + LATE_S)
 
     def _evaluate_timeouts(self, inputs: Inputs, published: NodeProfile | None, now: float) -> _Moment:
+        """Applies all timeouts to the inputs. `published` is this node's current profile in gossip."""
         members = inputs.members or ()
         views = [(view.peer.name, view.endpoint.host, view.profile) for view in members]
         live, unknown_hosts = live_names(members), {}

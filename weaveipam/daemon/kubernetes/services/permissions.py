@@ -59,6 +59,7 @@ class ServicePermissions:
 
     async def run(self) -> None:
         """Repeats the access review until cancelled."""
+        # The pause grows after each review, and is reset when the binding or the result changes.
         pause_s, was_allowed = INITIAL_BACKOFF_S, None
         with self._binding.subscribed(lambda _: self._changed.set()):
             async with asyncio.TaskGroup() as group:

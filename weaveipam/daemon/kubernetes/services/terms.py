@@ -37,6 +37,7 @@ def advance_terms(
             rivals[address] = max(term, rivals.get(address, term))
 
     def term_of(address: str) -> int:
+        """Returns the new term of one address. A newly held address outranks all its other holders."""
         rival = rivals.get(address)
         if is_cut_off and rival is not None and rival > YIELDING:
             return YIELDING

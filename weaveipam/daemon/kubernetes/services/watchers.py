@@ -2,8 +2,8 @@
 Chooses the hosts that `weaveipam routes` probes to detect power failures.
 
 The nodes on each network segment form a *circle*, in which every node is a *watcher* of its predecessors. A
-watcher also probes *witnesses*, whose responses show that the watcher itself is not isolated. This module
-performs no I/O.
+watcher also probes *witnesses*, whose responses show that the watcher itself is not isolated. A *link* is a
+node's network interface. This module performs no I/O.
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ class Circles:
     """
     The circles of all segments that the node `me` shares with other nodes.
 
-    An unreachable node keeps its place until it is abandoned, so an isolated node keeps probing the same
-    nodes.
+    An unreachable node stays in its circle until it is abandoned (see `ClusterView.abandoned`), so an
+    isolated node keeps probing the same nodes.
     """
 
     def __init__(self, me: str, cluster: ClusterView, presence: Presence) -> None:
@@ -107,6 +107,7 @@ class Circles:
     ) -> Iterator[WatchedLink]:
         """Yields the watched links of one segment, and then the witnesses: another node and the gateway."""
         index, own = next((index, place) for index, place in enumerate(circle) if place.node == self._me)
+        # The others are ordered from this node's successor to its predecessor.
         others = [place for place in (*circle[index:], *circle[:index]) if place.node != self._me]
         source = own.link.name, str(own.address)
         for place in others[-WATCHERS:]:

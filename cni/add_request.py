@@ -9,7 +9,7 @@ from typing import NamedTuple
 from cni.annotations import PRIMARY_INTERFACE, Choice, addresses_of
 from cni.environ import Arguments, Verb
 from cni.gateways import used_gateways
-from cni.ipam import Ipam, exactly, read_ipam, refuse_surplus
+from cni.ipam import Ipam, check_address_count, exact_want, read_ipam
 from cni.netconf import Network, read_network
 from ring.address import Family, format_address
 from weaveipam.core.protocol.requests.allocation import Gateways, Want
@@ -57,7 +57,7 @@ def read_request(stdin: bytes, ips: tuple[str, ...]) -> AddRequest:
     network = read_network(Verb.ADD, stdin)
     ipam = read_ipam(network, Arguments(ips))
     wants = ipam.wants()
-    refuse_surplus(network, wants)
+    check_address_count(network, wants)
     return AddRequest(network, ipam, wants, used_gateways(network.name, ipam), ipam.other_families)
 
 
@@ -80,7 +80,7 @@ def for_interface(request: AddRequest, ifname: str) -> AddRequest:
     return request._replace(other_families=False)
 
 
-def annotated(request: AddRequest, choice: Choice) -> AddRequest:
+def apply_annotations(request: AddRequest, choice: Choice) -> AddRequest:
     """
     Applies the pools and addresses that annotations choose, which override the network configuration.
 
@@ -102,8 +102,8 @@ def _with_addresses(request: AddRequest, choice: Choice) -> AddRequest:
         if address in request.gateways.named:
             raise choice.addresses.wrong(f"{format_address(*address)} is a gateway of this network")
         setting = choice.pools.get(address[0])
-        wants.append(exactly(address, () if setting is None else setting.values))
-    refuse_surplus(request.network, tuple(wants))
+        wants.append(exact_want(address, () if setting is None else setting.values))
+    check_address_count(request.network, tuple(wants))
     return request._replace(wants=tuple(wants), other_families=False)
 
 

@@ -28,7 +28,7 @@ PRIMARY_INTERFACE = "eth0"
 """The name of a pod's primary interface, which the kubelet requests."""
 TIED_TO_STATEFULSET = "statefulset"
 """The value of the `sticky` annotation for addresses that are released together with their StatefulSet."""
-SHOWN_MAX = 200
+QUOTED_CHARACTERS_MAX = 200
 """The maximum number of characters of a value that an error message quotes."""
 ADDRESSES_MAX = 16
 """The maximum number of addresses in an annotation. The allocator has the same limit."""
@@ -222,7 +222,7 @@ def _annotation_values(found: Found, interface: str) -> Iterator[tuple[Annotatio
             value = values.get(key, "").strip()
             if not value or (prefix and not is_own):
                 continue
-            text = f"annotation {key} of {kind} {name} is {value[:SHOWN_MAX]}"
+            text = f"annotation {key} of {kind} {name} is {value[:QUOTED_CHARACTERS_MAX]}"
             if kind in annotation.on:
                 if chosen := _parse_value(annotation.form, value, text):
                     yield annotation, AnnotationValue(text, chosen, kind, annotation.families)
@@ -267,11 +267,11 @@ def addresses_of(setting: AnnotationValue) -> tuple[tuple[Family, int], ...]:
 
 
 def has_cidrs(choice: Choice) -> bool:
-    """Returns whether any pool is specified by CIDR, as Calico allows. `with_names` resolves such pools."""
+    """Returns whether any pool is specified by CIDR, as Calico allows (see `resolve_cidrs`)."""
     return any("/" in value for setting in choice.pools.values() for value in setting.values)
 
 
-def with_names(choice: Choice, pools: tuple[Pool, ...]) -> Choice:
+def resolve_cidrs(choice: Choice, pools: tuple[Pool, ...]) -> Choice:
     """
     Returns the choice with each CIDR replaced by the name of the pool that has that range.
 

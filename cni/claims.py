@@ -13,9 +13,9 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from cni.add_request import AddRequest
-from cni.annotations import PRIMARY_INTERFACE, SHOWN_MAX
+from cni.annotations import PRIMARY_INTERFACE, QUOTED_CHARACTERS_MAX
 from cni.codes import CniError, Code
-from cni.ipam import exactly
+from cni.ipam import exact_want
 from ring.address import Family
 from weaveipam.core.protocol.keys import claim_name, claim_of_name
 from weaveipam.core.protocol.requests.allocation import Want
@@ -23,10 +23,10 @@ from weaveipam.core.protocol.values import Allocation
 from weaveipam.daemon.kubernetes.pod_cache import Pod
 from weaveipam.kube.pod_addresses import NETWORKS
 
-FIRST_NETWORK = "v1.multus-cni.io/default-network"
+DEFAULT_NETWORK_ANNOTATION = "v1.multus-cni.io/default-network"
 """The annotation that selects the network of a pod's primary interface."""
 
-MACHINE = "kubevirt.io/domain"
+VM_ANNOTATION = "kubevirt.io/domain"
 """The annotation with the name of the virtual machine that runs in a pod."""
 
 
@@ -47,7 +47,7 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
         CniError: code 7; the annotation contains an invalid claim name.
     """
     is_primary = interface == PRIMARY_INTERFACE
-    key = FIRST_NETWORK if is_primary else NETWORKS
+    key = DEFAULT_NETWORK_ANNOTATION if is_primary else NETWORKS
     try:
         elements = json.loads(pod.annotations.get(key, ""))
     except (ValueError, RecursionError):
@@ -65,15 +65,16 @@ def claim_of(pod: Pod, interface: str) -> IpamClaim | None:
             if claim_of_name(claim_name(pod.namespace, name)) is None:
                 where = f"annotation {key} of pod {pod.namespace}/{pod.name}"
                 problem = (
-                    f"{where} specifies the IPAMClaim {name[:SHOWN_MAX]!r}, which is not a valid object name"
+                    f"{where} specifies the IPAMClaim {name[:QUOTED_CHARACTERS_MAX]!r}, "
+                    "which is not a valid object name"
                 )
                 raise CniError(Code.BAD_CONFIG, problem, "correct the annotation")
-            return IpamClaim(pod.namespace, name, shared=MACHINE in pod.annotations)
+            return IpamClaim(pod.namespace, name, shared=VM_ANNOTATION in pod.annotations)
     return None
 
 
 def wants_to_restore(
-    request: AddRequest, allocation: Allocation, shown: Iterable[tuple[Family, int]]
+    request: AddRequest, allocation: Allocation, in_status: Iterable[tuple[Family, int]]
 ) -> tuple[Want, ...]:
     """
     Returns the requests that restore a claim's addresses, if its pod has been allocated different ones.
@@ -81,12 +82,12 @@ def wants_to_restore(
     Args:
         request: The pod's original request.
         allocation: The allocation that the pod has received.
-        shown: The addresses in the claim's status.
+        in_status: The addresses in the claim's status.
 
     Returns:
         One request for each family, or an empty tuple if there is nothing to restore.
     """
-    previous = dict(shown)
+    previous = dict(in_status)
     given = {assigned.family: assigned for assigned in allocation.given}
     asks_for_addresses = any(want.within for want in request.wants)
     if asks_for_addresses or all(
@@ -96,7 +97,7 @@ def wants_to_restore(
         return ()
     pools = {want.family: want.pools for want in request.wants if want.pools}
     return tuple(
-        exactly(
+        exact_want(
             (family, previous.get(family, assigned.range.start)),
             pools.get(family) or pools.get(None) or (assigned.pool,),
         )

@@ -23,9 +23,9 @@ from weaveipam.kube.informer import Key
 from weaveipam.kube.objects import Condition, with_conditions, write_status
 from weaveipam.system.clock import Backoff
 
-FIRST_S, LONGEST_S = 1.0, 60.0
+RETRY_INITIAL_S, RETRY_MAX_S = 1.0, 60.0
 """The initial and the maximum delay before a failed status write is retried, in seconds."""
-ATTEMPTS = 15
+ATTEMPTS_MAX = 15
 """The maximum number of attempts, which take about ten minutes. KubeVirt may create a claim after its pod."""
 REASONS = {
     Code.EXHAUSTED: "SubnetExhausted",
@@ -57,21 +57,21 @@ class ClaimStatuses:
         self._tasks: dict[Key, asyncio.Task[None]] = {}
         """The status write in progress for each claim."""
 
-    async def shown(self, claim: Key, within_s: float) -> tuple[tuple[Family, int], ...]:
+    async def read_addresses(self, claim: Key, timeout_s: float) -> tuple[tuple[Family, int], ...]:
         """Returns the addresses in a claim's status. Empty if it has none or cannot be read in time."""
         try:
-            async with asyncio.timeout(max(0.0, within_s)):
+            async with asyncio.timeout(max(0.0, timeout_s)):
                 item = await self._client.get(IPAM_CLAIMS, claim[1], claim[0])
             texts = (item.get("status") or {}).get("ips") or ()
             return tuple(parse_address(text.partition("/")[0]) for text in texts)
         except (TimeoutError, ApiError, ConfigError, ValueError):  # other clients can write the status too
             return ()
 
-    def allocated(self, claim: Key, pod: str, allocation: Allocation) -> None:
+    def record_success(self, claim: Key, pod: str, allocation: Allocation) -> None:
         """Starts to record in a claim's status that a pod has received its addresses."""
         self._start_write(claim, ClaimStatus(pod, _addresses(allocation)))
 
-    def failed(self, claim: Key, pod: str, error: CniError) -> None:
+    def record_failure(self, claim: Key, pod: str, error: CniError) -> None:
         """Starts to record in a claim's status that an ADD has failed, if an operator needs to act."""
         reason = REASONS.get(error.code)
         if reason and claim not in self._tasks:
@@ -108,11 +108,11 @@ class ClaimStatuses:
         task.add_done_callback(lambda _: self._tasks.get(claim) is task and self._tasks.pop(claim))
 
     async def _write(self, claim: Key, outcome: ClaimStatus, *, resumes: bool) -> None:
-        """Writes a claim's status, and logs a warning if all `ATTEMPTS` fail."""
+        """Writes a claim's status, and logs a warning if all `ATTEMPTS_MAX` fail."""
         namespace, name = claim
-        backoff = Backoff(FIRST_S, LONGEST_S)
+        backoff = Backoff(RETRY_INITIAL_S, RETRY_MAX_S)
         problem = ""
-        for _ in range(ATTEMPTS):
+        for _ in range(ATTEMPTS_MAX):
             try:
                 item = await self._client.get(IPAM_CLAIMS, name, namespace)
                 written = (item.get("status") or {}).get("ips")

@@ -86,7 +86,7 @@ CONFIGURATION_REMEDIES = frozenset(_REFUSALS[reason][1] for reason in (Reason.NO
 """The advice texts that blame the network configuration."""
 
 
-def refused(refusal: Refusal, *, named: bool = False) -> CniError:
+def error_for_refusal(refusal: Refusal, *, named: bool = False) -> CniError:
     """
     Returns the CNI error for a refusal from the allocator.
 

@@ -100,7 +100,7 @@ def _configured_gateways(ipam: Ipam) -> Iterator[tuple[Family, int]]:
             yield span.family, gateway
 
 
-def refuse_without_gateway(ipam: Ipam, allocation: Allocation) -> None:
+def check_gateways(ipam: Ipam, allocation: Allocation) -> None:
     """
     Rejects an allocation that contains a gateway address, or lacks a gateway that the main plugin needs.
 

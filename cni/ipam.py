@@ -15,7 +15,7 @@ from fnmatch import fnmatchcase
 
 from cni.environ import Arguments
 from cni.fields import Block, interface_of, wrong
-from cni.knownkeys import ADDRESS, DNS, IPAM, ROUTE, refuse_unknown
+from cni.knownkeys import ADDRESS, DNS, IPAM, ROUTE, reject_unknown_keys
 from cni.netconf import ONE_OF_EACH_FAMILY, Network
 from cni.ranges import RangeSet, Span, exclude_implicit_gateways, needs_gateways, read_range_sets
 from cni.whereabouts import read_whereabouts
@@ -120,7 +120,7 @@ class Ipam:
         if self.range_sets:
             wants = self._wants_of_ranges(unused)
         elif self.fixed:
-            wants, unused = [exactly(address, self.pools) for address in unused], []
+            wants, unused = [exact_want(address, self.pools) for address in unused], []
         else:
             wants = self._wants_of_families(unused)
         wants += [Want(fixed.family, self.pools, (fixed.addresses,)) for fixed in self.fixed]
@@ -148,7 +148,7 @@ class Ipam:
                 wants.append(Want(family, self.pools, free, ranged=True, shared=self.shared_ranges))
             else:
                 unused.remove(requested)
-                wants.append(exactly(requested, self.pools))
+                wants.append(exact_want(requested, self.pools))
         return wants
 
     def _wants_of_families(self, unused: list[tuple[Family, int]]) -> list[Want]:
@@ -156,7 +156,7 @@ class Ipam:
         wants: list[Want] = []
         for family in self.families or Family:
             requested = [address for address in unused if address[0] is family]
-            wants += [exactly(address, self.pools) for address in requested]
+            wants += [exact_want(address, self.pools) for address in requested]
             if not requested and self.families:
                 wants.append(Want(family, self.pools))
             for address in requested:
@@ -164,7 +164,7 @@ class Ipam:
         return wants
 
 
-def refuse_surplus(network: Network, wants: tuple[Want, ...]) -> None:
+def check_address_count(network: Network, wants: tuple[Want, ...]) -> None:
     """
     Rejects more addresses than the result can hold. Up to CNI 0.2.0, it holds only one per family.
 
@@ -181,7 +181,7 @@ def refuse_surplus(network: Network, wants: tuple[Want, ...]) -> None:
         )
 
 
-def exactly(requested: tuple[Family, int], pools: tuple[str, ...]) -> Want:
+def exact_want(requested: tuple[Family, int], pools: tuple[str, ...]) -> Want:
     """Returns the request for one specific address. If `pools` is empty, the address can be in any pool."""
     family, address = requested
     return Want(family, pools, (Range(address, address + 1),))
@@ -201,7 +201,7 @@ def read_ipam(network: Network, args: Arguments) -> Ipam:
     ipam = document.table("ipam")
     if not ipam.values:
         wrong("ipam", "missing")
-    refuse_unknown(ipam, IPAM)
+    reject_unknown_keys(ipam, IPAM)
     runtime, cni_args = document.table("runtimeConfig"), document.table("args").table("cni")
     range_sets = read_range_sets(ipam, runtime, read_whereabouts(ipam))
     needs_gateway = needs_gateways(document)
@@ -258,7 +258,7 @@ def _read_static_addresses(ipam: Block) -> tuple[Span, ...]:
     """Parses `addresses`, in the format of the static plugin."""
     found: list[Span] = []
     for entry in ipam.tables("addresses"):
-        refuse_unknown(entry, ADDRESS)
+        reject_unknown_keys(entry, ADDRESS)
         family, address, length = entry.interface("address")
         gateway = entry.address("gateway")
         if gateway is not None and gateway[0] is not family:
@@ -287,7 +287,7 @@ def _parse_requested(texts: tuple[str, ...]) -> tuple[tuple[Family, int], ...]:
 def _read_routes(ipam: Block) -> tuple[Route, ...]:
     routes: list[Route] = []
     for route in ipam.tables("routes"):
-        refuse_unknown(route, ROUTE)
+        reject_unknown_keys(route, ROUTE)
         route.interface("dst")
         route.address("gw")
         values = ((name, route.get(name)) for name in _ROUTE_NUMBERS)
@@ -312,6 +312,6 @@ def _read_dns(ipam: Block, runtime: Block) -> Attributes | None:
     own = ipam.table("dns")
     if not own.values:
         return None
-    refuse_unknown(own, DNS)
+    reject_unknown_keys(own, DNS)
     search, options = tuple(own.texts("search")), tuple(own.texts("options"))
     return Attributes(tuple(own.texts("nameservers")), own.text("domain"), search, options)

@@ -6,7 +6,7 @@ from cni.environ import CONTAINER_ID_MAX, IDENTIFIER, is_ifname
 from cni.fields import Block
 from cni.netconf import NAME_CHARACTERS_MAX, VERSIONS, Network
 
-SHOWN_CHARACTERS_MAX = 80
+QUOTED_CHARACTERS_MAX = 80
 """The maximum number of characters of an invalid name that an error message quotes."""
 
 
@@ -27,4 +27,4 @@ def attachment_key(network: str, container_id: str, ifname: str) -> str:
 
 
 def _quote(text: str) -> str:
-    return ascii(text[:SHOWN_CHARACTERS_MAX])
+    return ascii(text[:QUOTED_CHARACTERS_MAX])

@@ -107,7 +107,7 @@ DNS = KnownKeys(
 )
 
 
-def refuse_unknown(block: Block, keys: KnownKeys) -> None:
+def reject_unknown_keys(block: Block, keys: KnownKeys) -> None:
     """
     Rejects any unknown key in `block` that seems intended to have an effect.
 

@@ -65,8 +65,8 @@ def sticky_address_lost(ifname: str, response: Allocated) -> Event:
 class LatePods:
     """A queue of pod warnings, which are verified and written once the API server responds."""
 
-    def __init__(self, directory: PodCache) -> None:
-        self._pod_cache = directory
+    def __init__(self, pod_cache: PodCache) -> None:
+        self._pod_cache = pod_cache
         self._waiting: asyncio.Queue[LatePod] = asyncio.Queue(WAITING_MAX)
 
     def note(self, pod: LatePod) -> None:

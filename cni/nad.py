@@ -19,7 +19,7 @@ from cni.codes import CniError
 from cni.environ import Arguments, Verb
 from cni.fields import Block
 from cni.gateways import used_gateways
-from cni.ipam import Ipam, read_ipam, refuse_surplus
+from cni.ipam import Ipam, check_address_count, read_ipam
 from cni.netconf import Network, read_document, read_network
 from ring.address import Family, Range, parse_address
 
@@ -82,7 +82,7 @@ def _read_plugin(name: str, ipam_type: str, plugin: Mapping[str, Any]) -> NadIpa
     try:
         network = read_network(Verb.ADD, json.dumps(plugin).encode())
         ipam = read_ipam(network, Arguments(()))
-        refuse_surplus(network, ipam.wants())
+        check_address_count(network, ipam.wants())
         used_gateways(name, ipam)  # rejects a static IP that is the gateway
     except CniError as error:
         return NadIpam(name, ipam_type, error=error.message)

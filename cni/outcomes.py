@@ -14,25 +14,25 @@ from cni.codes import CniError, Code
 from cni.environ import parse_environment
 from cni.framing import Call
 from cni.whereabouts import apply_defaults
-from weaveipam.daemon.refusals import RefusalTracker, Rejection, describe_place
+from weaveipam.daemon.refusals import RefusalTracker, Rejection, describe_target
 
 
 def record_add(refusals: RefusalTracker, call: Call, error: CniError | None) -> None:
     """Records an ADD. `error` is None if it succeeded."""
     if error is None and refusals.is_empty:
         return
-    client, place = _identify(call)
+    client, target = _identify(call)
     if error is None:
-        refusals.note_success(client, place)
+        refusals.note_success(client, target)
         return
     reason = "not-ready" if error.code is Code.TRY_LATER else error.code.name.lower().replace("_", "-")
     sentences = (error.message.rstrip("."), error.details[:1].upper() + error.details[1:])
-    refusals.note_rejection(Rejection(client, place, reason, ". ".join(filter(None, sentences))))
+    refusals.note_rejection(Rejection(client, target, reason, ". ".join(filter(None, sentences))))
 
 
 def _identify(call: Call) -> tuple[str, str]:
     """Returns descriptions of a call's client and of where it allocates from, as far as it can be parsed."""
-    client, place = f"container {call.environ.get('CNI_CONTAINERID', '')}", "an invalid CNI configuration"
+    client, target = f"container {call.environ.get('CNI_CONTAINERID', '')}", "an invalid CNI configuration"
     with suppress(Exception):  # the call may have failed because parsing it raises an unexpected exception
         environment = parse_environment(call.environ)
         labels = dict(environment.args.labels)
@@ -40,5 +40,5 @@ def _identify(call: Call) -> tuple[str, str]:
             client = f"pod {labels.get('namespace', '')}/{labels['pod']}"
         client += f" ({environment.ifname})"
         request = read_request(apply_defaults(call), environment.args.ips)
-        place = describe_place(request.wants) or f"CNI network {request.network.name}"
-    return client, place
+        target = describe_target(request.wants) or f"CNI network {request.network.name}"
+    return client, target

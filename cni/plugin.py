@@ -25,7 +25,7 @@ from functools import partial
 from typing import NamedTuple, TypeVar
 
 from cni import result
-from cni.add_request import AddRequest, annotated, for_interface, read_request
+from cni.add_request import AddRequest, apply_annotations, for_interface, read_request
 from cni.annotations import (
     NOTHING,
     PRIMARY_INTERFACE,
@@ -33,16 +33,16 @@ from cni.annotations import (
     Choice,
     has_cidrs,
     read_annotations,
-    with_names,
+    resolve_cidrs,
 )
 from cni.claims import IpamClaim, claim_of, wants_to_restore
 from cni.claimstatus import ClaimStatuses
-from cni.codes import CniError, Code, refused
+from cni.codes import CniError, Code, error_for_refusal
 from cni.environ import Environment, Verb, parse_environment
 from cni.framing import Call, CniReply
 from cni.gateways import (
+    check_gateways,
     may_have_default_gateway,
-    refuse_without_gateway,
     without_default_gateways,
 )
 from cni.ipam import Ipam
@@ -58,7 +58,7 @@ from cni.netconf import (
     version_of,
 )
 from cni.resolvconf import read_resolv_conf
-from cni.routed import await_routes, last_known, refuse_unrouted, routable_by, routed_by, routes_of
+from cni.routed import await_routes, last_known, reject_unrouted, routable_by, routed_by, routes_of
 from cni.virtual_machines import machine_of
 from cni.whereabouts import apply_defaults
 from ring.address import format_address
@@ -168,7 +168,7 @@ class Plugin:
         if self._last_routes is not None:
             self._last_routes.refresh()
 
-    async def answer(self, call: Call) -> CniReply:
+    async def handle(self, call: Call) -> CniReply:
         """
         Handles a call, and returns its output and exit status. A failed call returns an error reply.
 
@@ -182,13 +182,13 @@ class Plugin:
             return CniReply(0, await self._dispatch(environment, call))
         except CniError as error:
             again = error.code is Code.TRY_LATER
-            return CniReply(1, result.failed(version_of(call.stdin), error), again, error)
+            return CniReply(1, result.format_error(version_of(call.stdin), error), again, error)
 
     async def _dispatch(self, environment: Environment, call: Call) -> bytes:
         """Runs the call's command, and returns what the binary prints. Only ADD and VERSION have output."""
         verb, stdin = environment.verb, call.stdin
         if verb is Verb.VERSION:
-            return result.versions(version_of(stdin, VERSIONS[-1]))
+            return result.format_versions(version_of(stdin, VERSIONS[-1]))
         if verb is Verb.ADD:
             return await self._add(environment, call)
         network = read_network(verb, stdin)
@@ -221,7 +221,7 @@ class Plugin:
             problem = "the API server has not returned this pod's metadata, and wait_for_api_server is set"
             raise CniError(Code.TRY_LATER, problem, "the pod starts when the API server responds")
 
-        wanted = annotated(configured, pod.choice)
+        wanted = apply_annotations(configured, pod.choice)
         if pod.claim is None or self._claims is None:
             allocation = await self._allocate(environment, wanted, pod)
         else:
@@ -237,7 +237,7 @@ class Plugin:
             listing = _expect(PoolList, await self._ask(GetPools(only=names)))
             pools = (use.pool for use in listing.pools)
             allocation = without_default_gateways(wanted.ipam, allocation, pools)
-        return result.added(wanted.network, wanted.ipam, dns, allocation)
+        return result.format_result(wanted.network, wanted.ipam, dns, allocation)
 
     async def _choose_address_space(self, ipam: Ipam) -> str:
         """Returns the weaveipam network (not the CNI network) that a configuration selects."""
@@ -294,11 +294,11 @@ class Plugin:
 
         try:
             await self._confirm_address_space(wanted)
-            refuse_without_gateway(wanted.ipam, allocation)
+            check_gateways(wanted.ipam, allocation)
             newer_routes = await await_routes(wanted.network, known_routes, allocation)
             if newer_routes is not known_routes:
                 current_routes = newer_routes
-            refuse_unrouted(current_routes, allocation)
+            reject_unrouted(current_routes, allocation)
         except CniError as error:
             await self._release(key)  # an ADD gets all of its addresses or none
             raise pod.choice.explain(error) from None
@@ -325,7 +325,7 @@ class Plugin:
             allocation = await self._allocate(environment, wanted, pod)
             # The claim's sticky name is lost if its node and all electors lose their disks. The status
             # still lists the old addresses then, so try to get those back.
-            in_status = await claims.shown(claim, CLAIM_S - pod.elapsed_s)
+            in_status = await claims.read_addresses(claim, CLAIM_S - pod.elapsed_s)
             if old_addresses := wants_to_restore(wanted, allocation, in_status):
                 await self._release(wanted.network.key(environment.container_id, environment.ifname))
                 pod = pod._replace(elapsed_s=WAIT_S - CLAIM_S)  # leaves CLAIM_S for each attempt
@@ -335,9 +335,9 @@ class Plugin:
                 except CniError:  # another pod has the old addresses
                     allocation = await self._allocate(environment, wanted, pod)
         except CniError as error:
-            claims.failed(claim, pod.subject.name, error)
+            claims.record_failure(claim, pod.subject.name, error)
             raise
-        claims.allocated(claim, pod.subject.name, allocation)
+        claims.record_success(claim, pod.subject.name, allocation)
         return allocation
 
     # ADD: the pod
@@ -359,9 +359,9 @@ class Plugin:
         choice = read_annotations(found, ifname)
         if has_cidrs(choice):  # annotations can specify pools by CIDR, but the node needs their names
             try:
-                choice = with_names(choice, await self._list_pools(address_space, wait_s=0.0))
+                choice = resolve_cidrs(choice, await self._list_pools(address_space, wait_s=0.0))
             except CniError:  # the pool may have been created on another daemon a moment ago
-                choice = with_names(choice, await self._list_pools(address_space, wait_s=NEW_POOL_S))
+                choice = resolve_cidrs(choice, await self._list_pools(address_space, wait_s=NEW_POOL_S))
         subject = replace(subject, labels=_labels_of(found.pod), namespace_labels=_labels_of(found.namespace))
         claim = None if found.pod is None else claim_of(found.pod, ifname)
         return PodInfo(subject, choice, claim=claim, is_late=isinstance(found, Late))
@@ -420,7 +420,7 @@ class Plugin:
 
     async def _predict_pools(self, configured: AddRequest, pod: PodInfo, allocation: Allocation) -> list[str]:
         """Returns the pools that a dry run of the ADD chooses now. Empty if it is rejected."""
-        wanted = annotated(configured, pod.choice)
+        wanted = apply_annotations(configured, pod.choice)
         known_routes = last_known(configured.network, routes_of(configured.network), self._last_routes)
         request = Allocate(
             allocation.key,
@@ -534,12 +534,14 @@ def _labels_of(found: Pod | Namespace | None) -> tuple[tuple[str, str], ...] | N
 
 def _expect(kind: type[A], response: Response, *, named: bool = False) -> A:
     """
-    Narrows the node's response to the type that its request returns. `named` is passed to `refused`.
+    Narrows the node's response to the type that its request returns.
+
+    `named` is passed to `error_for_refusal`.
 
     Raises:
         CniError: the node rejected the request.
     """
     if isinstance(response, Refusal):
-        raise refused(response, named=named)
+        raise error_for_refusal(response, named=named)
     assert isinstance(response, kind), f"{type(response).__name__} is not a response to this request"
     return response

@@ -24,15 +24,15 @@ from weaveipam.kube.client import ApiError
 
 Address = tuple[Family, int]
 
-ENDED = ("Succeeded", "Failed")
+TERMINAL_PHASES = ("Succeeded", "Failed")
 """The phases of terminated pods. Their addresses have been released, but still appear in their status."""
 
 
 class PodObjects:
     """Checks this node's allocations against its Pod objects."""
 
-    def __init__(self, directory: PodCache, ask: Ask, report: Callable[[Report], None]) -> None:
-        self._pod_cache = directory
+    def __init__(self, pod_cache: PodCache, ask: Ask, report: Callable[[Report], None]) -> None:
+        self._pod_cache = pod_cache
         self._ask = ask
         self._report = report
         self._suspected: frozenset[UnallocatedPod] = frozenset()
@@ -74,7 +74,7 @@ class PodObjects:
     ) -> frozenset[UnallocatedPod]:
         found = set()
         for pod in pods:
-            if pod.host_network or pod.phase in ENDED or pod.deleted_at:
+            if pod.host_network or pod.phase in TERMINAL_PHASES or pod.deleted_at:
                 continue
             for text in pod.addresses:
                 address = parse_address(text)

@@ -36,7 +36,7 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
     ask: Ask,
     report: Callable[[Report], None],
     settled_s: float = SETTLED_S,
-    directory: PodCache | None = None,
+    pod_cache: PodCache | None = None,
     interval_s: float = INTERVAL_S,
     *,
     waits_for_api: bool = False,
@@ -50,19 +50,19 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         ask: Sends a request to the daemon's node.
         report: Logs events for operators.
         settled_s: Seconds until the first check for vanished pods.
-        directory: The cache of this node's pods, or None outside Kubernetes.
+        pod_cache: The cache of this node's pods, or None outside Kubernetes.
         interval_s: Seconds between two checks.
         waits_for_api: Whether a pod gets no addresses until the API server has described it.
         last_routes: Determines which pools to prefer while `weaveipam routes` is not ready.
     """
-    boots = BootTracker(ask, report, this_boot())
+    boots = BootTracker(ask, report, read_boot_id())
     find = pods = claims = pod_warnings = nad_status = None
-    if directory is not None:
-        find = directory.find
-        pod_warnings = LatePods(directory)
-        nad_status = NadStatus(directory.client)
-        pods = PodObjects(directory, boots.ask, report)
-        claims = ClaimStatuses(directory.client, boots.ask, report)
+    if pod_cache is not None:
+        find = pod_cache.find
+        pod_warnings = LatePods(pod_cache)
+        nad_status = NadStatus(pod_cache.client)
+        pods = PodObjects(pod_cache, boots.ask, report)
+        claims = ClaimStatuses(pod_cache.client, boots.ask, report)
         stack.callback(claims.close)
     vanished = VanishedPodDetector(boots.ask, report, interval_s=interval_s, pods=pods)
     run_in_background(stack, _run_checks(boots, vanished, claims, report, settled_s), "pods")
@@ -75,7 +75,7 @@ def create_plugin(  # noqa: PLR0913 - most arguments are optional
         claims=claims,
         pod_warnings=pod_warnings,
         last_routes=last_routes,
-        on_add=vanished.added,
+        on_add=vanished.note_added,
         nad_status=nad_status,
     )
 
@@ -102,7 +102,7 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 """A random ID that changes with each boot (see random(4)), and is the same in every container on a host."""
 
 
-def this_boot(path: Path = BOOT_ID) -> str:
+def read_boot_id(path: Path = BOOT_ID) -> str:
     """Returns the ID of this host's current boot, or "" if the kernel provides none."""
     try:
         return path.read_text().strip()

@@ -16,7 +16,7 @@ from itertools import pairwise
 from typing import TypeAlias
 
 from cni.fields import Block, interface_of, subnet_of, wrong
-from cni.knownkeys import BOUNDED_RANGE, RANGE, refuse_unknown
+from cni.knownkeys import BOUNDED_RANGE, RANGE, reject_unknown_keys
 from ring.address import Family, Range, format_range, subtract
 from weaveipam.config.range_drafts import link_of
 from weaveipam.core.protocol.requests.allocation import first_of_link
@@ -143,14 +143,14 @@ def _read_span(block: Block) -> Span:
     """
     if block.place != "ipam.":
         is_bounded = all(block.get(key) for key in ("rangeStart", "rangeEnd"))
-        refuse_unknown(block, BOUNDED_RANGE if is_bounded else RANGE)
+        reject_unknown_keys(block, BOUNDED_RANGE if is_bounded else RANGE)
     text = block.text("subnet")
     family, subnet, length = subnet_of(text, f"{block.place}subnet")
     if family.bits - length < _HOST_BITS_MIN:
         block.reject("subnet", f"{text} is too small to allocate from")
     broadcast = 1 if family is Family.V4 else 0
-    start = bound(block, "rangeStart", family, subnet, subnet.start + 1)
-    end = bound(block, "rangeEnd", family, subnet, subnet.stop - 1 - broadcast)
+    start = read_bound(block, "rangeStart", family, subnet, subnet.start + 1)
+    end = read_bound(block, "rangeEnd", family, subnet, subnet.stop - 1 - broadcast)
     if end < start:
         block.reject("rangeEnd", "is before rangeStart")
     # The gateway must have the same family, but some routers have an address outside the subnet.
@@ -158,10 +158,10 @@ def _read_span(block: Block) -> Span:
     if gateway[0] is not family:
         block.reject("gateway", f"is not of the same family as {text}")
     span = Span(family, Range(start, end + 1), length, gateway[1], read_excluded(block, family))
-    return not_empty(span, block)
+    return require_free_address(span, block)
 
 
-def not_empty(span: Span, block: Block) -> Span:
+def require_free_address(span: Span, block: Block) -> Span:
     """
     Returns the range unchanged, after checking that it has an address to allocate.
 
@@ -173,7 +173,7 @@ def not_empty(span: Span, block: Block) -> Span:
     return span
 
 
-def bound(block: Block, key: str, family: Family, subnet: Range, default: int) -> int:
+def read_bound(block: Block, key: str, family: Family, subnet: Range, default: int) -> int:
     """
     Returns the first or last address of a range from `key`, or `default` if the key is absent.
 

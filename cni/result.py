@@ -21,7 +21,7 @@ from weaveipam.config.pool_printer import attributes_table
 from weaveipam.core.protocol.values import Allocation, Assigned, Attributes
 
 
-def added(network: Network, ipam: Ipam, dns: Attributes, allocation: Allocation) -> bytes:
+def format_result(network: Network, ipam: Ipam, dns: Attributes, allocation: Allocation) -> bytes:
     """Returns the result of an ADD. A repeated call gets the same result."""
     result: dict[str, Any] = {"cniVersion": network.version}
     routes = _usable_routes(ipam, allocation) or _routes_of(allocation)
@@ -105,12 +105,12 @@ def _format_route(route: Route) -> dict[str, Any]:
     return document
 
 
-def versions(version: str) -> bytes:
+def format_versions(version: str) -> bytes:
     """Returns the output of VERSION."""
     return _encode({"cniVersion": version, "supportedVersions": list(VERSIONS)})
 
 
-def failed(version: str, error: CniError) -> bytes:
+def format_error(version: str, error: CniError) -> bytes:
     """Returns the output for an error, in the format of the specification."""
     document = {"cniVersion": version, "code": int(error.code), "msg": error.message}
     if error.details:

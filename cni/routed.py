@@ -103,7 +103,7 @@ def _routed_ranges(prefixes: tuple[str, ...]) -> tuple[tuple[Family, Range], ...
     return tuple(parse_cidr(prefix)[:2] for prefix in prefixes)
 
 
-def refuse_unrouted(state: State | None, allocation: Allocation) -> None:
+def reject_unrouted(state: State | None, allocation: Allocation) -> None:
     """
     Rejects an allocation that contains an unrouted address. `state` is the result of `routes_of`.
 

@@ -18,7 +18,7 @@ from cni.framing import AGAIN, HEAD, Call, CniReply, FramingError, decode_reques
 from cni.netconf import version_of
 from cni.outcomes import record_add
 from cni.plugin import Plugin
-from cni.result import failed
+from cni.result import format_error
 from cni.spool import LogSink, Spool
 from weaveipam.core.protocol.effects import Report
 from weaveipam.daemon.refusals import RefusalTracker
@@ -48,7 +48,7 @@ class CallLimits:
     """
     Seconds allowed for receiving a whole request, which the CNI binary sends immediately after it connects.
     """
-    answer_timeout_s: float = 9.5
+    reply_timeout_s: float = 9.5
     """
     Seconds allowed for handling a request: less than the CNI binary's 10, but more than an allocation's 8.
     """
@@ -176,19 +176,19 @@ class CniServer:
         earlier DEL of the same container.
         """
         try:
-            async with asyncio.timeout(self.limits.answer_timeout_s):
+            async with asyncio.timeout(self.limits.reply_timeout_s):
                 await self._drain()
                 container_id = call.environ.get("CNI_CONTAINERID")
                 if call.environ.get("CNI_COMMAND") == "ADD" and container_id in self._spool.unfinished:
                     return None
-                return await self._plugin.answer(call)
+                return await self._plugin.handle(call)
         except TimeoutError:
-            problem = f"the daemon did not respond within {self.limits.answer_timeout_s:g} s"
+            problem = f"the daemon did not respond within {self.limits.reply_timeout_s:g} s"
         except Exception as error:  # noqa: BLE001  # reply to this caller, and keep serving others
             self._report(Report.error("cni-call-failed", detail=repr(error)))
             problem = "the daemon failed to handle the call. See its log"
         retry_error = CniError(Code.TRY_LATER, problem, "see `weaveipam status`, then try again")
-        return CniReply(1, failed(version_of(call.stdin), retry_error), again=True, error=retry_error)
+        return CniReply(1, format_error(version_of(call.stdin), retry_error), again=True, error=retry_error)
 
     async def _drain(self) -> None:
         if self._spool.waiting() or self._spool.unfinished:

@@ -140,7 +140,7 @@ class Spool:
         succeed.
         """
         try:
-            reply = await plugin.answer(call)
+            reply = await plugin.handle(call)
         except Exception as error:  # noqa: BLE001  # the other deletions must still be replayed
             self._report(Report.error("cni-call-failed", detail=repr(error)))
             return ""

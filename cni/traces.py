@@ -88,7 +88,7 @@ def keys_without_result(keys: Iterable[str], names: Collection[str]) -> list[str
     ]
 
 
-def look(results: Path, known: Collection[str], paths: Iterable[str]) -> Evidence:
+def scan_host(results: Path, known: Collection[str], paths: Iterable[str]) -> Evidence:
     """
     Scans the host for cached results and network namespaces.
 

@@ -26,7 +26,7 @@ from functools import partial
 from pathlib import Path
 
 from cni.podobjects import PodObjects
-from cni.traces import RESULTS, Cached, Evidence, attachment_of, keys_without_result, look
+from cni.traces import RESULTS, Cached, Evidence, attachment_of, keys_without_result, scan_host
 from ring.address import format_range
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Ask
@@ -108,7 +108,7 @@ class VanishedPodDetector:
         self._has_reported = False
         """Whether the last `ReportVanished` listed anything, so that an empty one must follow to clear it."""
 
-    def added(self, container_id: str, netns: str) -> None:
+    def note_added(self, container_id: str, netns: str) -> None:
         """Records that a container is being attached, which invalidates all earlier checks of it."""
         self._netns[container_id] = netns
         self._recently_added.add(container_id)
@@ -133,7 +133,7 @@ class VanishedPodDetector:
         paths = {attachment.cached.netns for attachment in self._attachments.values()} | set(
             self._netns.values()
         )
-        evidence = await asyncio.to_thread(look, self._results, frozenset(self._attachments), paths)
+        evidence = await asyncio.to_thread(scan_host, self._results, frozenset(self._attachments), paths)
         self._attachments |= {name: SeenAttachment(cached) for name, cached in evidence.fresh.items()}
         for cached in evidence.fresh.values():
             if cached.netns:  # an imported container's only cached result is from its old network

@@ -15,9 +15,9 @@ from dataclasses import replace
 from cni.codes import CniError
 from cni.fields import Block, address_of, interface_of, wrong
 from cni.framing import Call
-from cni.knownkeys import WHEREABOUTS_RANGE, refuse_unknown
+from cni.knownkeys import WHEREABOUTS_RANGE, reject_unknown_keys
 from cni.netconf import read_document
-from cni.ranges import RangeSet, Span, bound, not_empty, read_excluded
+from cni.ranges import RangeSet, Span, read_bound, read_excluded, require_free_address
 from ring.address import Family, Range, format_range
 from weaveipam.config.range_drafts import link_of
 
@@ -96,10 +96,12 @@ def read_whereabouts(ipam: Block) -> tuple[RangeSet, ...]:
     if isinstance(ranges, list) and any(isinstance(entry, list) for entry in ranges):
         ipam.reject("ipRanges", "expected objects with a range; lists of subnets are called ranges")
     for block in ipam.tables("ipRanges"):
-        refuse_unknown(block, WHEREABOUTS_RANGE)
+        reject_unknown_keys(block, WHEREABOUTS_RANGE)
         span = _read_span(block, gateway)
         globally_excluded = read_excluded(ipam, span.family)
-        found.append((not_empty(replace(span, excluded=(*span.excluded, *globally_excluded)), block),))
+        found.append(
+            (require_free_address(replace(span, excluded=(*span.excluded, *globally_excluded)), block),)
+        )
     return tuple(found)
 
 
@@ -116,11 +118,11 @@ def _read_span(block: Block, gateway: tuple[Family, int] | None) -> Span:
             wrong(where, f"{first} is not in {format_range(family, subnet)}")
         end = address
     else:
-        start = bound(block, "range_start", family, subnet, subnet.start)
-        end = bound(block, "range_end", family, subnet, subnet.stop - 1)
+        start = read_bound(block, "range_start", family, subnet, subnet.start)
+        end = read_bound(block, "range_end", family, subnet, subnet.stop - 1)
     start, end = max(start, subnet.start + 1), min(end, subnet.stop - 2)
     if end < start:
         wrong(where, f"{text} ends before it starts")
     router = gateway[1] if gateway is not None and gateway[0] is family else None
     excluded = read_excluded(block, family)
-    return not_empty(Span(family, Range(start, end + 1), length, router, excluded), block)
+    return require_free_address(Span(family, Range(start, end + 1), length, router, excluded), block)

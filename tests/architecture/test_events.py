@@ -9,7 +9,7 @@ from pathlib import Path
 
 import cni
 import weaveipam
-from weaveipam.daemon.events import SENTENCES
+from weaveipam.daemon.events import MESSAGE_TEMPLATES
 
 REFERENCE = Path(__file__).parents[2] / "docs" / "reference"
 PAGES = [REFERENCE / "events.md", REFERENCE.parent / "routes.md", REFERENCE.parent / "netbox.md"]
@@ -56,4 +56,4 @@ def test_every_event_is_documented() -> None:
 
 def test_every_sentence_is_of_an_event() -> None:
     """All events with a sentence in `weaveipam events` exist."""
-    assert set(SENTENCES) <= documented()
+    assert set(MESSAGE_TEMPLATES) <= documented()

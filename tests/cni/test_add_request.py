@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 import pytest
 
-from cni.add_request import annotated, read_request
+from cni.add_request import apply_annotations, read_request
 from cni.annotations import read_annotations
 from cni.codes import CniError
 from ring.address import format_range, parse_cidr
@@ -48,7 +48,7 @@ def resolved(stdin: bytes, annotations: Mapping[str, str]) -> list[str]:
     """The pools for each address, or the address that is requested; or why none is possible."""
     pod = Pod("shop", "web", "1", {}, annotations, (), host_network=False, phase="Pending", deleted_at="")
     choice = read_annotations(Found(pod, None), "eth0")
-    request = annotated(read_request(stdin, ()), choice)
+    request = apply_annotations(read_request(stdin, ()), choice)
     asked = Allocate(
         "k", wants=request.wants, other_families=request.other_families, other_pools=request.other_pools
     )

@@ -15,7 +15,7 @@ from cni.annotations import (
     addresses_of,
     has_cidrs,
     read_annotations,
-    with_names,
+    resolve_cidrs,
 )
 from cni.codes import CniError, Code
 from ring.address import Family, parse_address, parse_cidr
@@ -154,13 +154,13 @@ def test_calico_names_pools_by_their_range() -> None:
     choice = read_annotations(found({key: '["b", "10.0.0.0/24"]'}), "eth0")
 
     assert has_cidrs(choice)
-    assert ("b", "a") == with_names(choice, pools).pools[Family.V4].values
+    assert ("b", "a") == resolve_cidrs(choice, pools).pools[Family.V4].values
     for value, problem in (
         ("10.0.0.0/25", "no pool has the range"),
         ("10.0.0.1/24", "host bits|10.0.0.0/24"),
     ):
         with pytest.raises(CniError, match=problem):
-            with_names(read_annotations(found({key: f'["{value}"]'}), "eth0"), pools)
+            resolve_cidrs(read_annotations(found({key: f'["{value}"]'}), "eth0"), pools)
 
 
 @pytest.mark.sources

@@ -9,7 +9,7 @@ from typing import Any
 
 from cni.framing import Call
 from cni.plugin import Plugin
-from cni.pods import BootTracker, this_boot
+from cni.pods import BootTracker, read_boot_id
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, Release
@@ -19,9 +19,9 @@ MakeCall = Callable[..., Call]
 
 def test_the_kernel_names_the_boot(tmp_path: Path) -> None:
     """The boot ID is the same each time, and empty if the kernel has none."""
-    assert len(this_boot()) == 36
-    assert this_boot() == this_boot()
-    assert this_boot(tmp_path / "none") == ""
+    assert len(read_boot_id()) == 36
+    assert read_boot_id() == read_boot_id()
+    assert read_boot_id(tmp_path / "none") == ""
 
 
 async def test_the_first_call_releases_addresses_of_earlier_boots(
@@ -29,12 +29,12 @@ async def test_the_first_call_releases_addresses_of_earlier_boots(
 ) -> None:
     """Concurrent first calls release old addresses once. Each ADD has its boot ID, and DELs do not wait."""
     reports: list[Report] = []
-    await Plugin(allocator.ask).answer(make_call("ADD", container="old"))
+    await Plugin(allocator.ask).handle(make_call("ADD", container="old"))
     plugin = Plugin(BootTracker(allocator.ask, reports.append, "b2").ask)
     allocator.asked.clear()
-    await plugin.answer(make_call("DEL", container="c0"))
+    await plugin.handle(make_call("DEL", container="c0"))
     assert [Release] == [type(request) for request in allocator.changes]
-    await asyncio.gather(*(plugin.answer(make_call("ADD", container=f"c{number}")) for number in range(3)))
+    await asyncio.gather(*(plugin.handle(make_call("ADD", container=f"c{number}")) for number in range(3)))
 
     _, collect, *adds = allocator.changes
     assert Collect("cni/", (), network=None, boot="b2") == collect
@@ -48,13 +48,13 @@ async def test_a_daemon_that_is_not_ready_is_asked_again(allocator: Any, make_ca
     plugin = Plugin(BootTracker(allocator.ask, lambda _: None, "b2").ask)
     allocator.responses.append(Refusal(Reason.NOT_READY, "starting"))
     for container in ("c1", "c2", "c3"):
-        await plugin.answer(make_call("ADD", container=container))
+        await plugin.handle(make_call("ADD", container=container))
 
     assert 2 == sum(isinstance(request, Collect) for request in allocator.asked)
 
 
 async def test_without_a_boot_nothing_is_released(allocator: Any, make_call: MakeCall) -> None:
     """If the kernel has no boot id, calls are passed on unchanged."""
-    await Plugin(BootTracker(allocator.ask, lambda _: None, "").ask).answer(make_call("ADD"))
+    await Plugin(BootTracker(allocator.ask, lambda _: None, "").ask).handle(make_call("ADD"))
 
     assert [Allocate] == [type(request) for request in allocator.asked]

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from cni.add_request import read_request
-from cni.claims import FIRST_NETWORK, MACHINE, claim_of, wants_to_restore
+from cni.claims import DEFAULT_NETWORK_ANNOTATION, VM_ANNOTATION, claim_of, wants_to_restore
 from cni.codes import CniError, Code
-from cni.ipam import exactly
+from cni.ipam import exact_want
 from ring.address import Family, Range
 from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.daemon.kubernetes.pod_cache import Pod
@@ -22,7 +22,7 @@ BLUE = {"name": "blue", "ipam-claim-reference": "vm1.blue"}
 
 def pod(**annotations: Any) -> Pod:
     """A pod with these networks."""
-    keys = {"networks": NETWORKS, "first": FIRST_NETWORK, "machine": MACHINE}
+    keys = {"networks": NETWORKS, "first": DEFAULT_NETWORK_ANNOTATION, "machine": VM_ANNOTATION}
     texts = {
         keys[name]: value if isinstance(value, str) else json.dumps(value)
         for name, value in annotations.items()
@@ -83,11 +83,11 @@ def test_a_pod_asks_for_the_addresses_of_its_claim(conf: Callable[..., bytes]) -
 
     assert () == wants_to_restore(request, both, ())
     assert () == wants_to_restore(request, both, [(Family.V4, 0x0A200001)])
-    assert (exactly((Family.V4, 0x0A200002), ("pods",)), exactly(v6, ("pods",))) == wants_to_restore(
+    assert (exact_want((Family.V4, 0x0A200002), ("pods",)), exact_want(v6, ("pods",))) == wants_to_restore(
         request, both, [(Family.V4, 0x0A200002)]
     )
     named = read_request(conf(ipam={"type": "weaveipam", "pools": ["blue"]}), ())
-    assert (exactly(v4, ("blue",)),) == wants_to_restore(
+    assert (exact_want(v4, ("blue",)),) == wants_to_restore(
         named, given((Family.V4, 7)), [(Family.V4, 0x0A200001)]
     )
     fixed = read_request(conf(ipam={"type": "weaveipam", "addresses": [{"address": "10.32.0.9/16"}]}), ())

@@ -52,7 +52,7 @@ async def test_claims_show_what_their_pods_got(api_server: ApiServer, allocator:
                         return status
                     await asyncio.sleep(0.05)
 
-        statuses.failed(KEY, "launcher-0", FULL)
+        statuses.record_failure(KEY, "launcher-0", FULL)
         await client.create(DEFINITIONS, claims_definition())
         kind = {"apiVersion": IPAM_CLAIMS.api_version, "kind": IPAM_CLAIMS.name}
         claim = {**kind, "metadata": {"name": KEY[1]}, "spec": {"network": "blue", "interface": "net1"}}
@@ -61,7 +61,7 @@ async def test_claims_show_what_their_pods_got(api_server: ApiServer, allocator:
         (condition,) = failed["conditions"]
         assert ([], "False", "SubnetExhausted") == (failed["ips"], condition["status"], condition["reason"])
 
-        statuses.allocated(KEY, "launcher-1", allocation(0x0A200001))
+        statuses.record_success(KEY, "launcher-1", allocation(0x0A200001))
         got = await shown(lambda status: bool(status["ips"]))
         assert (["10.32.0.1/16"], {"name": "launcher-1"}) == (got["ips"], got["ownerPod"])
         assert "True" == got["conditions"][0]["status"]
@@ -70,7 +70,7 @@ async def test_claims_show_what_their_pods_got(api_server: ApiServer, allocator:
         await statuses.resume()
         again = await shown(lambda status: status["ips"] == ["10.32.0.2/16"])
         await asyncio.gather(*statuses._tasks.values())
-        statuses.failed(KEY, "launcher-2", FULL)
+        statuses.record_failure(KEY, "launcher-2", FULL)
         await asyncio.gather(*statuses._tasks.values())
         assert again == await shown(bool)
         statuses.close()

@@ -9,7 +9,7 @@ import pytest
 
 from cni.codes import CniError
 from cni.environ import Arguments, Verb
-from cni.gateways import link_settings, refuse_without_gateway, used_gateways
+from cni.gateways import check_gateways, link_settings, used_gateways
 from cni.ipam import Ipam, read_ipam
 from cni.netconf import read_network
 from ring.address import Family, Range, format_address, parse_address
@@ -73,7 +73,7 @@ def test_a_plugin_that_needs_a_gateway_has_one(conf: Conf) -> None:
     """An address on a link that is too small for a gateway is refused, with the command that helps."""
     single = Allocation("k", "default", (assigned("10.0.0.5", 32),), durable=False)
     with pytest.raises(CniError, match=r"no gateway for the range of 10\.0\.0\.5/32") as caught:
-        refuse_without_gateway(requested(conf, {}, type="ptp"), single)
+        check_gateways(requested(conf, {}, type="ptp"), single)
 
     assert "weaveipam pool change pods --gateway" in caught.value.details
-    refuse_without_gateway(requested(conf, {}, type="macvlan"), single)
+    check_gateways(requested(conf, {}, type="macvlan"), single)

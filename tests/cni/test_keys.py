@@ -16,7 +16,7 @@ async def test_a_key_is_the_one_that_a_deletion_releases(
     plugin: Plugin, allocator: object, make_call: Callable[..., Call]
 ) -> None:
     """The plugin has the same key for the same network, container and interface."""
-    await plugin.answer(make_call("DEL", container="c_1.x-2"))
+    await plugin.handle(make_call("DEL", container="c_1.x-2"))
 
     assert [Release(key=attachment_key("net", "c_1.x-2", "eth0"))] == getattr(allocator, "changes", None)
 

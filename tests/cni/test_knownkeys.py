@@ -8,7 +8,7 @@ import pytest
 
 from cni.codes import CniError, Code
 from cni.fields import Block
-from cni.knownkeys import IPAM, ROUTE, KnownKeys, refuse_unknown
+from cni.knownkeys import IPAM, ROUTE, KnownKeys, reject_unknown_keys
 
 
 @pytest.mark.parametrize(
@@ -31,7 +31,7 @@ from cni.knownkeys import IPAM, ROUTE, KnownKeys, refuse_unknown
 def test_unknown_keys_about_addresses_are_refused(keys: KnownKeys, name: str, nearest: str) -> None:
     """An unknown key about addresses is rejected with an error that names it and the nearest known key."""
     with pytest.raises(CniError, match=rf"^here\.{name}: .* is {nearest}$") as caught:
-        refuse_unknown(Block({name: "x"}, "here."), keys)
+        reject_unknown_keys(Block({name: "x"}, "here."), keys)
 
     assert caught.value.code is Code.BAD_CONFIG
 
@@ -50,4 +50,4 @@ def test_unknown_keys_about_addresses_are_refused(keys: KnownKeys, name: str, ne
 )
 def test_other_keys_are_ignored(document: dict[str, Any]) -> None:
     """Known keys, harmless keys of other plugins, unrelated keys and comments cause no error."""
-    refuse_unknown(Block(document), IPAM)
+    reject_unknown_keys(Block(document), IPAM)

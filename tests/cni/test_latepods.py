@@ -54,9 +54,9 @@ async def test_only_a_pod_with_the_wrong_pool_gets_an_event(
         )
         own_api_server.stop()
         try:
-            assert (await waiting.answer(calls[0])).again
+            assert (await waiting.handle(calls[0])).again
             assert not allocator.held
-            assert [0, 0] == [(await eager.answer(call)).status for call in calls]
+            assert [0, 0] == [(await eager.handle(call)).status for call in calls]
         finally:
             await asyncio.to_thread(own_api_server.start)
         directory.wait_s = PATIENCE_S
@@ -86,7 +86,7 @@ async def test_a_pod_whose_name_has_lost_its_address_gets_an_event(
         await client.create(PODS, {"metadata": {"name": "db-0"}, "spec": spec}, "default")
         directory = PodCache(client, "node-1", lambda _: None, PATIENCE_S)
         plugin = create_plugin(stack, ask, lambda _: None, 3600, directory, waits_for_api=True)
-        assert (await plugin.answer(call)).status == 0
+        assert (await plugin.handle(call)).status == 0
         async with asyncio.timeout(PATIENCE_S):
             while not (events := (await client.listing(EVENTS, fields="involvedObject.name=db-0")).items):  # noqa: ASYNC110 - no watch
                 await asyncio.sleep(0.05)

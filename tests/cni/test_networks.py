@@ -42,7 +42,7 @@ class Host:
         stdin = self.conf("1.1.0", {"type": "weaveipam", "range": RANGE, **dict(ipam)}, **more)
         args = f"IgnoreUnknown=1;K8S_POD_NAMESPACE=default;K8S_POD_NAME={pod}"
         call = self.make_call(verb, stdin, pod, CNI_IFNAME="net1", CNI_ARGS=args)
-        return json.loads((await Plugin(ask or self.ask).answer(call)).stdout or "null")
+        return json.loads((await Plugin(ask or self.ask).handle(call)).stdout or "null")
 
     def networks(self) -> list[str]:
         """The network of each allocation."""

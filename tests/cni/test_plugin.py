@@ -34,7 +34,7 @@ PARTS_OF = {
 
 async def served(plugin: Plugin, call: Call) -> Any:
     """The output of a call that must succeed, as JSON; None if it prints nothing."""
-    reply = await plugin.answer(call)
+    reply = await plugin.handle(call)
     assert reply.status == 0, reply.stdout
     return json.loads(reply.stdout) if reply.stdout else None
 
@@ -46,7 +46,7 @@ def by_family(printed: Any) -> list[str]:
 
 async def refused(plugin: Plugin, call: Call) -> Any:
     """The error of a call that must fail."""
-    reply = await plugin.answer(call)
+    reply = await plugin.handle(call)
     assert reply.status == 1
     error = json.loads(reply.stdout)
     assert {"cniVersion", "code", "msg"} <= set(error) <= {"cniVersion", "code", "msg", "details"}
@@ -304,7 +304,7 @@ async def test_every_refusal_has_a_code(
 async def test_only_try_later_may_be_repeated(plugin: Plugin, allocator: Any, make_call: MakeCall) -> None:
     """A reply indicates whether the same call may succeed later."""
     allocator.responses = [Refusal(Reason.NOT_READY, "soon"), Refusal(Reason.EXHAUSTED, "full")]
-    later, full = await plugin.answer(make_call("ADD")), await plugin.answer(make_call("ADD"))
+    later, full = await plugin.handle(make_call("ADD")), await plugin.handle(make_call("ADD"))
 
     assert (later.again, full.again) == (True, False)
 

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from cni.framing import Call
-from cni.pods import create_plugin, this_boot
+from cni.pods import create_plugin, read_boot_id
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect, GetAllocations
 from weaveipam.errors import StorageError
@@ -20,12 +20,12 @@ async def test_calls_have_the_boot_of_this_host(allocator: Any, make_call: Calla
     """The addresses of pods from earlier boots are released before the first call is served."""
     async with contextlib.AsyncExitStack() as stack:
         plugin = create_plugin(stack, allocator.ask, lambda _: None)
-        assert 0 == (await plugin.answer(make_call("ADD"))).status
+        assert 0 == (await plugin.handle(make_call("ADD"))).status
 
     collect, allocate = allocator.asked
-    assert Collect("cni/", (), network=None, boot=this_boot()) == collect
+    assert Collect("cni/", (), network=None, boot=read_boot_id()) == collect
     assert isinstance(allocate, Allocate)
-    assert this_boot() == allocate.boot
+    assert read_boot_id() == allocate.boot
 
 
 async def test_addresses_of_earlier_boots_are_released_without_a_call(allocator: Any, until: Until) -> None:

@@ -207,7 +207,7 @@ async def test_old_versions_have_the_output_of_host_local(
         document["cniVersion"] = version
     stdin = json.dumps(document).encode()
     theirs = ran(env("ADD"), stdin)
-    ours = await Plugin(FirstFit().ask).answer(Call(env("ADD"), stdin))
+    ours = await Plugin(FirstFit().ask).handle(Call(env("ADD"), stdin))
 
     assert (theirs.returncode == 0) == (ours.status == 0)
     if theirs.returncode == 0:
@@ -226,7 +226,7 @@ async def test_agrees_with_host_local(
         stdin = conf(ipam={"type": "weaveipam", **ipam})
         if theirs is None and container == "c2":
             return  # host-local has no address left, and the double would raise StopIteration
-        ours = await plugin.answer(make_call("ADD", stdin, container))
+        ours = await plugin.handle(make_call("ADD", stdin, container))
 
         assert (theirs is None) == (ours.status != 0)
         if theirs is None:
@@ -260,7 +260,7 @@ async def test_agrees_with_host_local_on_requested_addresses(
     wishes = {"runtimeConfig": {"ips": ips}}
     theirs = host_local(tmp_path, ipam, env("ADD", CNI_ARGS=args), **wishes)
     stdin = conf(ipam={"type": "weaveipam", **ipam}, **wishes)
-    ours = await Plugin(FirstFit().ask).answer(make_call("ADD", stdin, CNI_ARGS=args))
+    ours = await Plugin(FirstFit().ask).handle(make_call("ADD", stdin, CNI_ARGS=args))
 
     assert (theirs is None) == (ours.status != 0)
     if theirs is not None:

@@ -12,7 +12,7 @@ from cni.environ import Arguments
 from cni.fields import Block
 from cni.ipam import read_ipam
 from cni.netconf import VERSIONS, Network
-from cni.result import added, failed
+from cni.result import format_error, format_result
 from ring.address import Family, Range
 from weaveipam.core.protocol.values import Allocation, Assigned, Attributes, Route
 
@@ -45,7 +45,7 @@ def printed(
 ) -> Any:
     """The result of an ADD for an allocation."""
     network = Network("net", version, Block({"type": plugin, "ipam": {"type": "weaveipam", **ipam}}))
-    return json.loads(added(network, read_ipam(network, Arguments()), dns or Attributes(), of))
+    return json.loads(format_result(network, read_ipam(network, Arguments()), dns or Attributes(), of))
 
 
 @pytest.mark.parametrize("version", VERSIONS[2:])
@@ -138,7 +138,7 @@ def test_empty_dns_fields_are_left_out() -> None:
 
 def test_errors_are_ascii() -> None:
     """Any name in an error gives JSON that all runtimes can read."""
-    text = failed("1.0.0", CniError(Code.BAD_CONFIG, "\udcff ü \n", ""))
+    text = format_error("1.0.0", CniError(Code.BAD_CONFIG, "\udcff ü \n", ""))
 
     assert text.isascii()
     assert json.loads(text) == {"cniVersion": "1.0.0", "code": 7, "msg": "\udcff ü \n"}
@@ -146,6 +146,8 @@ def test_errors_are_ascii() -> None:
 
 def test_runtimes_can_print_errors_as_one_sentence() -> None:
     """Errors read as one sentence when a runtime puts a semicolon between the message and the advice."""
-    printed = json.loads(failed("1.0.0", CniError(Code.BAD_CONFIG, "No address is free.", "add a range")))
+    printed = json.loads(
+        format_error("1.0.0", CniError(Code.BAD_CONFIG, "No address is free.", "add a range"))
+    )
 
     assert "No address is free; add a range" == f"{printed['msg']}; {printed['details']}"

@@ -14,7 +14,7 @@ from cni.fields import Block
 from cni.lastroutes import LastRoutes
 from cni.netconf import Network
 from cni.plugin import Plugin
-from cni.routed import refuse_unrouted, routes_of
+from cni.routed import reject_unrouted, routes_of
 from ring.address import Family, Range
 from support.cluster import Cluster
 from weaveipam.config.pools import parse_pool
@@ -32,21 +32,21 @@ def test_every_address_is_routed(tmp_path: Path) -> None:
     ptp, macvlan = (
         Network("net", "1.0.0", Block({"type": kind, "ipam": ipam})) for kind in ("ptp", "macvlan")
     )
-    refuse_unrouted(routes_of(ptp), BOTH)
+    reject_unrouted(routes_of(ptp), BOTH)
 
     running = StateFile(str(tmp_path / "api.sock"))
     assert running.lock()
     running.publish(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fd00::/8")))
-    refuse_unrouted(routes_of(ptp), BOTH)
+    reject_unrouted(routes_of(ptp), BOTH)
     running.publish(State(ready=True, detail="", prefixes=("10.0.0.0/24", "fe00::/8")))
-    refuse_unrouted(routes_of(macvlan), BOTH)
+    reject_unrouted(routes_of(macvlan), BOTH)
     with pytest.raises(CniError, match="does not route pool six, so fd00::") as caught:
-        refuse_unrouted(routes_of(ptp), BOTH)
+        reject_unrouted(routes_of(ptp), BOTH)
     running.publish(
         State(ready=True, detail="", prefixes=("10.0.0.0/24",), unrouted={"six": "hosts have it"})
     )
     with pytest.raises(CniError, match="could not be reached: hosts have it"):
-        refuse_unrouted(routes_of(ptp), BOTH)
+        reject_unrouted(routes_of(ptp), BOTH)
     running.close()
 
     assert "give the pool a gateway if routes.pools has *" in caught.value.details
@@ -75,7 +75,7 @@ async def test_a_pod_waits_for_the_routes_of_its_new_pool(
 
     async def add(pod: str) -> bytes:
         stdin = conf(ipam={"type": "weaveipam", "socket": str(socket)}, type="ptp")
-        return (await plugin.answer(make_call("ADD", stdin, pod))).stdout
+        return (await plugin.handle(make_call("ADD", stdin, pod))).stdout
 
     plugin = Plugin(ask, last_routes=LastRoutes(socket, tmp_path))
     before = State(ready=True, detail="", prefixes=("10.32.0.0/24",), pools=("*",))

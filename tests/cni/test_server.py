@@ -203,7 +203,7 @@ async def test_a_too_large_request_is_refused(host: Any) -> None:
 
 async def test_no_answer_in_time_is_try_later(host: Any, make_call: MakeCall) -> None:
     """On a timeout, ADD gets error 11 before the CNI binary gives up, and DEL gets AGAIN and is spooled."""
-    await host.serve(answer_timeout_s=0.05)
+    await host.serve(reply_timeout_s=0.05)
     host.allocator.gate.clear()
 
     assert await code(host, make_call("ADD")) == 11
@@ -235,7 +235,7 @@ async def test_every_failed_add_is_recorded(host: Any, make_call: MakeCall, caus
     """The finding `requests-refused` also covers the calls that the plugin does not answer."""
     now = 0.0
     host.refusals = RefusalTracker(lambda: now)
-    limits: dict[str, Any] = {"timeout": {"answer_timeout_s": 0.05}, "crowd": {"connections_max": 0}}
+    limits: dict[str, Any] = {"timeout": {"reply_timeout_s": 0.05}, "crowd": {"connections_max": 0}}
     await host.serve(drain_interval_s=60, **limits.get(cause, {}))
     await exchange(host, encode_request(make_call("VERSION")))
     if cause == "timeout":

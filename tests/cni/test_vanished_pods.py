@@ -195,7 +195,7 @@ async def test_a_normal_deletion_is_not_reported(host: Host) -> None:
     """A pod that ends with a DEL is not reported, because it has no addresses when it is missed."""
     await host.add("c1")
     await host.check()
-    await host.plugin.answer(host.make_call("DEL", container="c1"))
+    await host.plugin.handle(host.make_call("DEL", container="c1"))
     host.lose("c1")
     await host.check(3)
 

@@ -37,7 +37,7 @@ def test_a_configured_endpoint_stays(
     place = AdvertisedEndpoint(bound, advertise, [Endpoint("127.0.0.9", 1)])
     place.refresh()
 
-    assert (endpoint, missing, False) == (place.endpoint, place.missing, place.alone)
+    assert (endpoint, missing, False) == (place.endpoint, place.missing, place.is_loopback_only)
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,7 @@ def test_with_a_wildcard_it_is_the_address_towards_the_peers() -> None:
     place.join = [Endpoint("192.0.2.77", 1)]
     place.refresh()
 
-    assert (Endpoint("127.0.0.1", 7), False, False) == (place.endpoint, place.missing, place.alone)
+    assert (Endpoint("127.0.0.1", 7), False, False) == (place.endpoint, place.missing, place.is_loopback_only)
 
 
 def test_it_is_never_the_address_of_a_service() -> None:
@@ -93,7 +93,7 @@ def test_a_look_does_not_read_all_interfaces_for_each_pod() -> None:
     def readings_in_a_look() -> float:
         subprocess.run(["ip", "-batch", "-"], input="\n".join(lines), text=True, check=True)
         place = AdvertisedEndpoint(ANY, None, [], {})
-        assert place.alone
+        assert place.is_loopback_only
         return cpu_s(place.refresh) / cpu_s(lambda: reachable_addresses(socket.AF_INET))
 
     with Segments(1) as lab:

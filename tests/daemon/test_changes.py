@@ -27,7 +27,7 @@ def test_changes_come_in_order_and_in_pages() -> None:
 
 def test_a_gap_is_never_hidden() -> None:
     """A position that is too old, invalid, or from before a reset returns None instead of hiding a gap."""
-    recent = RecentChanges(kept_max=2)
+    recent = RecentChanges(retained_max=2)
     start = recent.position()
     recent.note([GIVE_A, MOVE_TO_B])
     latest = recent.position()

@@ -8,7 +8,7 @@ from typing import get_args
 import pytest
 
 from weaveipam.core.protocol.notifications import Loss, LossKind
-from weaveipam.daemon.damage import SUBJECTS_MAX, Damage, Findings, damage_problems, write_summary
+from weaveipam.daemon.damage import SUBJECTS_MAX, Damage, LossLog, damage_problems, write_summary
 
 
 def test_a_finding_lasts_as_long_as_the_damaged_file(tmp_path: Path) -> None:
@@ -47,8 +47,8 @@ def test_a_damaged_store_without_a_usable_summary_is_reported(tmp_path: Path, su
 def test_a_loss_is_reported_until_its_file_is_deleted(tmp_path: Path, kind: LossKind) -> None:
     """A loss is reported until its file is deleted, across restarts, and counts once if it is found again."""
     for _ in range(2):
-        Findings(tmp_path / "db").add([Loss(kind, "vm {1}")])
-    findings, path = Findings(tmp_path / "db"), tmp_path / f"db.{kind}-1"
+        LossLog(tmp_path / "db").add([Loss(kind, "vm {1}")])
+    findings, path = LossLog(tmp_path / "db"), tmp_path / f"db.{kind}-1"
 
     (problem,) = findings.problems()
     path.unlink()
@@ -61,7 +61,7 @@ def test_a_loss_is_reported_until_its_file_is_deleted(tmp_path: Path, kind: Loss
 
 def test_an_acknowledgement_does_not_cover_a_later_loss(tmp_path: Path) -> None:
     """Acknowledging a loss does not hide a second loss that occurs after the operator read the finding."""
-    findings = Findings(tmp_path / "db")
+    findings = LossLog(tmp_path / "db")
     findings.add([Loss("name-lost", "first")])
     findings.add([Loss("name-lost", "second")])
 
@@ -73,7 +73,7 @@ def test_an_acknowledgement_does_not_cover_a_later_loss(tmp_path: Path) -> None:
 
 def test_many_losses_take_bounded_space(tmp_path: Path) -> None:
     """One file lists only the latest losses, but the finding counts all of them."""
-    findings = Findings(tmp_path / "db")
+    findings = LossLog(tmp_path / "db")
     for batch in range(3):
         findings.add(Loss("allocation-lost", f"vm-{batch}-{number}") for number in range(SUBJECTS_MAX))
 
@@ -87,7 +87,7 @@ def test_an_unreadable_list_of_losses_is_still_reported(tmp_path: Path, content:
     """An unreadable list of losses is still reported, because its file name has their kind and number."""
     (tmp_path / "db.name-lost-3").write_bytes(content)
 
-    (problem,) = Findings(tmp_path / "db").problems()
+    (problem,) = LossLog(tmp_path / "db").problems()
 
     assert "3 (see the log)" in problem.detail
 
@@ -95,10 +95,10 @@ def test_an_unreadable_list_of_losses_is_still_reported(tmp_path: Path, content:
 def test_a_loss_that_cannot_be_written_is_reported_and_written_later(tmp_path: Path) -> None:
     """While the disk fails, the daemon keeps running and reports the loss, which it writes later."""
     store = tmp_path / "missing" / "db"
-    findings = Findings(store)
+    findings = LossLog(store)
     findings.add([Loss("name-lost", "db")])
     (unwritten,) = findings.problems()
     store.parent.mkdir()
 
     assert "cannot write" in unwritten.detail
-    assert findings.problems() == Findings(store).problems() != []
+    assert findings.problems() == LossLog(store).problems() != []

@@ -13,7 +13,14 @@ from weaveipam.core.protocol.notifications import DecisionsApplied
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.requests.membership import Leave, RemovePeers
 from weaveipam.core.protocol.requests.pools import ChangePool
-from weaveipam.daemon.events import CHARACTERS_MAX, EVENTS_MAX, ROUTINE, SENTENCES, RecentEvents, sentences
+from weaveipam.daemon.events import (
+    CHARACTERS_MAX,
+    EVENTS_MAX,
+    MESSAGE_TEMPLATES,
+    ROUTINE,
+    RecentEvents,
+    sentences,
+)
 
 
 @pytest.fixture
@@ -66,11 +73,11 @@ def test_decisions_are_events_without_the_log(eventful: Cluster) -> None:
 
 def test_sentences_have_all_their_fields(eventful: Cluster) -> None:
     """Reports of real daemons have each field that the sentences use."""
-    found = {report.event: report for _, report in eventful.reports if report.event in SENTENCES}
+    found = {report.event: report for _, report in eventful.reports if report.event in MESSAGE_TEMPLATES}
 
     assert {"space-granted", "space-bequeathed", "leaving", "cluster-joined"} <= found.keys()
     for event, report in found.items():
-        needed = set(re.findall(r"{(\w+)}", SENTENCES[event]))
+        needed = set(re.findall(r"{(\w+)}", MESSAGE_TEMPLATES[event]))
         assert needed <= {name for name, _ in report.fields}, event
 
 
@@ -128,7 +135,7 @@ def test_routine_events_displace_only_each_other(routine: str) -> None:
 
     kept = [event.event for event in recent.after(0)]
     assert kept == ["member-dead", *[routine] * (EVENTS_MAX - 3), "member-alive", routine]
-    assert routine in SENTENCES
+    assert routine in MESSAGE_TEMPLATES
 
 
 def test_a_transfer_is_kept_after_many_other_events() -> None:

@@ -99,12 +99,12 @@ async def test_a_slow_name_service_holds_up_nobody() -> None:
 
 
 async def test_a_fresh_answer_is_not_asked_for_again() -> None:
-    """For FRESH_S seconds, the answer comes from memory."""
+    """For CACHE_TTL_S seconds, the answer comes from memory."""
     names, clock = _Names(peer=("192.0.2.1",)), _Clock()
     resolver = _resolver(names, clock)
     await _answer(resolver, "peer")
 
-    clock.now = resolve.FRESH_S - 1
+    clock.now = resolve.CACHE_TTL_S - 1
 
     assert ["192.0.2.1"] == _at_once(resolver, "peer")
     assert names.asked == ["peer"]
@@ -122,13 +122,13 @@ async def test_callers_at_the_same_time_share_a_look_up() -> None:
 
 
 async def test_a_stale_answer_serves_until_the_new_one_is_there() -> None:
-    """After FRESH_S, the old address is used until the new look-up has ended."""
+    """After CACHE_TTL_S, the old address is used until the new look-up has ended."""
     names, clock = _Names(peer=("192.0.2.1",)), _Clock()
     resolver = _resolver(names, clock)
     await _answer(resolver, "peer")
     names.table["peer"] = ("192.0.2.9",)
 
-    clock.now = resolve.FRESH_S
+    clock.now = resolve.CACHE_TTL_S
 
     assert ["192.0.2.1"] == _at_once(resolver, "peer")
     await _until(lambda: _at_once(resolver, "peer") == ["192.0.2.9"])
@@ -142,7 +142,7 @@ async def test_a_name_that_stops_resolving_keeps_its_address() -> None:
     del names.table["peer"]
 
     for _ in range(3):
-        clock.now += resolve.FRESH_S
+        clock.now += resolve.CACHE_TTL_S
         assert ["192.0.2.1"] == _at_once(resolver, "peer")
         await _until(lambda: resolver._lookups_running == 0)
     assert names.asked == ["peer"] * 4
@@ -168,7 +168,7 @@ async def test_a_failure_is_told_once_until_the_name_is_found() -> None:
     resolver = Resolver(socket.AF_INET, names, clock, told.append)
 
     async def look_up_again() -> None:
-        clock.now += resolve.FRESH_S
+        clock.now += resolve.CACHE_TTL_S
         asked = len(names.asked)
         resolver.resolve("peer", lambda _address: None)
         await _until(lambda: len(names.asked) > asked and resolver._lookups_running == 0)

@@ -119,5 +119,5 @@ def test_a_socket_can_wait_for_its_address(family: socket.AddressFamily, elsewhe
     """An address that the host does not have is refused, unless it may come later."""
     with pytest.raises(OSError, match="assign"):
         bind(family, socket.SOCK_DGRAM, (elsewhere, 0))
-    with bind(family, socket.SOCK_DGRAM, (elsewhere, 0), missing=True) as waiting:
+    with bind(family, socket.SOCK_DGRAM, (elsewhere, 0), allow_unassigned=True) as waiting:
         assert elsewhere == waiting.getsockname()[0]

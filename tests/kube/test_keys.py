@@ -65,7 +65,7 @@ async def sync_once(keys: SharedKeys, client: Client, *, is_member: bool = False
     except ConflictError:
         await keys.sync_once(client, ask, is_member=is_member)
     assert keys.known.is_set()
-    return keys.first_ring()
+    return keys.initial_keyring()
 
 
 async def test_daemons_that_race_agree_on_one_key(clients: Clients, tmp_path: Path) -> None:
@@ -76,12 +76,12 @@ async def test_daemons_that_race_agree_on_one_key(clients: Clients, tmp_path: Pa
     """
     _, client = clients
     daemons = [start(tmp_path / name) for name in "abcde"]
-    assert not any(PLAIN in keys.first_ring().keys or keys.known.is_set() for keys in daemons)
+    assert not any(PLAIN in keys.initial_keyring().keys or keys.known.is_set() for keys in daemons)
 
     (ring,) = set(await asyncio.gather(*(sync_once(keys, client) for keys in daemons)))
 
     assert PLAIN not in ring.keys
-    assert ring == start(tmp_path / "c", BORN).first_ring()
+    assert ring == start(tmp_path / "c", BORN).initial_keyring()
     await sync_once(daemons[0], client, is_member=True)
     assert SecretContent(ring) == await KeySecret(client).read()
 
@@ -92,7 +92,7 @@ async def test_a_cluster_without_a_key_stays_so(clients: Clients, tmp_path: Path
     await admin.patch(CONFIG_MAPS, OBJECT, {"data": {"cluster": "c1"}}, NAMESPACE)
     member, secret = start(tmp_path / "old", BORN), KeySecret(client)
 
-    assert UNSEALED == member.first_ring() == await sync_once(member, client, is_member=True)
+    assert UNSEALED == member.initial_keyring() == await sync_once(member, client, is_member=True)
     assert UNSEALED == await sync_once(start(tmp_path / "new"), client)
     assert SecretContent() == await secret.read()
 
@@ -157,7 +157,7 @@ async def test_a_member_reads_the_secret_again_after_a_check(clients: Clients, t
     async def ask(request: object) -> Any:
         if not isinstance(request, GetForming):
             return None
-        seen.put_nowait(member.first_ring())
+        seen.put_nowait(member.initial_keyring())
         if seen.qsize() == 2:
             await secret.write(SecretContent(ring))
         return Forming(10.0, Peer("node", 1), Endpoint("192.0.2.1", 6783), "c1", 0, (), next(checks, 20.0))

@@ -62,10 +62,10 @@ class AdvertisedEndpoint:
         """The peers to join. A configuration reload can replace them."""
         self.is_service_address: Callable[[str], bool] = lambda _: False
         """Returns whether an address is a Service address, which can move away and is never advertised."""
-        self.alone = not self._is_configured
+        self.is_loopback_only = not self._is_configured
         """Whether the host has only had loopback addresses so far, so that no other host can reach it."""
         loopback = "127.0.0.1" if isinstance(host, ipaddress.IPv4Address) else "::1"
-        self.endpoint = advertise or (bound._replace(host=loopback) if self.alone else bound)
+        self.endpoint = advertise or (bound._replace(host=loopback) if self.is_loopback_only else bound)
         self.refresh()
 
     @property
@@ -75,17 +75,17 @@ class AdvertisedEndpoint:
 
         An address from `--advertise` never counts as missing, because it may belong to a NAT router.
         """
-        return self.alone or (self._can_be_missing and not is_local_address(self.endpoint.host))
+        return self.is_loopback_only or (self._can_be_missing and not is_local_address(self.endpoint.host))
 
     def refresh(self) -> None:
-        """Updates `endpoint` and `alone` from the host's current addresses."""
+        """Updates `endpoint` and `is_loopback_only` from the host's current addresses."""
         host = self.endpoint.host
         if self._is_configured or (
             self._is_routed and is_local_address(host) and not self.is_service_address(host)
         ):
             return
         if (found := self._choose_endpoint()) is not None:
-            self.endpoint, self.alone = found, False
+            self.endpoint, self.is_loopback_only = found, False
 
     def _choose_endpoint(self) -> Endpoint | None:
         """
@@ -109,7 +109,7 @@ class AdvertisedEndpoint:
                 return routed
         self._is_routed = False
         if (
-            not self.alone
+            not self.is_loopback_only
             and is_local_address(self.endpoint.host)
             and not self.is_service_address(self.endpoint.host)
         ):
@@ -146,7 +146,7 @@ async def follow(
             last = advertised.endpoint
             # Update the transport after the node, so that no packet advertises a loopback address to another
             # host.
-            transport.readdress(alone=advertised.alone)
+            transport.readdress(is_loopback_only=advertised.is_loopback_only)
         await asyncio.sleep(CHECK_INTERVAL_S)
 
 

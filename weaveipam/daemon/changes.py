@@ -19,7 +19,7 @@ from weaveipam.core.protocol.notifications import DecisionsApplied, Notification
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation
 
-KEPT_MAX = 10_000
+RETAINED_MAX = 10_000
 """The number of changes that a feed retains. A client that is further behind must list everything again."""
 
 T = TypeVar("T")
@@ -37,8 +37,8 @@ class Change(NamedTuple):
 class _Feed(Generic[T]):
     """An ordered, bounded log of changes. It records nothing until a client has requested a position."""
 
-    def __init__(self, kept_max: int = KEPT_MAX) -> None:
-        self._changes: deque[T] = deque(maxlen=kept_max)
+    def __init__(self, retained_max: int = RETAINED_MAX) -> None:
+        self._changes: deque[T] = deque(maxlen=retained_max)
         self._count = 0
         self._prefix = ""
         """A random prefix of positions that changes with each restart or reset. Empty until requested."""

@@ -22,7 +22,7 @@ from weaveipam.core.protocol.requests.conflicts import Problem
 from weaveipam.core.protocol.wording import NAMED_MAX
 from weaveipam.system import files
 
-ASIDE = ".corrupt-"
+CORRUPT_INFIX = ".corrupt-"
 """The infix in the file name of a damaged store, between the store's name and a sequence number."""
 SUMMARY_SUFFIX = ".json"
 SUBJECTS_MAX = 1000
@@ -94,8 +94,8 @@ def read_summary(aside: Path) -> Damage | None:
         return None
 
 
-class Findings:
-    """The unacknowledged findings in the directory of one store. This class is not thread-safe."""
+class LossLog:
+    """The unacknowledged data losses of one store. This class is not thread-safe."""
 
     def __init__(self, store: Path) -> None:
         self._store = store
@@ -123,7 +123,7 @@ class Findings:
                 ending = f"The daemon cannot write {path}, so a restart would clear this finding"
             else:
                 ending = f"To clear this finding, move or delete {path} on this node"
-            problems.append(Problem(kind, f"{advice.format(losses.in_words())}. {ending}"))
+            problems.append(Problem(kind, f"{advice.format(losses.describe())}. {ending}"))
         return problems
 
     def _path(self, kind: LossKind, count: int) -> Path:
@@ -168,7 +168,7 @@ class _Losses:
         merged = tuple(dict.fromkeys((*self.subjects, *subjects)))
         return _Losses(self.count + len(merged) - len(set(self.subjects)), merged[-SUBJECTS_MAX:])
 
-    def in_words(self) -> str:
+    def describe(self) -> str:
         """Returns a human-readable list of the latest subjects, followed by the number of omitted ones."""
         shown = self.subjects[-NAMED_MAX:]
         if not shown:
@@ -179,7 +179,7 @@ class _Losses:
 
 def damage_problems(store: Path) -> list[Problem]:
     """Returns one problem for each damaged store that has been set aside next to `store`."""
-    prefix = store.name + ASIDE
+    prefix = store.name + CORRUPT_INFIX
     names = {file.name.removesuffix("-wal") for file in store.parent.glob(f"{prefix}*")}
     found = (store.with_name(name) for name in sorted(names) if name.removeprefix(prefix).isdigit())
     return [Problem("store-damaged", _describe(aside)) for aside in found]

@@ -2,7 +2,7 @@
 Keeps this daemon's recent events in memory, as human-readable messages for operators.
 
 `weaveipam events` and the web UI show them. They are derived from the cluster's decisions and from the log
-reports that are listed in `SENTENCES`.
+reports that are listed in `MESSAGE_TEMPLATES`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ EVENTS_MAX = 1000
 CHARACTERS_MAX = 400
 """The length at which a field in a message is truncated. Text from peers can be much longer."""
 
-SENTENCES: Mapping[str, str] = MappingProxyType(
+MESSAGE_TEMPLATES: Mapping[str, str] = MappingProxyType(
     {
         "starting": "The daemon has started.",
         "stopping": "The daemon is stopping.",
@@ -70,7 +70,7 @@ SENTENCES: Mapping[str, str] = MappingProxyType(
         "pod-unallocated": "Pod {pod} uses {address}, which is not allocated to it. Delete the pod.",
     }
 )
-"""The message template for each event that operators see. For `decided`, see `decision_sentences`."""
+"""The message template for each event that operators see. For `decided`, see `describe_decision`."""
 ROUTINE = frozenset({"space-granted", "space-bequeathed", "name-moved", "lease-expired"})
 """Events that a healthy cluster can produce by the thousand. `ui/events.js` collapses the same events."""
 
@@ -123,7 +123,7 @@ class RecentEvents:
 
     def add_decision(self, decided: DecisionsApplied) -> None:
         """Adds a `decided` event for each change. Controllers reread the pools when they see one."""
-        self._append(Level.INFO, "decided", decision_sentences(decided))
+        self._append(Level.INFO, "decided", describe_decision(decided))
 
     def _append(self, level: Level, event: str, texts: Sequence[str]) -> None:
         if not texts:
@@ -157,14 +157,14 @@ class RecentEvents:
 
 def sentences(report: Report) -> list[str]:
     """Returns the operator-facing messages for a report, or an empty list if it is only logged."""
-    sentence = SENTENCES.get(report.event)
+    sentence = MESSAGE_TEMPLATES.get(report.event)
     if sentence is None:
         return []
     fields = {name: _format_field(name, value) for name, value in report.fields}
     return [sentence.format_map(defaultdict(lambda: "-", fields)).replace("?.", "?")]
 
 
-def decision_sentences(decided: DecisionsApplied) -> list[str]:
+def describe_decision(decided: DecisionsApplied) -> list[str]:
     """Returns a message for each affected member and pool, except the internal pools for sticky names."""
     absent = "{} is marked as absent: it gets no addresses until it is back, and later removals skip it."
     closed = "The removal of {} is decided. It completes when the other members have responded."

@@ -65,23 +65,23 @@ class FloodFilter:
     A per-host rate limiter for datagrams or connections.
 
     Args:
-        shut: Replaces the set of IP addresses that the kernel blocks. It may be a no-op.
+        set_blocked: Replaces the set of IP addresses that the kernel blocks. It may be a no-op.
         timers: The event loop.
         admitted_max: How many datagrams or connections are accepted from one host in `WINDOW_S`.
-        flood: The count in one window at which a host is blocked.
+        block_threshold: The count in one window at which a host is blocked.
     """
 
     def __init__(
         self,
-        shut: Callable[[Sequence[str]], None],
+        set_blocked: Callable[[Sequence[str]], None],
         timers: Timers,
         admitted_max: int = WINDOW_DATAGRAMS_MAX,
-        flood: int = FLOOD_DATAGRAMS,
+        block_threshold: int = FLOOD_DATAGRAMS,
     ) -> None:
-        self._set_blocked = shut
+        self._set_blocked = set_blocked
         self._timers = timers
         self._admitted_max = admitted_max
-        self._block_threshold = flood
+        self._block_threshold = block_threshold
         self._window_ends = -math.inf
         self._counts: dict[str, int] = {}
         self._blocked: dict[str, Timer] = {}

@@ -56,7 +56,7 @@ def effective_name(config: Config, records: Sequence[Record], machine: str | Non
     )
 
 
-def identity_of(config: Config, opened: Opened, machine: str | None, reporter: Reporter) -> Peer:
+def ensure_identity(config: Config, opened: Opened, machine: str | None, reporter: Reporter) -> Peer:
     """
     Returns the stored identity. If the store is new, creates an identity and durably writes it first.
 

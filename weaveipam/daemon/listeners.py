@@ -50,7 +50,7 @@ TOKEN_NAME = "http.token"  # noqa: S105 - a file name, not a secret
 TOKENS_NAME = "http-tokens.json"
 
 
-class LongPolls(NamedTuple):
+class ApiSources(NamedTuple):
     """The data sources for the HTTP API's long-polling routes and for its checks."""
 
     wait_for_batch: WaitForBatch
@@ -74,7 +74,7 @@ async def open_listeners(
     metrics: Metrics,
     editor: KeyringEditor,
     reporter: Reporter,
-    polls: LongPolls,
+    sources: ApiSources,
     pods: PodCache | None = None,
 ) -> CniServer:
     """
@@ -92,7 +92,7 @@ async def open_listeners(
         stack,
         metrics.ask,
         reporter,
-        directory=pods,
+        pod_cache=pods,
         waits_for_api=config.wait_for_api_server,
         last_routes=LastRoutes(config.cni_socket, config.data_dir),
         **test_timings,
@@ -106,9 +106,9 @@ async def open_listeners(
     listening = listen_unix(config.socket)
     stack.callback(unlink_unix, config.socket, listening.inode)
     local = application(metrics.ask, metrics.exposition, editor, reloader, tokens=tokens)
-    polls.attach(local)
+    sources.attach(local)
     local[EVENTS] = reporter.recent
-    local.add_routes([*netbox_routes(polls.netbox), *controller_routes(metrics.controller_report)])
+    local.add_routes([*netbox_routes(sources.netbox), *controller_routes(metrics.controller_report)])
     api = await serve(local, [listening.socket], reporter)
     stack.push_async_callback(api.cleanup)
     if config.http is not None:
@@ -121,9 +121,9 @@ async def open_listeners(
             tokens=tokens,
             public=lambda: reloader.running.http_public,
         )
-        polls.attach(remote)
+        sources.attach(remote)
         remote[EVENTS] = reporter.recent
-        tcp = listen_tcp(config.http, missing=True)
+        tcp = listen_tcp(config.http, allow_unassigned=True)
         _warn_if_address_missing(tcp.getsockname()[0], config.http, reporter)
         public = await serve(remote, [tcp], reporter, certificate=certificate)
         stack.push_async_callback(public.cleanup)

@@ -45,14 +45,14 @@ from weaveipam.core.settings import NodeSettings
 from weaveipam.daemon import set_aside
 from weaveipam.daemon.advertise import AdvertisedEndpoint, follow
 from weaveipam.daemon.claims import ClaimWorker
-from weaveipam.daemon.damage import Findings
+from weaveipam.daemon.damage import LossLog
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.garbage_collector import short_collections
 from weaveipam.daemon.history import Historian
 from weaveipam.daemon.http.netbox_report import NetBoxReport
 from weaveipam.daemon.identity import (
     effective_name,
-    identity_of,
+    ensure_identity,
     identity_record,
     machine_hash,
     warn_of_renamed_host,
@@ -65,7 +65,7 @@ from weaveipam.daemon.kubernetes.node_watch import with_stored_node
 from weaveipam.daemon.kubernetes.shared_keys import SharedKeys
 from weaveipam.daemon.kubernetes.startup import KubernetesParts, start_kubernetes
 from weaveipam.daemon.lazy_imports import long_lived_objects
-from weaveipam.daemon.listeners import LongPolls, open_listeners
+from weaveipam.daemon.listeners import ApiSources, open_listeners
 from weaveipam.daemon.lock import DaemonLock
 from weaveipam.daemon.log import Reporter
 from weaveipam.daemon.metrics import Metrics, counts_of
@@ -87,14 +87,14 @@ class WrongPoolsError(ConfigError):
     """The configured pools are invalid, and the daemon has no cluster whose pools it could serve instead."""
 
 
-class Read(Protocol):
+class ReadConfig(Protocol):
     """A function that rereads the configuration. It raises a ConfigError with one line per problem."""
 
     def __call__(self, *, host_name: str | None = None, at_start: bool = False) -> Config:
         """Returns the configuration. `host_name` overrides the host's name; for `at_start`, see `load`."""
 
 
-def run(config: Config, read: Read) -> None:
+def run(config: Config, read: ReadConfig) -> None:
     """
     Runs a daemon until SIGTERM or SIGINT, or until it has left its cluster.
 
@@ -135,57 +135,57 @@ def _loop_factory(config: Config) -> Callable[[], asyncio.AbstractEventLoop] | N
     return uvloop.new_event_loop
 
 
-async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter) -> None:
+async def _run(config: Config, read: ReadConfig, lock: DaemonLock, reporter: Reporter) -> None:
     """Starts the daemon's components, runs them until shutdown, and closes them in reverse order."""
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(lambda _, context: reporter(_error_report(context)))
     stop_signal, reload_signal = _signal_event(signal.SIGTERM, signal.SIGINT), _signal_event(signal.SIGHUP)
-    notifier, stored = Notifier(os.environ), Findings(config.data_dir / STORE_NAME)
-    keyring = None if config.keyring is None else KeyringFile(config.keyring)
-    ring = UNSEALED if keyring is None else keyring.read()
+    notifier, losses = Notifier(os.environ), LossLog(config.data_dir / STORE_NAME)
+    key_file = None if config.keyring is None else KeyringFile(config.keyring)
+    keyring = UNSEALED if key_file is None else key_file.read()
     async with contextlib.AsyncExitStack() as stack:
-        if (opened := await _open_store(stack, config, stored, reporter, stop_signal)) is None:
+        if (opened := await _open_store(stack, config, losses, reporter, stop_signal)) is None:
             return
         config, read, opened, me = _resolve_identity(opened, config, read, lock, reporter)
-        keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not keyring else None
+        keys = SharedKeys(config, opened.records, reporter) if config.kubernetes and not key_file else None
         inspector, claims, guard = Inspector(config.socket), ClaimWorker(), Guard(config.data_dir)
         inbox, warn = Inbox(), partial(_warn_unresolved, reporter)
-        transport = await Transport.open(config.bind, inbox.deliver, missing=True, on_unresolved=warn)
+        transport = await Transport.open(
+            config.bind, inbox.deliver, allow_unassigned=True, on_unresolved=warn
+        )
         stack.push_async_callback(transport.close)
         advertised = AdvertisedEndpoint(transport.bound, config.advertise, config.join)
-        transport.readdress(alone=advertised.alone)
+        transport.readdress(is_loopback_only=advertised.is_loopback_only)
 
         def rebuild(restart: Restart) -> StateMachine:
             records = opened.store.read()
             identity = identity_record(records)
             assert identity is not None, "a node that restarts has stored its next identity"
             settings = with_stored_node(reloader.running.settings(advertised.endpoint), config.data_dir)
-            return _node(identity.peer, settings, restart.keyring, records, loop.time())
+            return _restore_node(identity.peer, settings, restart.keyring, records, loop.time())
 
         settings = guard.with_holds(with_stored_node(config.settings(advertised.endpoint), config.data_dir))
-        ring = ring if keys is None else keys.first_ring()
-        node = _node(me, settings, ring, opened.records, loop.time())
+        keyring = keyring if keys is None else keys.initial_keyring()
+        node = _restore_node(me, settings, keyring, opened.records, loop.time())
         history = stack.enter_context(contextlib.closing(Historian(config, reporter)))
         driver = Driver(node, opened.store, transport, reporter, inbox, rebuild, history)
         driver.on_notification = partial(_dispatch, notifier, reporter, inspector, keys, claims, guard)
         reporter(Report.info("starting", identity=str(me), endpoint=str(advertised.endpoint)))
-        _warn_if_unencrypted(ring, reporter)
+        _warn_if_unencrypted(keyring, reporter)
         ask = partial(ask_in_pages, driver.ask)
         metrics = Metrics(ask, partial(counts_of, driver, transport, reporter))
-        editor = KeyringEditor(keyring, driver.ask)
+        editor = KeyringEditor(key_file, driver.ask)
         reloader = Reloader(config, read, ask, editor, reporter)
         reloader.on_change = partial(_apply_reloaded_options, reporter, advertised)
         kubernetes = await start_kubernetes(stack, reloader, ask, reporter, advertised, metrics, keys)
-        driver.on_revision, driver.on_losses = kubernetes.note_revision, stored.add
-        polls = _long_polls(driver, kubernetes)
-        cni = await open_listeners(stack, reloader, metrics, editor, reporter, polls, kubernetes.pods)
-        # Tell systemd that the daemon is ready before it has joined a cluster. Its peers may only be
-        # reachable through containers, and container runtimes start after this unit.
-        notifier.ready("not ready: calls wait until the daemon is part of a cluster")
+        driver.on_revision, driver.on_losses = kubernetes.note_revision, losses.add
+        sources = _api_sources(driver, kubernetes)
+        cni = await open_listeners(stack, reloader, metrics, editor, reporter, sources, kubernetes.pods)
+        _announce_start(notifier)
         # Start the driver only after the sockets are open, because a daemon that cannot serve clients must
         # not join a cluster or become ready.
         driver_task = loop.create_task(driver.run(), name="driver")
-        stack.push_async_callback(_finish, driver, driver_task)
+        stack.push_async_callback(_stop_driver, driver, driver_task)
         background = {
             "reload": _reload_on_signal(reloader, reload_signal),
             "claims": claims.run(metrics.ask),
@@ -194,16 +194,22 @@ async def _run(config: Config, read: Read, lock: DaemonLock, reporter: Reporter)
             **kubernetes.tasks(),
             "addresses": follow(advertised, transport, driver.ask, reporter),
             "inspector": inspector.run(
-                ask, partial(_local_problems, stored, guard, kubernetes, polls, metrics)
+                ask, partial(_local_problems, losses, guard, kubernetes, sources, metrics)
             ),
         }
         await _run_until_stopped(driver_task, stop_signal, background)
         _announce_stop(notifier, reporter)
         cni.retire()
         # Stop the driver before the sockets close, so that waiting clients get a response.
-        await _finish(driver, driver_task)
+        await _stop_driver(driver, driver_task)
     reporter.flush()
     _raise_driver_error(driver_task.exception(), reporter)
+
+
+def _announce_start(notifier: Notifier) -> None:
+    # Tell systemd that the daemon is ready before it has joined a cluster. Its peers may only be reachable
+    # through containers, and container runtimes start after this unit.
+    notifier.ready("not ready: calls wait until the daemon is part of a cluster")
 
 
 def _announce_stop(notifier: Notifier, reporter: Reporter) -> None:
@@ -215,7 +221,7 @@ def _announce_stop(notifier: Notifier, reporter: Reporter) -> None:
 async def _open_store(
     stack: contextlib.AsyncExitStack,
     config: Config,
-    findings: Findings,
+    losses: LossLog,
     reporter: Reporter,
     stop_signal: asyncio.Event,
 ) -> Opened | None:
@@ -232,8 +238,10 @@ async def _open_store(
     # Record the loss now, because writing to the store or closing it destroys the evidence.
     if opened.has_lost_commits:
         found_at = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-        findings.add([Loss("store-cut", f"at least {opened.cut_commits:,} commits, found at {found_at}")])
-        opened.store.discard_cut()
+        losses.add(
+            [Loss("store-cut", f"at least {opened.unreadable_commits:,} commits, found at {found_at}")]
+        )
+        opened.store.discard_unreadable_commits()
     if not config.kubernetes:
         return opened
     with contextlib.suppress(ConfigError):  # without --name, a renamed host can keep the stored name
@@ -249,7 +257,7 @@ async def _open_store(
         opened.store.close()
         export_allocations(config, opened.records)
         _set_state_aside(config, reason, reporter)
-        return await _open_store(stack, config, findings, reporter, stop_signal)
+        return await _open_store(stack, config, losses, reporter, stop_signal)
     run_in_background(stack, check.while_serving(stop_signal.set), "leftover state")
     return opened
 
@@ -260,8 +268,8 @@ def _set_state_aside(config: Config, reason: str, reporter: Reporter) -> None:
 
 
 def _resolve_identity(
-    opened: Opened, config: Config, read: Read, lock: DaemonLock, reporter: Reporter
-) -> tuple[Config, Read, Opened, Peer]:
+    opened: Opened, config: Config, read: ReadConfig, lock: DaemonLock, reporter: Reporter
+) -> tuple[Config, ReadConfig, Opened, Peer]:
     """
     Determines the daemon's name and identity from the store, and locks the name.
 
@@ -278,11 +286,11 @@ def _resolve_identity(
     _check_pools(config, opened.records, reporter)
     lock.hold_name(name)
     opened = with_idle_dates(renew_if_restored(config, opened, reporter))
-    return config, read, opened, identity_of(config, opened, machine, reporter)
+    return config, read, opened, ensure_identity(config, opened, machine, reporter)
 
 
-def _long_polls(driver: Driver, kubernetes: KubernetesParts) -> LongPolls:
-    return LongPolls(
+def _api_sources(driver: Driver, kubernetes: KubernetesParts) -> ApiSources:
+    return ApiSources(
         driver.wait_for_batch,
         kubernetes.announcements,
         driver.changes,
@@ -294,10 +302,10 @@ def _long_polls(driver: Driver, kubernetes: KubernetesParts) -> LongPolls:
 
 
 def _local_problems(
-    stored: Findings, guard: Guard, kubernetes: KubernetesParts, polls: LongPolls, metrics: Metrics
+    losses: LossLog, guard: Guard, kubernetes: KubernetesParts, sources: ApiSources, metrics: Metrics
 ) -> list[Problem]:
     """Returns this node's problems that are known to the daemon but not to its state machine."""
-    causes = [*kubernetes.findings(), *polls.netbox.problems(), *stored.problems(), *guard.problems()]
+    causes = [*kubernetes.findings(), *sources.netbox.problems(), *losses.problems(), *guard.problems()]
     return [*causes, *metrics.controller_report.problems(), *metrics.refusals.problems()]
 
 
@@ -333,13 +341,13 @@ async def _run_until_stopped(
             task.cancel()
 
 
-def _node(
-    me: Peer, settings: NodeSettings, ring: KeyRing, records: Sequence[Record], now: float
+def _restore_node(
+    me: Peer, settings: NodeSettings, keyring: KeyRing, records: Sequence[Record], now: float
 ) -> StateMachine:
     """Restores the node from the stored records, with a new random session for its packets."""
     allocation = replace(settings.allocation, clock_offset_s=time.time() - now)
     settings = replace(
-        settings, allocation=allocation, keyring=ring, session=secrets.token_bytes(SESSION_BYTES)
+        settings, allocation=allocation, keyring=keyring, session=secrets.token_bytes(SESSION_BYTES)
     )
     with long_lived_objects():
         return restore(me, settings, Random(secrets.randbits(256)), records, now)
@@ -363,7 +371,7 @@ def _raise_driver_error(error: BaseException | None, reporter: Reporter) -> None
         raise WeaveipamError("the daemon stopped because of a bug. See its log for the details")
 
 
-async def _finish(driver: Driver, driver_task: asyncio.Task[None]) -> None:
+async def _stop_driver(driver: Driver, driver_task: asyncio.Task[None]) -> None:
     """Stops the driver, and waits until it has processed its queue."""
     driver.stop()
     await asyncio.wait((driver_task,))
@@ -390,16 +398,16 @@ def _apply_reloaded_options(reporter: Reporter, advertised: AdvertisedEndpoint, 
     reporter.level = Level[running.log_level.upper()]
 
 
-def _warn_if_unencrypted(ring: KeyRing, reporter: Reporter) -> None:
+def _warn_if_unencrypted(keyring: KeyRing, reporter: Reporter) -> None:
     """Logs a warning if the daemon accepts unencrypted packets, with which any host can alter its state."""
-    if ring.used == PLAIN:
+    if keyring.used == PLAIN:
         detail = (
             "gossip is not encrypted: any host that reaches this daemon can change the owners of addresses. "
             "Create a key with weaveipam keyring generate, and start all daemons with the same --keyring "
             "FILE. On Kubernetes, run weaveipam keyring rotate instead"
         )
         reporter(Report.warning("unsealed", detail=detail))
-    elif PLAIN in ring.keys:
+    elif PLAIN in keyring.keys:
         detail = (
             "unencrypted packets are accepted too. Remove `plain` from the key ring once all daemons "
             "encrypt their packets"

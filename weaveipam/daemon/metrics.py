@@ -30,7 +30,7 @@ from weaveipam.core.protocol.symptoms import SYMPTOMS
 from weaveipam.daemon.driver import Driver
 from weaveipam.daemon.http.controller_report import ControllerReport
 from weaveipam.daemon.log import Reporter
-from weaveipam.daemon.paging import pieces
+from weaveipam.daemon.paging import in_chunks
 from weaveipam.daemon.refusals import RefusalTracker
 from weaveipam.daemon.transport import Transport
 
@@ -147,11 +147,11 @@ async def _pool_lines(uses: Sequence[PoolUse], counts: Sequence[PoolCount]) -> l
             help_line, type_line, samples = generate_latest(_SingleFamily(family)).split(b"\n", 2)
             lines.setdefault(family.name, [help_line, b"\n", type_line, b"\n"]).append(samples)
 
-    async for chunk in pieces(uses, POOLS_PER_CHUNK):
+    async for chunk in in_chunks(uses, POOLS_PER_CHUNK):
         shown = [use for use in chunk if not is_for_names(use.pool)]
         networks.update((use.pool.name, use.pool.network) for use in shown)
         add(_pool_metrics(shown))
-    async for count_chunk in pieces(counts, POOLS_PER_CHUNK):
+    async for count_chunk in in_chunks(counts, POOLS_PER_CHUNK):
         add(_pool_family_metrics(networks, count_chunk))
     return [text for family in lines.values() for text in family]
 

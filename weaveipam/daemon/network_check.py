@@ -43,7 +43,7 @@ RESPONSE_TIMEOUT_S = 12.0
 """Seconds to wait for a response from the routes process."""
 RESTART_S = 3.0
 """Seconds to wait for the routes process to accept a connection, in case it is still starting."""
-PATIENCE_S = 15.0
+INSPECTION_TIMEOUT_S = 15.0
 """Seconds that a client waits for an inspection before it gets the previous findings instead."""
 PROBE_AGAIN_S = 60.0
 """Seconds between probes while there is packet loss, so that the finding clears once the loss stops."""
@@ -68,25 +68,25 @@ def new_inspection(depth: Depth) -> Inspection:
 
 
 async def inspect_local_host(ask: Ask) -> None:
-    """Makes this node inspect its host again, and waits for up to `PATIENCE_S` until it has finished."""
+    """Makes this node inspect its host again, and waits up to `INSPECTION_TIMEOUT_S` for the result."""
     request = GetReport(inspection=new_inspection(Depth.HOST))
     with suppress(TimeoutError):
-        async with asyncio.timeout(PATIENCE_S):
+        async with asyncio.timeout(INSPECTION_TIMEOUT_S):
             while isinstance(response := await ask(request), MemberReport) and response.inspecting:  # noqa: ASYNC110 - the node offers no event to wait for
                 await asyncio.sleep(_RETRY_DELAYS_S[0])
 
 
 async def inspect_members(
-    ask: Ask, asked: AskMembers, patience_s: float = PATIENCE_S
+    ask: Ask, asked: AskMembers, timeout_s: float = INSPECTION_TIMEOUT_S
 ) -> MemberResponses | Refusal:
     """
     Requests reports from members, and polls those that are still inspecting until they have finished.
 
     A member that does not respond to the first request is not asked again. If a member stops responding
-    later, or has not finished after `patience_s` seconds, the result contains its last response.
+    later, or has not finished after `timeout_s` seconds, the result contains its last response.
     """
     loop = asyncio.get_running_loop()
-    deadline, retry = loop.time() + patience_s, Retry(*_RETRY_DELAYS_S)
+    deadline, retry = loop.time() + timeout_s, Retry(*_RETRY_DELAYS_S)
     first = await ask(asked)
     if not isinstance(first, MemberResponses):
         assert isinstance(first, Refusal), first

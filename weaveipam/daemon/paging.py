@@ -41,7 +41,7 @@ async def yield_to_clients() -> None:
         await asyncio.sleep(0)
 
 
-async def pieces(items: Sequence[T], size: int) -> AsyncIterator[Sequence[T]]:
+async def in_chunks(items: Sequence[T], size: int) -> AsyncIterator[Sequence[T]]:
     """Yields `items` in chunks of `size`, and lets other clients be served between chunks."""
     for start in range(0, len(items), size):
         if start:

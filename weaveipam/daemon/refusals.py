@@ -2,7 +2,7 @@
 Tracks the allocation requests that this daemon rejects, and reports clients that keep failing.
 
 The resulting `requests-refused` finding does not depend on the cause, so it also covers causes that have no
-finding of their own. Rejections are grouped by reason and by *place*, which is a description of the pools or
+finding of their own. Rejections are grouped by reason and by *target*, which is a description of the pools or
 ranges that the client requested. Nothing is stored on disk, because clients that are still waiting will retry
 after a restart.
 """
@@ -46,7 +46,7 @@ class Rejection(NamedTuple):
 
     client: str
     """Identifies the client across its retries, such as `pod default/web-0 (eth0)`."""
-    place: str
+    target: str
     """A description of the pools or ranges that the client requested."""
     reason: str
     message: str
@@ -61,11 +61,11 @@ class _Client(NamedTuple):
 
 @dataclass(slots=True)
 class _Group:
-    """The clients that were rejected for the same place and reason, least recently rejected first."""
+    """The clients that were rejected for the same target and reason, least recently rejected first."""
 
     clients: dict[str, _Client] = field(default_factory=dict)
     served_at: float = -math.inf
-    """When any client last got an address from this place."""
+    """When any client last got an address from this target."""
 
     def evict(self, now: float) -> None:
         """
@@ -85,7 +85,7 @@ class _Group:
         """
         Returns the clients that are probably still waiting for an address.
 
-        A client is omitted if it has never retried and the same place has served another client since.
+        A client is omitted if it has never retried and the same target has served another client since.
         """
         return [
             client
@@ -95,7 +95,7 @@ class _Group:
 
 
 class RefusalTracker:
-    """The recent rejections of one daemon, grouped by place and reason."""
+    """The recent rejections of one daemon, grouped by target and reason."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -112,17 +112,17 @@ class RefusalTracker:
             return
         if request.dry_run or request.restoring or request.key.startswith(_REPORTED_ELSEWHERE):
             return
-        client, place = f"key {request.key}", describe_place(request.wants) or "the default pools"
+        client, target = f"key {request.key}", describe_target(request.wants) or "the default pools"
         if request.network != DEFAULT_NETWORK:
-            place += f" of network {request.network}"
+            target += f" of network {request.network}"
         if isinstance(response, Refusal):
-            self.note_rejection(Rejection(client, place, response.reason.value, response.detail))
+            self.note_rejection(Rejection(client, target, response.reason.value, response.detail))
         else:
-            self.note_success(client, place)
+            self.note_success(client, target)
 
     def note_rejection(self, rejection: Rejection) -> None:
         """Records a rejected request."""
-        now, key = self._clock(), (rejection.place, rejection.reason)
+        now, key = self._clock(), (rejection.target, rejection.reason)
         group = self._groups.pop(key, _Group())
         self._groups[key] = group
         before = group.clients.pop(rejection.client, None)
@@ -134,11 +134,11 @@ class RefusalTracker:
         if len(self._groups) > GROUPS_MAX:
             del self._groups[next(iter(self._groups))]
 
-    def note_success(self, client: str, place: str) -> None:
+    def note_success(self, client: str, target: str) -> None:
         """Records that a client got its addresses, which clears its rejections in every group."""
-        for (refused_place, _), group in self._groups.items():
+        for (refused_target, _), group in self._groups.items():
             group.clients.pop(client, None)
-            if refused_place == place:
+            if refused_target == target:
                 group.served_at = self._clock()
 
     def counts(self) -> Counter[str]:
@@ -149,7 +149,7 @@ class RefusalTracker:
         return counts
 
     def problems(self) -> list[Problem]:
-        """Returns one finding for each place and reason, starting with the most rejections."""
+        """Returns one finding for each target and reason, starting with the most rejections."""
         groups = sorted(self._persistent(), key=_count, reverse=True)
         details = [_describe(clients) for clients in groups[: symptoms.FINDINGS_MAX]]
         if omitted := len(groups) - len(details):
@@ -168,7 +168,7 @@ class RefusalTracker:
         return [clients for clients in waiting if clients and _is_persistent(clients, now)]
 
 
-def describe_place(wants: Sequence[Want]) -> str:
+def describe_target(wants: Sequence[Want]) -> str:
     """Describes the ranges or pools that a request specifies. Returns "" if the daemon may choose."""
     ranges = [format_range(want.family, part) for want in wants if want.family for part in want.within]
     if ranges:
@@ -204,7 +204,9 @@ def _is_persistent(clients: Sequence[_Client], now: float) -> bool:
 
 def _describe(clients: Sequence[_Client]) -> str:
     example, count = clients[-1].latest, _count(clients)
-    heading = symptoms.refusal_heading(symptoms.one_line(example.place, _NAME_CHARACTERS_MAX), example.reason)
+    heading = symptoms.refusal_heading(
+        symptoms.one_line(example.target, _NAME_CHARACTERS_MAX), example.reason
+    )
     client = symptoms.one_line(example.client, _NAME_CHARACTERS_MAX)
     message = symptoms.one_line(example.message, _MESSAGE_CHARACTERS_MAX)
     return f"{heading}: {count} so far, most recently for {client}: {message}."

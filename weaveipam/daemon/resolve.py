@@ -25,7 +25,7 @@ A blocking function that returns at least one IP address for a name.
 It raises OSError or ValueError if the name has no address.
 """
 
-FRESH_S = 30.0
+CACHE_TTL_S = 30.0
 """
 Seconds for which a result is cached before the name is looked up again.
 
@@ -76,7 +76,7 @@ class _CacheEntry:
     """A counter that selects the next address, round-robin."""
     stale_at: float = 0.0
     """When the name must be looked up again."""
-    looking: bool = False
+    is_resolving: bool = False
     failed: bool = False
     """Whether the last lookup failed."""
     waiting: deque[Callable[[str | None], None]] = field(default_factory=deque)
@@ -118,9 +118,9 @@ class Resolver:
         self._lookups_running = 0
         self._closed = False
 
-    def resolve(self, host: str, then: Callable[[str | None], None]) -> None:
+    def resolve(self, host: str, callback: Callable[[str | None], None]) -> None:
         """
-        Calls `then` with an IP address of the host, or with None if no address is available.
+        Calls `callback` with an IP address of the host, or with None if no address is available.
 
         The result is None if the name does not resolve, or if `host` is an address of the other family. A
         name without cached addresses also gets None if `LOOKUPS_MAX` other lookups are running, if more than
@@ -131,16 +131,16 @@ class Resolver:
         """
         family = numeric_family(host)
         if family is not None:
-            then(host if family == self._family else None)
+            callback(host if family == self._family else None)
             return
         name = self._names.get(host) or self._add(host)
-        if not name.looking and self._clock() >= name.stale_at and self._lookups_running < LOOKUPS_MAX:
+        if not name.is_resolving and self._clock() >= name.stale_at and self._lookups_running < LOOKUPS_MAX:
             self._start_lookup(host, name)
         address = name.next_address()
-        if address is not None or not name.looking:
-            then(address)
+        if address is not None or not name.is_resolving:
+            callback(address)
             return
-        name.waiting.append(then)
+        name.waiting.append(callback)
         if len(name.waiting) > WAITING_MAX:
             name.waiting.popleft()(None)
 
@@ -157,7 +157,7 @@ class Resolver:
         return self._names.setdefault(host, _CacheEntry())
 
     def _start_lookup(self, host: str, name: _CacheEntry) -> None:
-        name.looking = True
+        name.is_resolving = True
         self._lookups_running += 1
         # Use a daemon thread instead of an executor. The interpreter waits for an executor's threads at exit,
         # and a lookup takes half a minute if DNS does not respond.
@@ -180,7 +180,7 @@ class Resolver:
 
     def _finish_lookup(self, host: str, name: _CacheEntry, addresses: tuple[str, ...]) -> None:
         self._lookups_running -= 1
-        name.looking = False
+        name.is_resolving = False
         if self._closed:
             return
         if not addresses and not name.failed:
@@ -189,6 +189,6 @@ class Resolver:
         # A name that no longer resolves keeps its last addresses, because the peer may still be reachable
         # there.
         name.addresses = addresses or name.addresses
-        name.stale_at = self._clock() + (FRESH_S if addresses else RETRY_S)
+        name.stale_at = self._clock() + (CACHE_TTL_S if addresses else RETRY_S)
         while name.waiting:
             name.waiting.popleft()(name.next_address())

@@ -69,7 +69,11 @@ def unlink_unix(path: Path, inode: int) -> None:
 
 
 def bind(
-    family: socket.AddressFamily, kind: socket.SocketKind, address: tuple[Any, ...], *, missing: bool = False
+    family: socket.AddressFamily,
+    kind: socket.SocketKind,
+    address: tuple[Any, ...],
+    *,
+    allow_unassigned: bool = False,
 ) -> socket.socket:
     """
     Creates and binds a socket. An IPv6 socket does not accept IPv4 packets.
@@ -78,7 +82,7 @@ def bind(
         family: AF_INET or AF_INET6.
         kind: SOCK_STREAM or SOCK_DGRAM.
         address: The address to bind to.
-        missing: Whether to allow an address that the host does not have yet.
+        allow_unassigned: Whether to allow an address that the host does not have yet.
 
     Raises:
         OSError, OverflowError: the address is in use or invalid, or the host does not have it.
@@ -91,7 +95,7 @@ def bind(
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-        if missing:
+        if allow_unassigned:
             level, option = _FREEBIND[family]
             sock.setsockopt(level, option, 1)
         sock.bind(address)
@@ -99,13 +103,13 @@ def bind(
         return sock
 
 
-def listen_tcp(endpoint: Endpoint, *, missing: bool = False) -> socket.socket:
+def listen_tcp(endpoint: Endpoint, *, allow_unassigned: bool = False) -> socket.socket:
     """
     Opens a listening TCP socket for the HTTP API.
 
     Args:
         endpoint: The host and port to listen on.
-        missing: Whether to allow an address that the host does not have yet.
+        allow_unassigned: Whether to allow an address that the host does not have yet.
 
     Raises:
         ConfigError: the address is in use, or the host does not have it.
@@ -115,7 +119,7 @@ def listen_tcp(endpoint: Endpoint, *, missing: bool = False) -> socket.socket:
             endpoint.host, endpoint.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )[0]
         with contextlib.ExitStack() as cleanup:
-            listening = cleanup.enter_context(bind(family, kind, address, missing=missing))
+            listening = cleanup.enter_context(bind(family, kind, address, allow_unassigned=allow_unassigned))
             listening.listen()
             cleanup.pop_all()
             return listening

@@ -28,7 +28,7 @@ from weaveipam.core.protocol.codec import OPTIONAL_KINDS, decode_record, encode_
 from weaveipam.core.protocol.effects import Durability, Persist
 from weaveipam.core.protocol.records import ConfigRecord, Leased, Record, RecordKey
 from weaveipam.daemon.config_parts import CONFIG_KEY, PART_KINDS, ConfigWrite, StoredConfig, merge_parts
-from weaveipam.daemon.damage import ASIDE, SUMMARY_SUFFIX, Damage, read_summary, write_summary
+from weaveipam.daemon.damage import CORRUPT_INFIX, SUMMARY_SUFFIX, Damage, read_summary, write_summary
 from weaveipam.daemon.recovery import identity_text, recover
 from weaveipam.daemon.salvage import salvage
 from weaveipam.errors import DiskFullError, OtherReleaseError, StorageError
@@ -104,13 +104,13 @@ class Opened:
     """The path to which a damaged store and its side files were moved, or None if there was no damage."""
     damage: Damage | None = None
     """What was wrong with the damaged store and how much was recovered, or None if that is unknown."""
-    cut_commits: int = 0
+    unreadable_commits: int = 0
     """The number of unreadable commits at the end of the WAL, caused by a power failure or a bad disk."""
 
     @property
     def cut(self) -> bool:
         """Whether the WAL ends with at least one unreadable commit."""
-        return self.cut_commits > 0
+        return self.unreadable_commits > 0
 
     @property
     def has_lost_commits(self) -> bool:
@@ -120,7 +120,7 @@ class Opened:
         A power failure can tear the last commit before it completes, which is harmless. But a commit that is
         followed by another one must have completed.
         """
-        return self.cut_commits > 1
+        return self.unreadable_commits > 1
 
 
 class _DamagedError(Exception):
@@ -180,7 +180,9 @@ class Store:
                     connection, stored = _load(path, optional)
                     records, config = merge_parts(stored)
                     store = cls(path, connection, optional, identity_text(records), config)
-                    return Opened(store, records, None, cut_commits=_count_cut_commits(path, connection))
+                    return Opened(
+                        store, records, None, unreadable_commits=_count_unreadable_commits(path, connection)
+                    )
                 except _DamagedError as error:
                     _set_aside(path, str(error))
             set_aside = _replace(path)
@@ -227,7 +229,7 @@ class Store:
             self._was_full = isinstance(failure, DiskFullError)
             raise failure from error
 
-    def discard_cut(self) -> None:
+    def discard_unreadable_commits(self) -> None:
         """Removes unreadable commits from the WAL, so that the next start does not find them again."""
         with suppress(sqlite3.OperationalError):  # the next write removes them too
             self._connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
@@ -412,7 +414,7 @@ def _decoded(kind: object, key: object, value: object) -> Record:
     return record
 
 
-def _count_cut_commits(path: Path, connection: sqlite3.Connection) -> int:
+def _count_unreadable_commits(path: Path, connection: sqlite3.Connection) -> int:
     """
     Returns the number of commits in the WAL that follow the last commit that SQLite could read.
 
@@ -499,7 +501,7 @@ def _set_aside(path: Path, cause: str) -> None:
     the daemon crashes after it, `_replace` finds the replacement.
     """
     recovery, number = recover(salvage(path)), _unused_number(path)
-    aside = path.with_name(f"{path.name}{ASIDE}{number}")
+    aside = path.with_name(f"{path.name}{CORRUPT_INFIX}{number}")
     for outdated in path.parent.glob(f"{path.name}{_RECOVERED}*"):
         outdated.unlink()
     _create(path.with_name(f"{path.name}{_RECOVERED}{number}"), recovery.records)
@@ -520,7 +522,7 @@ def _replace(path: Path) -> Path | None:
     prefix = path.name + _RECOVERED
     numbers = (file.name.removeprefix(prefix) for file in path.parent.glob(f"{prefix}*"))
     recovered = next(filter(str.isdigit, numbers), None)
-    aside = path.with_name(f"{path.name}{ASIDE}{recovered or _unused_number(path)}")
+    aside = path.with_name(f"{path.name}{CORRUPT_INFIX}{recovered or _unused_number(path)}")
     side_files = files_of(path)
     for file in side_files:
         file.rename(file.with_name(aside.name + file.name.removeprefix(path.name)))
@@ -539,7 +541,7 @@ def _unused_number(path: Path) -> int:
     """Returns the lowest sequence number that no damaged store next to `path` uses."""
     taken = [file.name for file in path.parent.iterdir() if file.suffix != SUMMARY_SUFFIX]
     number = 1
-    while any(name.startswith(f"{path.name}{ASIDE}{number}") for name in taken):
+    while any(name.startswith(f"{path.name}{CORRUPT_INFIX}{number}") for name in taken):
         number += 1
     return number
 

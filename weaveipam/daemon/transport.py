@@ -52,7 +52,7 @@ class Transport:
         self._streams = streams
         self._resolver = resolver
         self._counters = counters
-        self._alone = False
+        self._is_loopback_only = False
 
     @classmethod
     async def open(
@@ -60,7 +60,7 @@ class Transport:
         bind: Endpoint,
         deliver: Callable[[bytes, Endpoint], None],
         *,
-        missing: bool = False,
+        allow_unassigned: bool = False,
         limits: StreamLimits | None = None,
         lookup: Lookup = system_lookup,
         on_unresolved: Callable[[str], None] = lambda _host: None,
@@ -74,7 +74,7 @@ class Transport:
             deliver: Called in the event loop with each packet and its source. Packets are never empty, and
                 never exceed the size limit of their channel. The callback must neither block nor raise, and
                 must limit how much it buffers.
-            missing: Whether to allow an address that the host does not have yet.
+            allow_unassigned: Whether to allow an address that the host does not have yet.
             limits: The limits for TCP connections, or None for the defaults.
             lookup: Resolves a name. It is called in a separate thread.
             on_unresolved: Called when a peer's name fails to resolve. It is not called again for that name
@@ -84,7 +84,7 @@ class Transport:
             ConfigError: the transport cannot listen on that address. All sockets have been closed.
         """
         family, host = await _resolve_bind(bind)
-        udp_socket, tcp_socket = _bind_both(family, host, bind, missing=missing)
+        udp_socket, tcp_socket = _bind_both(family, host, bind, allow_unassigned=allow_unassigned)
         port = int(udp_socket.getsockname()[1])
         counters = Counter(dict.fromkeys(COUNTERS, 0))
         local_host = None if ipaddress.ip_address(host).is_unspecified else host
@@ -122,15 +122,15 @@ class Transport:
             return
         self._resolver.resolve(host, functools.partial(self._send_to, effect))
 
-    def readdress(self, *, alone: bool) -> None:
+    def readdress(self, *, is_loopback_only: bool) -> None:
         """
         Closes the outgoing connections after the host's addresses have changed, so that new ones are opened.
 
         Args:
-            alone: Whether the host has only loopback addresses. If so, packets to other hosts are dropped,
-                because those hosts could not reply.
+            is_loopback_only: Whether the host has only loopback addresses. If so, packets to other hosts are
+                dropped, because those hosts could not reply.
         """
-        self._alone = alone
+        self._is_loopback_only = is_loopback_only
         self._streams.reconnect()
 
     def hang_up(self, source: Endpoint) -> None:
@@ -147,7 +147,7 @@ class Transport:
         if address is None:
             self._counters["dropped.unresolved"] += 1
             return
-        if self._alone and not ipaddress.ip_address(address).is_loopback:
+        if self._is_loopback_only and not ipaddress.ip_address(address).is_loopback:
             self._counters["errors.ENETUNREACH"] += 1
             return
         channel = self._datagrams if effect.channel is Channel.DATAGRAM else self._streams
@@ -165,16 +165,18 @@ async def _resolve_bind(bind: Endpoint) -> tuple[socket.AddressFamily, str]:
 
 
 def _bind_both(
-    family: socket.AddressFamily, host: str, bind: Endpoint, *, missing: bool
+    family: socket.AddressFamily, host: str, bind: Endpoint, *, allow_unassigned: bool
 ) -> tuple[socket.socket, socket.socket]:
     """Binds a UDP and a TCP socket to the same address and port, without listening yet."""
     for attempts_left in reversed(range(PORT_ATTEMPTS if bind.port == 0 else 1)):
         with contextlib.ExitStack() as cleanup:
             try:
-                tcp = sockets.bind(family, socket.SOCK_STREAM, (host, bind.port), missing=missing)
+                tcp = sockets.bind(
+                    family, socket.SOCK_STREAM, (host, bind.port), allow_unassigned=allow_unassigned
+                )
                 cleanup.enter_context(tcp)
                 address = (host, tcp.getsockname()[1])
-                udp = sockets.bind(family, socket.SOCK_DGRAM, address, missing=missing)
+                udp = sockets.bind(family, socket.SOCK_DGRAM, address, allow_unassigned=allow_unassigned)
             except (OSError, OverflowError) as error:
                 if attempts_left:
                     continue

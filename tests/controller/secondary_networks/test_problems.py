@@ -65,7 +65,7 @@ class Host:
         variables |= {"CNI_NETNS": "/run/netns/x", "CNI_PATH": "/opt/cni/bin"}
         variables["CNI_ARGS"] = f"K8S_POD_NAMESPACE=web;K8S_POD_NAME=p{self._count}"
         stdin = configuration(ipam, runtimeConfig={"ips": [ip] if ip else []})
-        reply = json.loads((await self._plugin.answer(Call(variables, stdin.encode()))).stdout)
+        reply = json.loads((await self._plugin.handle(Call(variables, stdin.encode()))).stdout)
         return "{code}: {msg}; {details}".format_map(reply) if "code" in reply else ""
 
 

@@ -56,7 +56,7 @@ class Runtime:
         if pod:
             environ["CNI_ARGS"] = f"IgnoreUnknown=1;K8S_POD_NAMESPACE=db;K8S_POD_NAME={pod}"
         document = {"cniVersion": "1.0.0", "name": "net", "type": "macvlan", "ipam": ipam, **more}
-        reply = await self.plugin.answer(Call(environ, json.dumps(document).encode()))
+        reply = await self.plugin.handle(Call(environ, json.dumps(document).encode()))
         return json.loads(reply.stdout) if reply.stdout else None
 
     async def add(self, container: str, ipam: dict[str, Any], **more: Any) -> Any:

@@ -45,7 +45,7 @@ class Nodes:
         environ["CNI_PATH"] = "/opt/cni/bin"
         document = {"cniVersion": "1.1.0", "name": "net", "type": "macvlan", "ipam": ipam, **more}
         call = Call({**environ, "CNI_ARGS": arguments}, json.dumps(document).encode())
-        printed = (await Plugin(ask).answer(call)).stdout
+        printed = (await Plugin(ask).handle(call)).stdout
         return json.loads(printed) if printed else None
 
     async def add(self, node: str, pod: str, ipam: dict[str, Any] = STICKY, **more: Any) -> Any:

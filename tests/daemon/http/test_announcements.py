@@ -10,7 +10,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
 from weaveipam.daemon.http.announcements import routes
-from weaveipam.daemon.http.application import problems
+from weaveipam.daemon.http.application import convert_errors
 
 PATH = "/v1/announcements"
 
@@ -18,7 +18,7 @@ PATH = "/v1/announcements"
 @pytest.fixture
 async def asker() -> AsyncIterator[Any]:
     """A client of the route."""
-    api = web.Application(middlewares=[problems])
+    api = web.Application(middlewares=[convert_errors])
     api.add_routes(routes())
     async with TestClient(TestServer(api)) as made:
         yield made

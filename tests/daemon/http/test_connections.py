@@ -13,7 +13,7 @@ import pytest
 from weaveipam.core.protocol.effects import Report
 from weaveipam.core.protocol.requests import Request, Response
 from weaveipam.core.protocol.requests.status import MemberList
-from weaveipam.daemon.http.application import Serving, application, serve
+from weaveipam.daemon.http.application import RunningServer, application, serve
 from weaveipam.daemon.http.connections import Limits
 
 Connection = tuple[asyncio.StreamReader, asyncio.StreamWriter]
@@ -28,7 +28,7 @@ class Server:
     gate: asyncio.Event = field(default_factory=asyncio.Event)
     asked: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(0))
     port: int = 0
-    serving: Serving | None = None
+    serving: RunningServer | None = None
     writers: list[asyncio.StreamWriter] = field(default_factory=list)
 
     async def open(self, limits: Limits) -> None:

@@ -11,7 +11,7 @@ from weaveipam.core.protocol.requests.history import GetHistory, History
 from weaveipam.core.protocol.requests.remote import MemberResponse, MemberResponses, SilentMember
 from weaveipam.core.protocol.requests.status import MemberList
 from weaveipam.core.protocol.values import MemberState
-from weaveipam.daemon.http.history import gaps, logged_address
+from weaveipam.daemon.http.history import gaps, parse_logged_address
 
 
 @pytest.mark.parametrize(
@@ -27,7 +27,7 @@ from weaveipam.daemon.http.history import gaps, logged_address
 def test_an_address_is_found_in_the_forms_of_logs(address: str | None, texts: str) -> None:
     """Addresses are recognized in the forms that logs use, but names and MAC addresses are not."""
     for text in texts.split():
-        assert (address and parse_address(address)) == logged_address(text), text
+        assert (address and parse_address(address)) == parse_logged_address(text), text
 
 
 def test_each_gap_has_its_own_reason() -> None:

@@ -8,7 +8,7 @@ import pytest
 
 from simulations.testbeds.hosts.processes import HttpError
 from support.lone_daemon import lone_daemon
-from weaveipam.daemon.http.fields import query_of
+from weaveipam.daemon.http.fields import parse_query
 from weaveipam.daemon.http.operations import OPERATIONS
 from weaveipam.daemon.http.parameters import WAIT_FOR_CHANGE, WAIT_FOR_MEMBERS
 from weaveipam.errors import RequestError
@@ -20,9 +20,9 @@ def test_a_parameter_is_checked_as_described(name: str) -> None:
     form = {"members": WAIT_FOR_MEMBERS, "news": WAIT_FOR_CHANGE}
     default, most = form[name].schema["default"], form[name].schema["maximum"]
 
-    assert (default, most) == (query_of([], form)[name], query_of([(name, str(most))], form)[name])
+    assert (default, most) == (parse_query([], form)[name], parse_query([(name, str(most))], form)[name])
     with pytest.raises(RequestError, match=f"{name}: expected 0 to {most} seconds"):
-        query_of([(name, str(most + 1))], form)[name]
+        parse_query([(name, str(most + 1))], form)[name]
 
 
 @pytest.mark.slow

@@ -219,7 +219,7 @@ def test_a_failure_is_followed_by_a_pause() -> None:
 
     assert isinstance(place.formation.next_step(place.node), Pause)
     assert isinstance(place.next(2.0), Pause)
-    assert "" == place.formation.trouble
+    assert "" == place.formation.last_error
 
 
 def test_a_single_node_asks_rarely() -> None:

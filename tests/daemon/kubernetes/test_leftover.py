@@ -47,7 +47,7 @@ class Host:
         check = LeftoverCheck(
             config, (Identity(Peer(owner, 1), None), Born(BIRTH)), access, self.reports.put_nowait
         )
-        check.patience_s = 0
+        check.timeout_s = 0
         return check
 
     async def set_entry(self, **data: str) -> None:

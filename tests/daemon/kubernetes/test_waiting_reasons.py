@@ -12,7 +12,12 @@ from ring.ring import Peer
 from weaveipam.core.protocol.requests.status import Forming, UnformedPeer
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.kubernetes.formation import CountAgents, FormationPlanner, ListAgents, ReadEntry
-from weaveipam.daemon.kubernetes.waiting_reasons import END_S, PATIENCE_S, why_differing, why_waiting
+from weaveipam.daemon.kubernetes.waiting_reasons import (
+    ADVICE_AFTER_S,
+    JOIN_ADVICE_AFTER_S,
+    why_differing,
+    why_waiting,
+)
 from weaveipam.kube.discovery import Agent, Entry
 
 ME = Forming(100.0, Peer("node-1", 7), Endpoint("192.0.2.1", 1), "", 0, ())
@@ -87,8 +92,8 @@ def test_missing_addresses_are_counted() -> None:
 @pytest.mark.parametrize(
     ("entry", "waited_s", "command"),
     [
-        (Entry("1"), PATIENCE_S, """--type=merge -p '{"data":{"founder":"node-1"}}'"""),
-        (Entry("1", "", CLUSTER), END_S, """--type=merge -p '{"data":null}'"""),
+        (Entry("1"), ADVICE_AFTER_S, """--type=merge -p '{"data":{"founder":"node-1"}}'"""),
+        (Entry("1", "", CLUSTER), JOIN_ADVICE_AFTER_S, """--type=merge -p '{"data":null}'"""),
     ],
 )
 def test_after_a_while_it_says_what_to_do(entry: Entry, waited_s: float, command: str) -> None:
@@ -101,7 +106,9 @@ def test_after_a_while_it_says_what_to_do(entry: Entry, waited_s: float, command
 
 def test_a_host_without_an_address_is_named_as_the_reason_after_an_earlier_cluster() -> None:
     """After an earlier cluster, the reason names a host without an address, which is awaited forever."""
-    said = told(Entry("1", ended=CLUSTER), replace(ME, answered=(OTHER,)), waited_s=10 * PATIENCE_S, wanted=3)
+    said = told(
+        Entry("1", ended=CLUSTER), replace(ME, answered=(OTHER,)), waited_s=10 * ADVICE_AFTER_S, wanted=3
+    )
 
     assert "waiting for 3 pods of DaemonSet kube-system/weaveipam to have an address; 2 have one" in said
     assert "kubectl delete node" in said

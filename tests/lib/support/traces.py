@@ -42,7 +42,7 @@ class Host:
         ask, report = self.allocator.ask, self.reports.append
         pods = None if self.directory is None else PodObjects(self.directory, ask, report)
         self.vanished = VanishedPodDetector(ask, report, self.results, pods=pods)
-        self.plugin = Plugin(self.allocator.ask, on_add=self.vanished.added)
+        self.plugin = Plugin(self.allocator.ask, on_add=self.vanished.note_added)
 
     async def add(self, container: str, *, notes_netns: bool = True, **more: str) -> str:
         """Attaches a container as a runtime does, perhaps with more variables, and returns its key."""
@@ -50,7 +50,7 @@ class Host:
         if not path.exists():  # a real one cannot be touched
             path.touch()
         call = self.make_call("ADD", container=container, CNI_NETNS=str(path), **more)
-        reply = await self.plugin.answer(call)
+        reply = await self.plugin.handle(call)
         assert reply.status == 0
         self._cache(container, "net", notes_netns=notes_netns)
         return f"cni/net/{container}/eth0"

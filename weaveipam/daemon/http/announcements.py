@@ -21,7 +21,7 @@ from weaveipam.core.protocol.node_profile import NodeProfile, profile_from_docum
 from weaveipam.daemon.http.documents import without_version
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import versioned
+from weaveipam.daemon.http.replies import add_version
 from weaveipam.errors import RequestError
 
 
@@ -73,7 +73,7 @@ def encoded_response(
     }
     text = json.dumps(without_version(document))
     outages = None if addresses is None else tuple(filter(is_outage, addresses))
-    return EncodedResponse(*versioned(text), outages)
+    return EncodedResponse(*add_version(text), outages)
 
 
 async def _get_announcements(request: web.Request, query: Fields) -> web.Response:

@@ -51,7 +51,7 @@ from weaveipam.daemon.http.documents import problem, response_document
 from weaveipam.daemon.http.events import routes as event_routes
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import OPERATIONS, Handler, routes_of
-from weaveipam.daemon.http.pool_guard import guarded
+from weaveipam.daemon.http.pool_guard import enforce_scope
 from weaveipam.daemon.http.pools import routes as pool_routes
 from weaveipam.daemon.http.release import routes as release_routes
 from weaveipam.daemon.http.replies import NodeRefusalError, as_json, problem_reply, reply
@@ -126,10 +126,10 @@ def application(
             the application gets the routes that manage them.
         public: Returns whether the health and metrics routes can be used without a token.
     """
-    ask = ask if token is None else guarded(ask)
+    ask = ask if token is None else enforce_scope(ask)
     login = None if token is None else Login(token, TOKEN_HINT, tokens=tokens)
     api = web.Application(
-        middlewares=[track_activity, problems, _authorization(token, tokens, public, login)],
+        middlewares=[track_activity, convert_errors, _authorization(token, tokens, public, login)],
         client_max_size=BODY_BYTES_MAX,
     )
     api.add_routes(_common_routes(ask, metrics))
@@ -205,7 +205,7 @@ async def serve(
     report: LogSink = lambda _: None,
     limits: Limits = LIMITS,
     certificate: Certificate | None = None,
-) -> Serving:
+) -> RunningServer:
     """
     Serves the API on bound sockets, with TLS if there is a certificate.
 
@@ -225,11 +225,11 @@ async def serve(
         else:
             sock.listen(BACKLOG)
             servers.append(TlsServer(sock, connection, certificate, limits))
-    return Serving(runner, servers)
+    return RunningServer(runner, servers)
 
 
 @dataclass(frozen=True, slots=True)
-class Serving:
+class RunningServer:
     """A running API server."""
 
     runner: web.AppRunner
@@ -367,7 +367,7 @@ class _Handlers:
 
 
 @web.middleware
-async def problems(
+async def convert_errors(
     request: web.Request, handler: Callable[[web.Request], Awaitable[web.StreamResponse]]
 ) -> web.StreamResponse:
     """Converts every error to a problem document, or aborts the connection if the response has started."""

@@ -35,7 +35,7 @@ from weaveipam.daemon.http.cluster import PAGE, unanswered_of
 from weaveipam.daemon.http.documents import allocation_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, long_reply, response_of
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response, long_reply
 from weaveipam.daemon.paging import yield_to_clients
 
 
@@ -52,7 +52,7 @@ async def _restore(ask: Ask, request: web.Request, params: Fields) -> web.Respon
         tuple(json.dumps(each).encode() for each in documents), params["dry_run"], params["release"]
     )
     names = (params["node"],) if params["node"] else ()
-    replies = await response_of(ask, AskMembers(claims, names, params["wait"]), MemberResponses)
+    replies = await expect_response(ask, AskMembers(claims, names, params["wait"]), MemberResponses)
     refused: list[responses.RefusedClaim] = [
         {"index": index, "type": refusal.reason, "detail": refusal.detail}
         for reply in replies.responses
@@ -84,13 +84,13 @@ async def _fetch_from_quorum(ask: Ask, node: str, wait_s: float) -> Sequence[Nam
     Raises:
         NodeRefusalError: too few members have responded.
     """
-    electors = (await response_of(ask, GetDecisionProgress(), DecisionProgress)).electors
+    electors = (await expect_response(ask, GetDecisionProgress(), DecisionProgress)).electors
     holders, others = electors, [peer for peer in electors if peer.name != node]
     # True if the member is itself an elector, and at most one other elector exists.
     needs_all = len(others) < len(electors) and not others[1:]
     if needs_all:  # the second copy may be on a standby member, which only the elector can identify
         # Without a query, no member is contacted, so all of them are listed as `silent`.
-        members = (await response_of(ask, AskMembers(None), MemberResponses)).silent
+        members = (await expect_response(ask, AskMembers(None), MemberResponses)).silent
         holders = tuple(member.peer for member in members if member.peer.name != node)
     lists = await asyncio.gather(*(_fetch_from_holder(ask, peer, node, wait_s) for peer in holders))
     found = {peer: each for peer, each in zip(holders, lists, strict=True) if each is not None}

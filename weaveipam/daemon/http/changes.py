@@ -17,7 +17,7 @@ from weaveipam.client import responses
 from weaveipam.core.protocol.name_pools import is_automatic_name
 from weaveipam.core.protocol.requests import Ask, Reason, Refusal
 from weaveipam.core.protocol.requests.status import GetStatus, Status
-from weaveipam.daemon.changes import KEPT_MAX, Change, RecentChanges, RecentPools
+from weaveipam.daemon.changes import RETAINED_MAX, Change, RecentChanges, RecentPools
 from weaveipam.daemon.http.documents import (
     allocation_document,
     pool_documents,
@@ -48,7 +48,7 @@ async def _pool_changes(ask: Ask, request: web.Request, query: Fields) -> web.Re
     while True:
         # Read the position first, so that a change during this request appears in the next response.
         last = recent.position()
-        page = recent.after(after or last, KEPT_MAX)
+        page = recent.after(after or last, RETAINED_MAX)
         names = None if page is None else {name for name in page[0] if not is_automatic_name(name)}
         status = await ask(GetStatus(None if names is None else tuple(names)))
         if not isinstance(status, Status):

@@ -29,14 +29,14 @@ def routes(ask: Ask) -> list[web.RouteDef]:
     return routes_of(check=partial(_check, ask))
 
 
-def find_of(request: web.Request) -> Find:
+def get_finder(request: web.Request) -> Find:
     """Returns the function that finds cluster-wide problems for the request's application."""
     return request.app.get(FIND, find_nothing)
 
 
 async def _check(ask: Ask, request: web.Request, _query: Fields) -> web.Response:
     """Inspects the node's network again, and then responds with all problems."""
-    _, findings = await asyncio.gather(inspect_local_host(ask), find_of(request)())
+    _, findings = await asyncio.gather(inspect_local_host(ask), get_finder(request)())
     response = await ask(GetCheck())
     return await reply(_with_findings(response, findings) if isinstance(response, Check) else response)
 

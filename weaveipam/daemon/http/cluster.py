@@ -37,7 +37,7 @@ from weaveipam.core.protocol.requests.status import GetMembers, GetStatus, Membe
 from weaveipam.core.protocol.values import MemberState
 from weaveipam.daemon.findings import Find, Finding, audit_nothing
 from weaveipam.daemon.http import schema
-from weaveipam.daemon.http.check import AUDIT, find_of
+from weaveipam.daemon.http.check import AUDIT, get_finder
 from weaveipam.daemon.http.documents import (
     allocation_document,
     finding_document,
@@ -46,9 +46,9 @@ from weaveipam.daemon.http.documents import (
     time_text,
 )
 from weaveipam.daemon.http.fields import Fields
-from weaveipam.daemon.http.history import gaps, logged_address, why_empty
+from weaveipam.daemon.http.history import gaps, parse_logged_address, why_empty
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, long_reply, reply, response_of
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response, long_reply, reply
 from weaveipam.daemon.network_check import inspect_members, new_inspection
 from weaveipam.daemon.paging import yield_to_clients
 
@@ -98,22 +98,24 @@ class _Handlers:
     async def history(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with the merged allocation history of all members."""
         text = request.match_info["subject"]
-        key, address = schema.lookup_request(text, None).key, logged_address(text)
+        key, address = schema.lookup_request(text, None).key, parse_logged_address(text)
         end = next((params[name] for name in ("until", "at") if name in params), FOREVER)
         start, end = sorted((params["at"] or 0, end))
         # A subject such as 10.32.0.9:443 could be an address or a key. A key takes precedence.
         queries = [GetHistory(key, None, start, end)] if key else []
         queries += [GetHistory(None, address, start, end)] if address else []
-        names = ((await response_of(self.ask, GetStatus(()), Status)).peer.name,) if params["local"] else ()
+        names = (
+            ((await expect_response(self.ask, GetStatus(()), Status)).peer.name,) if params["local"] else ()
+        )
         results = await asyncio.gather(
             *(self._members(AskMembers(q, names, params["wait"])) for q in queries)
         )
-        members = None if names else await response_of(self.ask, GetMembers(), MemberList)
+        members = None if names else await expect_response(self.ask, GetMembers(), MemberList)
         for query, replies in zip(queries, results, strict=True):
             document = _history_document(query, replies, members)
             if document["entries"]:
                 return as_json(document)
-        pools = [use.pool for use in (await response_of(self.ask, GetPools(), PoolList)).pools]
+        pools = [use.pool for use in (await expect_response(self.ask, GetPools(), PoolList)).pools]
         document["why_empty"] = why_empty(queries[-1], pools, has_gaps=bool(document["gaps"]))
         return as_json(document)
 
@@ -129,7 +131,7 @@ class _Handlers:
         """Streams the allocations of all members to the client while it fetches them page by page."""
         query = replace(schema.list_request(params.values), limit=PAGE)
         if query.pool is not None:
-            await response_of(self.ask, replace(query, limit=1), Allocations)  # rejects an unknown pool
+            await expect_response(self.ask, replace(query, limit=1), Allocations)  # rejects an unknown pool
         peers, unanswered = await self._peers(params["node"], everywhere="range" not in params)
         pages = self._pages(peers, query, params["wait"])
         # Fetch the first page before the response starts, so that an unknown member can still be rejected.
@@ -155,7 +157,7 @@ class _Handlers:
 
     async def pools(self, _request: web.Request, params: Fields) -> web.Response:
         """Responds with the usage of each pool, for the whole cluster and for each member."""
-        local = await response_of(self.ask, GetReport(all_pools=True), MemberReport)
+        local = await expect_response(self.ask, GetReport(all_pools=True), MemberReport)
         replies = await self._members(AskMembers(GetReport(), wait_s=params["wait"]))
         owners: dict[tuple[str, Family], list[tuple[Peer, PoolCount]]] = {}
         for response in replies.responses:
@@ -174,11 +176,11 @@ class _Handlers:
     async def check(self, request: web.Request, params: Fields) -> web.Response:
         """Responds with each member's state and problems, after a new inspection unless `cached` is set."""
         inspection = Inspection() if params["cached"] else new_inspection(Depth.HOST)
-        return await self._inspect_cluster(inspection, params["wait"], find_of(request))
+        return await self._inspect_cluster(inspection, params["wait"], get_finder(request))
 
     async def probe(self, request: web.Request, params: Fields) -> web.Response:
         """Responds like `check`, after each member has probed several other members of its own choice."""
-        return await self._inspect_cluster(new_inspection(Depth.PACKETS), params["wait"], find_of(request))
+        return await self._inspect_cluster(new_inspection(Depth.PACKETS), params["wait"], get_finder(request))
 
     async def audit(self, request: web.Request, params: Fields) -> web.Response:
         """Compares the allocations of all members with the addresses that Kubernetes reports."""
@@ -277,7 +279,7 @@ class _Handlers:
             return MemberResponses((MemberResponse(peer, refused),), ())
 
     async def _members(self, request: AskMembers) -> MemberResponses:
-        return await response_of(self.ask, request, MemberResponses)
+        return await expect_response(self.ask, request, MemberResponses)
 
 
 def released_document(replies: MemberResponses) -> responses.ClusterReleased:

@@ -51,7 +51,7 @@ class ConnectionLimit:
 
     limits: Limits
     report: LogSink
-    present: set[Connection] = field(default_factory=set)
+    active: set[Connection] = field(default_factory=set)
     """The open connections."""
 
     def admit(self, connection: Connection) -> bool:
@@ -61,17 +61,17 @@ class ConnectionLimit:
         At the limit, it closes the connection that has been idle longest, or rejects the new one if none is
         idle.
         """
-        if len(self.present) >= self.limits.connections_max:
+        if len(self.active) >= self.limits.connections_max:
             detail = (
-                f"{len(self.present)} connections are open; each new one replaces the one that is idle for "
+                f"{len(self.active)} connections are open; each new one replaces the one that is idle for "
                 "the longest time"
             )
             self.report(Report.warning("http-crowded", detail=detail))
-            longest = min(self.present, key=lambda connection: connection.idle_since)
+            longest = min(self.active, key=lambda connection: connection.idle_since)
             if longest.idle_since == math.inf:
                 return False
             longest.end()
-        self.present.add(connection)
+        self.active.add(connection)
         return True
 
 
@@ -100,7 +100,7 @@ class Connection(web.RequestHandler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Unregisters the connection."""
-        self._connections.present.discard(self)
+        self._connections.active.discard(self)
         self._cancel_deadline()
         super().connection_lost(exc)
 
@@ -120,7 +120,7 @@ class Connection(web.RequestHandler):
 
     def end(self) -> None:
         """Closes the connection immediately, even if the client has not read the whole response."""
-        self._connections.present.discard(self)
+        self._connections.active.discard(self)
         self._connection.abort()
 
     async def while_busy(self, response: Awaitable[web.StreamResponse]) -> web.StreamResponse:

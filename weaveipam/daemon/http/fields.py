@@ -41,7 +41,7 @@ class Field(NamedTuple):
     missing: str = ""
     """The error message if the field is absent. If it is empty, the field is optional."""
 
-    def about(self, description: str) -> Field:
+    def with_description(self, description: str) -> Field:
         """Returns a copy of the field with another description."""
         return self._replace(description=description)
 
@@ -49,7 +49,7 @@ class Field(NamedTuple):
         """Returns a copy of the field that is required. `missing` is the error message."""
         return self._replace(missing=missing)
 
-    def like(self, example: object) -> Field:
+    def with_example(self, example: object) -> Field:
         """Returns a copy of the field with an example value in its schema."""
         return self._replace(schema={**self.schema, "examples": [example]})
 
@@ -90,7 +90,7 @@ class Fields(Table):
         """Rejects the value of a field by raising RequestError."""
         raise RequestError(f"{self.place}{key}: {sentence}")
 
-    def fitting(self, key: str, text: str, characters_max: int) -> str:
+    def check_text(self, key: str, text: str, characters_max: int) -> str:
         """Checks the length and characters of a string from the field `key`, and returns the string."""
         if not 0 < len(text) <= characters_max:
             self.reject(key, f"expected 1 to {characters_max} characters, not {len(text)}")
@@ -100,7 +100,7 @@ class Fields(Table):
 
     def parse(self, key: str, text: str, parse: Callable[[str], T]) -> T:
         """Validates a string from the field `key`, and converts it to an address or range with `parse`."""
-        checked = self.fitting(key, text, ADDRESSES_CHARACTERS_MAX)
+        checked = self.check_text(key, text, ADDRESSES_CHARACTERS_MAX)
         try:
             return parse(checked)
         except ValueError as error:
@@ -127,7 +127,7 @@ class Body(NamedTuple):
         return fields
 
 
-def query_of(parameters: Iterable[tuple[str, str]], form: Form) -> Fields:
+def parse_query(parameters: Iterable[tuple[str, str]], form: Form) -> Fields:
     """Returns the parameters of a URL as fields. Raises RequestError if one is unknown or repeated."""
     query: dict[str, str] = {}
     for name, value in parameters:
@@ -141,7 +141,7 @@ def query_of(parameters: Iterable[tuple[str, str]], form: Form) -> Fields:
 
 
 def line_schema(characters_max: int) -> Schema:
-    """Returns the JSON Schema for the strings that `Fields.fitting` accepts."""
+    """Returns the JSON Schema for the strings that `Fields.check_text` accepts."""
     return {"type": "string", "minLength": 1, "maxLength": characters_max, "pattern": f"^[^{_CONTROL}]*$"}
 
 
@@ -154,7 +154,7 @@ def line(description: str, characters_max: int = NAME_CHARACTERS_MAX, absent: st
     """Returns a field for a non-empty string without control characters."""
 
     def read(fields: Fields, key: str) -> str:
-        return fields.fitting(key, fields.text(key), characters_max)
+        return fields.check_text(key, fields.text(key), characters_max)
 
     return Field(description, line_schema(characters_max), read, absent)
 
@@ -163,7 +163,7 @@ def short_line(description: str, bytes_max: int) -> Field:
     """Returns a field like `line`, whose length is limited in UTF-8 bytes instead of characters."""
 
     def read(fields: Fields, key: str) -> str:
-        value = fields.fitting(key, fields.text(key), bytes_max)
+        value = fields.check_text(key, fields.text(key), bytes_max)
         if len(value.encode()) > bytes_max:
             fields.reject(key, f"expected at most {bytes_max} bytes of UTF-8, not {len(value.encode())}")
         return value
@@ -171,16 +171,16 @@ def short_line(description: str, bytes_max: int) -> Field:
     return Field(f"{description} At most {bytes_max} bytes of UTF-8.", line_schema(bytes_max), read, "")
 
 
-def names(description: str, characters_max: int = NAME_CHARACTERS_MAX, most: int | None = None) -> Field:
+def names(description: str, characters_max: int = NAME_CHARACTERS_MAX, count_max: int | None = None) -> Field:
     """Returns a field for a list of non-empty strings without control characters, read as a tuple."""
 
     def read(fields: Fields, key: str) -> tuple[str, ...]:
-        found = tuple(fields.fitting(key, name, characters_max) for name in fields.texts(key))
-        if most is not None and len(found) > most:
-            fields.reject(key, f"expected at most {most} names, not {len(found)}")
+        found = tuple(fields.check_text(key, name, characters_max) for name in fields.texts(key))
+        if count_max is not None and len(found) > count_max:
+            fields.reject(key, f"expected at most {count_max} names, not {len(found)}")
         return found
 
-    limit = {} if most is None else {"maxItems": most}
+    limit = {} if count_max is None else {"maxItems": count_max}
     return Field(description, {"type": "array", "items": line_schema(characters_max), **limit}, read, ())
 
 
@@ -193,23 +193,23 @@ def parsed(description: str, parse: Callable[[str], object]) -> Field:
     return Field(description, line_schema(ADDRESSES_CHARACTERS_MAX), read)
 
 
-def parsed_list(description: str, parse: Callable[[str], object], most: int) -> Field:
+def parsed_list(description: str, parse: Callable[[str], object], count_max: int) -> Field:
     """Returns a field for a non-empty list of addresses, which `parse` converts."""
 
     def read(fields: Fields, key: str) -> list[object]:
         texts = fields.texts(key)
-        if not 0 < len(texts) <= most:
-            fields.reject(key, f"expected a list of 1 to {most} addresses")
+        if not 0 < len(texts) <= count_max:
+            fields.reject(key, f"expected a list of 1 to {count_max} addresses")
         return [fields.parse(key, address, parse) for address in texts]
 
     items = line_schema(ADDRESSES_CHARACTERS_MAX)
-    return Field(description, {"type": "array", "items": items, "minItems": 1, "maxItems": most}, read)
+    return Field(description, {"type": "array", "items": items, "minItems": 1, "maxItems": count_max}, read)
 
 
-def number(description: str, least: int, greatest: int | None = None) -> Field:
+def number(description: str, minimum: int, maximum: int | None = None) -> Field:
     """Returns a field for an integer within inclusive bounds."""
-    schema = {"type": "integer", "minimum": least} | ({} if greatest is None else {"maximum": greatest})
-    return Field(description, schema, lambda fields, key: fields.number(key, least, greatest))
+    schema = {"type": "integer", "minimum": minimum} | ({} if maximum is None else {"maximum": maximum})
+    return Field(description, schema, lambda fields, key: fields.number(key, minimum, maximum))
 
 
 def switch(description: str) -> Field:
@@ -225,7 +225,7 @@ def labels(description: str, absent: tuple[()] | None = (), characters_max: int 
         if len(pairs) > LABELS_MAX:
             fields.reject(key, f"expected at most {LABELS_MAX} labels, not {len(pairs)}")
         for part in (*pairs, *filter(None, pairs.values())):
-            fields.fitting(key, part, characters_max)
+            fields.check_text(key, part, characters_max)
         return tuple(sorted(pairs.items()))
 
     name = line_schema(characters_max)
@@ -250,7 +250,7 @@ def flag(description: str) -> Field:
     return Field(description, {"type": "boolean", "default": False}, read, absent=False)
 
 
-def seconds(description: str, default_s: float, most_s: float) -> Field:
+def seconds(description: str, default_s: float, max_s: float) -> Field:
     """Returns a URL parameter for a duration in seconds."""
 
     def read(query: Fields, name: str) -> float:
@@ -258,9 +258,9 @@ def seconds(description: str, default_s: float, most_s: float) -> Field:
             value_s = float(query.text(name))
         except ValueError:
             raise RequestError(f"{name}: expected a number of seconds") from None
-        if not 0 <= value_s <= most_s:
-            query.reject(name, f"expected 0 to {most_s:g} seconds")
+        if not 0 <= value_s <= max_s:
+            query.reject(name, f"expected 0 to {max_s:g} seconds")
         return value_s
 
-    schema = {"type": "number", "minimum": 0, "maximum": most_s, "default": default_s}
+    schema = {"type": "number", "minimum": 0, "maximum": max_s, "default": default_s}
     return Field(description, schema, read, default_s)

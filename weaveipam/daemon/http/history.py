@@ -33,13 +33,13 @@ _LOG_FORMATS = tuple(
 _IPV4_MAPPED = 0xFFFF
 
 
-def logged_address(text: str) -> tuple[Family, int] | None:
+def parse_logged_address(text: str) -> tuple[Family, int] | None:
     """
     Extracts the IP address from text in a log file's format, or returns None if there is none.
 
     The address may have a port, a prefix length, brackets or the prefix `::ffff:`.
 
-    >>> format_address(*logged_address("[::ffff:10.32.0.9]:443"))
+    >>> format_address(*parse_logged_address("[::ffff:10.32.0.9]:443"))
     '10.32.0.9'
     """
     candidates = [text, *(found[1] for pattern in _LOG_FORMATS if (found := pattern.fullmatch(text)))]

@@ -15,7 +15,7 @@ from aiohttp import web
 
 from weaveipam.client import responses
 from weaveipam.daemon.http import parameters, schema
-from weaveipam.daemon.http.fields import NO_FIELDS, Body, Fields, Form, flag, line, query_of, text
+from weaveipam.daemon.http.fields import NO_FIELDS, Body, Fields, Form, flag, line, parse_query, text
 from weaveipam.daemon.http.scopes import SCOPE
 
 Handler: TypeAlias = Callable[[web.Request, Fields], Awaitable[web.StreamResponse]]
@@ -56,9 +56,9 @@ class Operation(NamedTuple):
 
 
 _SLASHES = "Percent-encode it. A slash can be written as `%2F` or `/`."
-_KEY = {"key": schema.KEY.about(f"The key of the allocation. {_SLASHES}")}
-_BY_KEY = {"address": schema.ADDRESS.about(""), "network": schema.NETWORK}
-_BY_ADDRESS = {"address": schema.ADDRESS.like("10.32.0.7").required(), "network": schema.NETWORK}
+_KEY = {"key": schema.KEY.with_description(f"The key of the allocation. {_SLASHES}")}
+_BY_KEY = {"address": schema.ADDRESS.with_description(""), "network": schema.NETWORK}
+_BY_ADDRESS = {"address": schema.ADDRESS.with_example("10.32.0.7").required(), "network": schema.NETWORK}
 _MEMBERS = {"wait": parameters.WAIT_FOR_MEMBERS}
 _AT_MEMBER = {
     "node": text("The member that holds the allocation.").required(
@@ -67,11 +67,11 @@ _AT_MEMBER = {
     **_MEMBERS,
 }
 _DECISION = {"wait": parameters.WAIT_FOR_DECISION}
-_POOL = {"name": text("The name of the pool.").like("vms")}
+_POOL = {"name": text("The name of the pool.").with_example("vms")}
 _POOL_CHANGE = {**_DECISION, "drain": parameters.DRAIN}
 _POOL_CHANGE_WITHOUT_DRAIN = {
     **_DECISION,
-    "drain": parameters.DRAIN.about(
+    "drain": parameters.DRAIN.with_description(
         "Has no effect, because this operation removes no addresses from the pool."
     ),
 }
@@ -121,7 +121,7 @@ _ALLOCATIONS = {
         responses.Finding,
         "Look up a key or an address on this daemon.",
         {"network": schema.NETWORK},
-        variables={"subject": schema.KEY.about(f"An address or a key. {_SLASHES}")},
+        variables={"subject": schema.KEY.with_description(f"An address or a key. {_SLASHES}")},
         refusals=(404,),
     ),
     "follow_allocations": Operation(
@@ -140,12 +140,14 @@ _CLUSTER = {
         responses.ClusterFinding,
         "Look up an address, a key or a pod on all members.",
         {
-            "network": schema.NETWORK.about(
+            "network": schema.NETWORK.with_description(
                 "The network. Default: all networks for a key, otherwise `default`."
             ),
             **_MEMBERS,
         },
-        variables={"subject": schema.KEY.about(f"An address, a key, or `NAMESPACE/POD`. {_SLASHES}")},
+        variables={
+            "subject": schema.KEY.with_description(f"An address, a key, or `NAMESPACE/POD`. {_SLASHES}")
+        },
         refusals=(404,),
     ),
     "get_history": Operation(
@@ -153,15 +155,17 @@ _CLUSTER = {
         responses.History,
         "List the current and past allocations of an address, key, pod, Service or container.",
         {
-            "at": parameters.TIME.about("Return only allocations that existed during this second."),
-            "until": parameters.TIME.about(
+            "at": parameters.TIME.with_description(
+                "Return only allocations that existed during this second."
+            ),
+            "until": parameters.TIME.with_description(
                 "Return only allocations that existed at any time between `at` and this time."
             ),
             "local": parameters.LOCAL,
             **_MEMBERS,
         },
         variables={
-            "subject": schema.KEY.about(
+            "subject": schema.KEY.with_description(
                 f"An address with or without a port, a key, `NAMESPACE/NAME` or a container. {_SLASHES}"
             )
         },
@@ -203,7 +207,7 @@ _CLUSTER = {
         " this daemon's key, or else the cluster-wide key.",
         {
             **_BY_KEY,
-            "address": schema.ADDRESS.about("Release the key only if it has this address."),
+            "address": schema.ADDRESS.with_description("Release the key only if it has this address."),
             **_MEMBERS,
         },
         variables=_KEY,
@@ -301,7 +305,11 @@ _POOLS = {
         responses.PoolChanges,
         "List the pools that have changed. The request returns immediately, and its cost does not"
         " depend on the total number of pools.",
-        {"after": parameters.POSITION.about("`last` from the previous response, or `0` at first.").like("0")},
+        {
+            "after": parameters.POSITION.with_description(
+                "`last` from the previous response, or `0` at first."
+            ).with_example("0")
+        },
     ),
     "list_networks": Operation("GET /v1/networks", list[responses.Network], "List the networks."),
     "create_network": Operation(
@@ -497,7 +505,9 @@ _INTERNAL = {
         responses.Restored,
         "Restore allocations from a backup on a member. Holds, `disabled` and `node_limit` do not apply.",
         {
-            "node": schema.DAEMON.about("The member. Without claims, the default is to probe all members."),
+            "node": schema.DAEMON.with_description(
+                "The member. Without claims, the default is to probe all members."
+            ),
             "dry_run": flag("Whether the member only obtains the addresses from their owners."),
             "release": flag("Whether to release each key afterwards, which leaves its sticky name idle."),
             **_MEMBERS,
@@ -510,7 +520,7 @@ _INTERNAL = {
         "GET /v1/cluster/replicas",
         list[responses.Allocation],
         "List the durable allocations and sticky names of a member, as a quorum of the electors stores them.",
-        {"node": schema.DAEMON.about("The member, which may be down.").required(), **_MEMBERS},
+        {"node": schema.DAEMON.with_description("The member, which may be down.").required(), **_MEMBERS},
         is_internal=True,
     ),
     "report_node": Operation(
@@ -584,6 +594,6 @@ def _route(name: str, operation: Operation, handler: Handler) -> web.RouteDef:
         if not operation.is_public and (scope := SCOPE.get(None)) is not None:
             scope.require(name, request.query)
         given = () if operation.is_public else request.query.items()
-        return await handler(request, query_of(given, operation.query))
+        return await handler(request, parse_query(given, operation.query))
 
     return web.route(operation.method, operation.path, handle)

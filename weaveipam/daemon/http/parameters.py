@@ -45,7 +45,7 @@ def _time(query: Fields, name: str) -> int:
 
 def _pool_names(query: Fields, name: str) -> tuple[str, ...]:
     return tuple(
-        sorted({query.fitting(name, pool, NAME_CHARACTERS_MAX) for pool in query.text(name).split(",")})
+        sorted({query.check_text(name, pool, NAME_CHARACTERS_MAX) for pool in query.text(name).split(",")})
     )
 
 

@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests.status import GetStatus, Status
 from weaveipam.core.protocol.selectors import parse_selector
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.state.sticky_names import sticky_name_of
-from weaveipam.daemon.http.replies import response_of
+from weaveipam.daemon.http.replies import expect_response
 from weaveipam.daemon.http.scopes import SCOPE, Scope
 from weaveipam.errors import RequestError
 
@@ -36,7 +36,7 @@ _NO_ADDRESS = (Family.V6, 0)
 """An address that no allocation has, so that a release with this address frees nothing."""
 
 
-def guarded(ask: Ask) -> Ask:
+def enforce_scope(ask: Ask) -> Ask:
     """Wraps `ask` to enforce the scope of the current request. The wrapper can raise ForbiddenError."""
 
     async def ask_in_scope(request: Request) -> Response:
@@ -90,7 +90,7 @@ class _Guard:
                 raise self.scope.refusal(f"pool {name} is not allowed")
         if want.pools and not want.fallback:
             return want
-        status = await response_of(self.ask, GetStatus(only_pools=self.scope.pools), Status)
+        status = await expect_response(self.ask, GetStatus(only_pools=self.scope.pools), Status)
         labels = {use.pool.name: use.pool.labels for use in status.pools if use.pool.network == network}
         allowed = [name for name in self.scope.pools if name in labels]
         if want.selector:
@@ -107,7 +107,7 @@ class _Guard:
 
     async def release(self, request: Release) -> Response:
         """Releases an allocation on this daemon, after checking that it is within the scope."""
-        found = await response_of(self.ask, self._query(request), Allocations)
+        found = await expect_response(self.ask, self._query(request), Allocations)
         exact = self._exact_release(request, found)
         if exact is None and request.key is None:
             if not found.elsewhere:
@@ -125,7 +125,9 @@ class _Guard:
 
     async def release_at(self, members: AskMembers, request: Release) -> Response:
         """Releases an allocation on the specified members, after checking that it is within the scope."""
-        found = await response_of(self.ask, replace(members, request=self._query(request)), MemberResponses)
+        found = await expect_response(
+            self.ask, replace(members, request=self._query(request)), MemberResponses
+        )
         responses: list[MemberResponse] = []
         silent = found.silent
         for member in found.responses:
@@ -133,7 +135,7 @@ class _Guard:
                 responses.append(member)
             elif exact := self._exact_release(request, member.response):
                 at_member = AskMembers(exact, (member.peer.name,), members.wait_s)
-                done = await response_of(self.ask, at_member, MemberResponses)
+                done = await expect_response(self.ask, at_member, MemberResponses)
                 responses += done.responses
                 silent += done.silent
         return MemberResponses(tuple(responses), silent)

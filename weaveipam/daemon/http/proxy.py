@@ -17,7 +17,7 @@ from yarl import URL
 
 from weaveipam.client.async_transport import session_for
 from weaveipam.client.endpoint import Endpoint
-from weaveipam.daemon.http.application import problems
+from weaveipam.daemon.http.application import convert_errors
 from weaveipam.daemon.http.connections import track_activity
 from weaveipam.daemon.http.replies import problem_reply
 from weaveipam.daemon.http.scopes import WRITING_PARAMETER
@@ -25,7 +25,7 @@ from weaveipam.daemon.http.web_ui import Login, routes
 
 RESPONSE_TIMEOUT_S = 60.0
 """Seconds to wait for the daemon to respond. This includes any time that it waits for other members."""
-HELD_BYTES = 1 << 20
+BUFFER_BYTES = 1 << 20
 """How much of a response is buffered, so that the browser gets an error if the daemon stops within it."""
 _LOCAL_HOST = re.compile(r"(localhost|127\.0\.0\.1|\[::1\])(:[0-9]{1,5})?", re.IGNORECASE)
 """The accepted `Host` headers. Any port is allowed, because the browser may use a forwarded port."""
@@ -61,7 +61,7 @@ def application(endpoint: Endpoint, login: Login) -> web.Application:
             api[_DAEMON] = daemon
             yield
 
-    api = web.Application(middlewares=[track_activity, problems, guard])
+    api = web.Application(middlewares=[track_activity, convert_errors, guard])
     api[_ENDPOINT] = endpoint
     api.cleanup_ctx.append(daemon_session)
     api.add_routes([*routes(login), web.get("/v1/{path:.+}", _forward)])
@@ -77,7 +77,7 @@ async def _forward(request: web.Request) -> web.StreamResponse:
     try:
         async with request.app[_DAEMON].get(address, timeout=timeout, allow_redirects=False) as upstream:
             buffered = bytearray()
-            while len(buffered) < HELD_BYTES and (part := await upstream.content.readany()):
+            while len(buffered) < BUFFER_BYTES and (part := await upstream.content.readany()):
                 buffered += part
             response = web.StreamResponse(status=upstream.status)
             response.headers["Content-Type"] = upstream.headers.get("Content-Type", "application/json")

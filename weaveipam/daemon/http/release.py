@@ -21,7 +21,7 @@ from weaveipam.daemon.http.cluster import released_document
 from weaveipam.daemon.http.documents import allocation_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, response_of
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response
 
 
 def routes(ask: Ask) -> list[web.RouteDef]:
@@ -33,7 +33,7 @@ async def _handle(ask: Ask, request: web.Request, params: Fields) -> web.Respons
     by_key = schema.release_request(request.match_info["key"], None, params.get("network"))
     release = Release(by_key.key, params["address"], by_key.network)
     try:
-        local = (await response_of(ask, release, Released)).allocations
+        local = (await expect_response(ask, release, Released)).allocations
     except NodeRefusalError as error:
         if release.address is None or error.refusal.reason is not Reason.NOT_FOUND:
             raise
@@ -61,4 +61,4 @@ async def _release_elsewhere(ask: Ask, release: Release, wait_s: float) -> respo
     if not holders:
         return {**released_document(found), "released": []}
     exact = Release(release.key, address, release.network)
-    return released_document(await response_of(ask, AskMembers(exact, holders, wait_s), MemberResponses))
+    return released_document(await expect_response(ask, AskMembers(exact, holders, wait_s), MemberResponses))

@@ -23,7 +23,7 @@ from weaveipam.core.protocol.requests.allocation import Allocations
 from weaveipam.core.protocol.requests.pools import PoolChanged, PoolList
 from weaveipam.core.protocol.requests.status import Status
 from weaveipam.daemon.http.documents import allocation_document, pool_documents, problem, response_document
-from weaveipam.daemon.paging import pieces
+from weaveipam.daemon.paging import in_chunks
 
 T = TypeVar("T")
 
@@ -45,7 +45,7 @@ class NodeRefusalError(Exception):
         self.refusal = refusal
 
 
-async def response_of(ask: Ask, request: Request, kind: type[T]) -> T:
+async def expect_response(ask: Ask, request: Request, kind: type[T]) -> T:
     """Sends a request to the node, and returns its response of type `kind`. Raises NodeRefusalError."""
     response = await ask(request)
     if isinstance(response, Refusal):
@@ -74,7 +74,7 @@ async def reply(response: Response) -> web.Response:
 
 
 def long_reply(
-    items: Sequence[T], convert: Callable[[Sequence[T]], list[Any]], around: Mapping[str, Any] | None = None
+    items: Sequence[T], convert: Callable[[Sequence[T]], list[Any]], envelope: Mapping[str, Any] | None = None
 ) -> web.Response:
     """
     Returns an HTTP response that streams a long list in chunks, and serves other clients in between.
@@ -82,18 +82,18 @@ def long_reply(
     Args:
         items: The items of the list.
         convert: Converts a chunk of items to JSON documents.
-        around: An object that gets the list as its `pools` field. If it is None, the body is just the list.
+        envelope: An object that gets the list as its `pools` field. If it is None, the body is just the list.
     """
     if len(items) <= ITEMS_PER_CHUNK:
-        return as_json(convert(items) if around is None else {**around, "pools": convert(items)})
-    others = {name: value for name, value in (around or {}).items() if name != "pools"}
+        return as_json(convert(items) if envelope is None else {**envelope, "pools": convert(items)})
+    others = {name: value for name, value in (envelope or {}).items() if name != "pools"}
     # Split the body at the closing bracket of the empty list, where the items are inserted.
-    head, _, tail = json.dumps([] if around is None else {**others, "pools": []}).rpartition("]")
+    head, _, tail = json.dumps([] if envelope is None else {**others, "pools": []}).rpartition("]")
 
     async def body() -> AsyncIterator[bytes]:
         yield head.encode()
         separator = b""
-        async for chunk in pieces(items, ITEMS_PER_CHUNK):
+        async for chunk in in_chunks(items, ITEMS_PER_CHUNK):
             if documents := convert(chunk):
                 yield separator + json.dumps(documents, sort_keys=True).encode()[1:-1]
                 separator = b", "
@@ -108,7 +108,7 @@ def _response(response: Response) -> web.Response:
     return as_json(response_document(response))
 
 
-def versioned(text: str) -> tuple[str, bytes]:
+def add_version(text: str) -> tuple[str, bytes]:
     """
     Computes the version of a serialized JSON object, and returns it with the object that includes it.
 

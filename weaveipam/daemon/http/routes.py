@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests.routing import GetRouting, RoutingView
 from weaveipam.daemon.http.documents import response_document
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import reply, versioned
+from weaveipam.daemon.http.replies import add_version, reply
 
 POLL_INTERVAL_S = 0.1
 """The minimum interval in seconds between two queries to the node during a long poll."""
@@ -91,4 +91,4 @@ async def _return_immediately() -> None:
 
 
 def _serialize(response: RoutingView) -> _Serialized:
-    return _Serialized(response, *versioned(json.dumps(response_document(response), sort_keys=True)))
+    return _Serialized(response, *add_version(json.dumps(response_document(response), sort_keys=True)))

@@ -70,7 +70,7 @@ def _family(fields: Fields, key: str) -> Family | str:
 
 
 def _label(fields: Fields, key: str) -> tuple[str, str]:
-    name, equals, value = fields.fitting(key, fields.text(key), 2 * LABEL_BYTES_MAX).partition("=")
+    name, equals, value = fields.check_text(key, fields.text(key), 2 * LABEL_BYTES_MAX).partition("=")
     if not name or not equals:
         fields.reject(key, f"write it as NAME=VALUE, not {fields.get(key)!r}")
     return name, value
@@ -97,8 +97,10 @@ def _new_name(fields: Fields, key: str) -> str:
     return fields.text(key)
 
 
-KEY = short_line("The ID of the allocation, chosen by the client.", KEY_BYTES_MAX).like("vm-1")
-NETWORK = line(f"The network. Default: `{DEFAULT_NETWORK}`.", absent=DEFAULT_NETWORK).like(DEFAULT_NETWORK)
+KEY = short_line("The ID of the allocation, chosen by the client.", KEY_BYTES_MAX).with_example("vm-1")
+NETWORK = line(f"The network. Default: `{DEFAULT_NETWORK}`.", absent=DEFAULT_NETWORK).with_example(
+    DEFAULT_NETWORK
+)
 ADDRESS = parsed("Any address of the allocation. All its addresses are released.", parse_address)
 DAEMON = line("The name of a daemon.", OWNER_CHARACTERS_MAX)
 FILTERS: Form = {
@@ -133,7 +135,7 @@ ALLOCATION = Body(
         "key": KEY.required(),
         "network": NETWORK,
         "pool": line("Allocate only from this pool. Default: all pools that match the request."),
-        "pools": names("Allocate only from these pools, in this order.", most=POOLS_MAX),
+        "pools": names("Allocate only from these pools, in this order.", count_max=POOLS_MAX),
         "selector": line(
             "Allocate only from pools that match this label selector, such as `zone=a,!gpu`.",
             SELECTOR_CHARACTERS_MAX,
@@ -203,8 +205,8 @@ CLAIMS = Body(
 RESOLUTION = Body(
     "ResolutionRequest",
     {
-        "range": parsed("The address range.", parse_range).like("10.32.0.5-10.32.0.9").required(),
-        "owner": DAEMON.about("The daemon that you expect to own the range.").required(),
+        "range": parsed("The address range.", parse_range).with_example("10.32.0.5-10.32.0.9").required(),
+        "owner": DAEMON.with_description("The daemon that you expect to own the range.").required(),
         "network": NETWORK,
     },
 )
@@ -237,10 +239,10 @@ NEW_NETWORK = Body(
 NEW_TOKEN = Body(
     "NewToken",
     {
-        "name": NEW_NETWORK.form["name"].about("The name of the token."),
+        "name": NEW_NETWORK.form["name"].with_description("The name of the token."),
         "pools": names(
             "The pools in which the token may allocate and release. By default, it is read-only.",
-            most=POOLS_MAX,
+            count_max=POOLS_MAX,
         ),
     },
 )

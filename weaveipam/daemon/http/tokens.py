@@ -28,7 +28,7 @@ from weaveipam.core.protocol.requests.allocation import Allocations, GetAllocati
 from weaveipam.daemon.http import schema
 from weaveipam.daemon.http.fields import Fields
 from weaveipam.daemon.http.operations import routes_of
-from weaveipam.daemon.http.replies import NodeRefusalError, as_json, response_of
+from weaveipam.daemon.http.replies import NodeRefusalError, as_json, expect_response
 from weaveipam.daemon.http.scopes import ForbiddenError
 from weaveipam.daemon.log import Reporter
 from weaveipam.errors import ConfigError
@@ -191,7 +191,7 @@ def routes(ask: Ask, tokens: Tokens) -> list[web.RouteDef]:
         fields = schema.NEW_TOKEN.fields(parse_body(await request.read()))
         name, pools = fields["name"], tuple(dict.fromkeys(fields["pools"]))
         for pool in pools:  # this query raises NodeRefusalError for an unknown pool
-            await response_of(ask, GetAllocations(pool, key=name), Allocations)
+            await expect_response(ask, GetAllocations(pool, key=name), Allocations)
         token, secret = await asyncio.shield(tokens.create(name, pools))
         return as_json(responses.Token({**token.document(), "token": secret}))
 

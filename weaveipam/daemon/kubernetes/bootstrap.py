@@ -143,7 +143,7 @@ class Bootstrap:
     def _report_problems(self, node: Forming) -> None:
         """Logs a warning for each new problem with the API server or the cluster's ConfigMap."""
         formation, name = self._formation, f"{self._namespace}/{OBJECT}"
-        self._report_once("api-server-away", formation.trouble)
+        self._report_once("api-server-away", formation.last_error)
         gone = f"there is no ConfigMap {name}: apply the manifest again" if formation.missing else ""
         self._report_once("no-cluster-object", gone)
         differing = why_differing(formation.entry, node, self._namespace, self._peers_file.parent)

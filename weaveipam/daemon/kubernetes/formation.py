@@ -160,7 +160,7 @@ class FormationPlanner:
         """The latest entry. None if it has not been read yet, or if the ConfigMap does not exist."""
         self.missing = False
         """Whether the ConfigMap is known to be missing."""
-        self.trouble = ""
+        self.last_error = ""
         """The error of the last API request, or "" if that request succeeded."""
         self.agents: tuple[Agent, ...] = ()
         """The most recently listed daemons, sorted by name."""
@@ -199,29 +199,29 @@ class FormationPlanner:
 
     def entry_read(self, entry: Entry | None) -> None:
         """Records the entry that was read, or None if the ConfigMap does not exist."""
-        self.entry, self.missing, self.trouble = entry, entry is None, ""
+        self.entry, self.missing, self.last_error = entry, entry is None, ""
         self._entry_at = None
 
     def entry_written(self, entry: Entry | None) -> None:
         """Records the entry after a write, or None if another client changed the ConfigMap first."""
-        self.entry, self.trouble = entry, ""
+        self.entry, self.last_error = entry, ""
         self._entry_at = None if entry is not None else -math.inf
 
     def agents_listed(self, agents: tuple[Agent, ...]) -> None:
         """Records the listed daemons, and picks a new random sample to contact."""
-        self.agents, self.trouble = tuple(sorted(agents)), ""
+        self.agents, self.last_error = tuple(sorted(agents)), ""
         self._agents_at = self._now
         self.asked = tuple(sorted(self._rng.sample(self.agents, min(len(self.agents), CONTACTED_MAX))))
 
     def agents_counted(self, wanted: int | None) -> None:
         """Records how many daemons the DaemonSet wants, or None if that is unknown."""
-        self.wanted, self.trouble = wanted, ""
+        self.wanted, self.last_error = wanted, ""
         self._counted_at = self._now
 
     def failed(self, why: str) -> None:
         """Records an API server error, which delays the next step with exponential backoff."""
-        self._failures = self._failures + 1 if self.trouble else 0
-        self.trouble = why
+        self._failures = self._failures + 1 if self.last_error else 0
+        self.last_error = why
         longest_s = RETRY_S if self.since < math.inf else REVIEW_S
         self._retry_at = self._now + Retry(self._pause_s, longest_s, min(self._failures, 10)).pause_s
 

@@ -54,7 +54,7 @@ class LeftoverCheck:
     def __init__(
         self, config: Config, records: Sequence[Record], access: Access, report: Callable[[Report], None]
     ) -> None:
-        self.patience_s = UNKNOWN_ORIGIN_S
+        self.timeout_s = UNKNOWN_ORIGIN_S
         """Seconds to wait for the API server before state of unknown origin is used anyway."""
         self._name, self._data_dir = config.name, config.data_dir
         self._config, self._records = config, records
@@ -85,7 +85,7 @@ class LeftoverCheck:
             return ""
         may_have_moved = self._recorded is not None or bool(self._node_uid and self._current.node)
         return await self._verify(
-            RETRY_S, math.inf if may_have_moved else self.patience_s, self._report_waiting
+            RETRY_S, math.inf if may_have_moved else self.timeout_s, self._report_waiting
         )
 
     async def while_serving(self, stop: Callable[[], None]) -> None:
@@ -111,14 +111,14 @@ class LeftoverCheck:
         # The recorded origin may lack the Node, because a Kubernetes upgrade can add it to the token.
         return not current.node or current.node == (recorded.node or self._node_uid)
 
-    async def _verify(self, pause_max_s: float, patience_s: float, on_wait: Callable[[str], None]) -> str:
+    async def _verify(self, pause_max_s: float, timeout_s: float, on_wait: Callable[[str], None]) -> str:
         """
         Polls the API server for a verdict. Returns why the state must be set aside, or "" to keep it.
 
-        The state is also kept if the API server has not responded at all after `patience_s`. `on_wait` is
+        The state is also kept if the API server has not responded at all after `timeout_s`. `on_wait` is
         called with the reason for each wait.
         """
-        retry, give_up_at = Retry(PAUSE_S / 4, pause_max_s), time.monotonic() + patience_s
+        retry, give_up_at = Retry(PAUSE_S / 4, pause_max_s), time.monotonic() + timeout_s
         async with Client(self._access) as client:
             while not set_aside.is_requested(self._data_dir):
                 try:

@@ -31,7 +31,7 @@ RETRY_S = 10.0
 """Seconds before a failed review is retried."""
 REVIEW_S = 600.0
 """Seconds after which the pledge is published again, in case the ledger has been recreated."""
-PATIENCE_MIN_S = 2.0
+TIMEOUT_MIN_S = 2.0
 """Minimum seconds to wait for the API server, even if the client does not want to wait."""
 
 
@@ -65,7 +65,7 @@ class ServicePledge:
             response = await self._ask(replace(request, shared_pools=self._shared))
             if not isinstance(response, Refusal) or response.cause is not Cause.SERVICE_POOL:
                 return response
-            if obstacle := await self._share(response.subject, max(request.wait_s, PATIENCE_MIN_S)):
+            if obstacle := await self._share(response.subject, max(request.wait_s, TIMEOUT_MIN_S)):
                 return replace(response, detail=f"{response.detail}: {obstacle}")
 
     async def _share(self, name: str, wait_s: float) -> str:

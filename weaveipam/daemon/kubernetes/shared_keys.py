@@ -74,7 +74,7 @@ class SharedKeys:
         if self._own is not None:
             self.known.set()
 
-    def first_ring(self) -> KeyRing:
+    def initial_keyring(self) -> KeyRing:
         """Returns the keys to start with. If they are still unknown, a random key rejects all packets."""
         return self._own or KeyRing((new_key(),))
 

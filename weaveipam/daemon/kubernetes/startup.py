@@ -117,4 +117,4 @@ async def start_kubernetes(
         pledge.wake()
 
     audit = AddressAudit(client, ask).run
-    return KubernetesParts(pods, services.answer, findings, tasks, checker.find, note_revision, audit)
+    return KubernetesParts(pods, services.poll, findings, tasks, checker.find, note_revision, audit)

@@ -15,27 +15,27 @@ from weaveipam.daemon.kubernetes.formation import READ_S, FormationPlanner, is_a
 from weaveipam.daemon.kubernetes.origin import SET_ASIDE_NAME
 from weaveipam.kube.discovery import DAEMON_SET, OBJECT, SERVICE, Agent, Entry
 
-PATIENCE_S = 30.0
+ADVICE_AFTER_S = 30.0
 """Seconds of waiting after which a message also includes advice."""
-END_S = 120.0
-"""Replaces `PATIENCE_S` if the ConfigMap names a cluster, which the controller may end after a minute."""
+JOIN_ADVICE_AFTER_S = 120.0
+"""Replaces `ADVICE_AFTER_S` if the ConfigMap names a cluster, which the controller may end after a minute."""
 
 
 def why_waiting(formation: FormationPlanner, node: Forming, namespace: str) -> str:
     """Returns why the daemon is waiting for a cluster. After a while, the text also includes advice."""
     entry = formation.entry
-    if formation.trouble:
+    if formation.last_error:
         return (
-            f"cannot ask the API server: {formation.trouble}. A new cluster cannot form without it, but "
+            f"cannot ask the API server: {formation.last_error}. A new cluster cannot form without it, but "
             "this daemon can join one that exists"
         )
     if formation.missing:
         return f"there is no ConfigMap {namespace}/{OBJECT}. Apply the manifest of weaveipam again"
     if entry is None:
         return "asking the API server how the cluster was formed"
-    is_late = node.now >= formation.since + PATIENCE_S
+    is_late = node.now >= formation.since + ADVICE_AFTER_S
     if entry.cluster:
-        is_late = node.now >= formation.since + END_S
+        is_late = node.now >= formation.since + JOIN_ADVICE_AFTER_S
         return _why_not_joined(formation, node, f"cluster {entry.cluster}", namespace, is_late=is_late)
     if entry.founder:
         name = entry.founder.partition("#")[0]

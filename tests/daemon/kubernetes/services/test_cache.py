@@ -44,7 +44,7 @@ Until = Callable[[Callable[[ServiceCache], object]], Awaitable[ServiceCache]]
 async def following(client: Client) -> AsyncIterator[Until]:
     """Follows the Services. Yields a function that waits for a condition."""
     changed = asyncio.Event()
-    services = ServiceCache(client, changed.set, refused_s=0.2)
+    services = ServiceCache(client, changed.set, revoked_after_s=0.2)
 
     async def until(holds: Callable[[ServiceCache], object]) -> ServiceCache:
         while not holds(services):
@@ -109,7 +109,7 @@ async def test_only_ready_endpoints_count(any_kubeconfig: Path) -> None:
             await client.create(kind, part, "default")
             await until(has("a"))
             await client.delete(kind, NAME, "default")
-            assert "" == (await until(has(""))).trouble
+            assert "" == (await until(has(""))).last_error
 
 
 @pytest.mark.slow
@@ -190,7 +190,7 @@ async def test_rights_come_and_go(own_api_server: ApiServer, tmp_path: Path) -> 
         (tmp_path / "kubeconfig").write_text(yaml.safe_dump(table))
         async with Client(from_kubeconfig([tmp_path / "kubeconfig"])) as client, following(client) as until:
             services = await until(lambda services: services.snapshot() == Snapshot(()))
-            assert "apply deploy/services" in services.trouble
+            assert "apply deploy/services" in services.last_error
 
             await apply(admin, RIGHTS)
             await until(has(""))

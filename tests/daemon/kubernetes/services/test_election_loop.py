@@ -56,10 +56,10 @@ async def test_failover_outlasts_a_mistake_in_reading(tmp_path: Path) -> None:
     announcements = ElectionLoop(cast("Client", BrokenClient()), "a", tmp_path, ask)
     async with asyncio.timeout(PATIENCE_S), asyncio.TaskGroup() as group:
         following = group.create_task(announcements.follow())
-        before = await announcements.answer(node, None, 0)
+        before = await announcements.poll(node, None, 0)
         states["b"] = MemberState.DEAD
         announcements.note_revision()
-        after = await announcements.answer(None, before.version, PATIENCE_S)
+        after = await announcements.poll(None, before.version, PATIENCE_S)
         following.cancel()
 
     assert ["b", "a"] == [json.loads(answer.body)["addresses"][0]["node"] for answer in (before, after)]
@@ -110,7 +110,7 @@ async def test_a_daemon_that_starts_takes_no_address_of_another(
     async with Client(Access("")) as client, asyncio.timeout(PATIENCE_S):
         loop = ElectionLoop(client, "a", tmp_path, Gossip(a=None, **other).ask)
         async with in_background(loop.follow()):
-            answer = await loop.answer(profile(1), None, 0)
+            answer = await loop.poll(profile(1), None, 0)
 
     assert chosen == json.loads(answer.body)["addresses"][0]["node"]
 
@@ -126,5 +126,5 @@ async def test_the_profile_follows_the_pod(tmp_path: Path) -> None:
         async with in_background(loop.follow()):
             await until(lambda: gossip.profiles["a"] == content_of(profile(1, is_ready=False), 999))
             is_ready.set()
-            await loop.answer(profile(1), None, 0)
+            await loop.poll(profile(1), None, 0)
             await until(lambda: gossip.profiles["a"] == content_of(profile(1), 999))

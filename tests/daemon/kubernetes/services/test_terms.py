@@ -11,7 +11,7 @@ ADDRESS = "192.0.2.200"
 
 
 @pytest.mark.parametrize(
-    ("own", "rivals", "is_cut_off", "expected"),
+    ("own", "rivals", "is_isolated", "expected"),
     [
         pytest.param(None, [3, 5], False, 6, id="a takeover outranks all holders"),
         pytest.param(None, [], False, BASE + 1, id="and a restarted one that it does not know"),
@@ -22,7 +22,7 @@ ADDRESS = "192.0.2.200"
         pytest.param(YIELDING, [], False, BASE, id="until it has no rival"),
     ],
 )
-def test_the_next_term(own: int | None, rivals: list[int], expected: int, *, is_cut_off: bool) -> None:
+def test_the_next_term(own: int | None, rivals: list[int], expected: int, *, is_isolated: bool) -> None:
     """
     The next term of an address follows from its own and its rivals' terms.
 
@@ -31,4 +31,4 @@ def test_the_next_term(own: int | None, rivals: list[int], expected: int, *, is_
     terms = {"192.0.2.201": 7} | ({} if own is None else {ADDRESS: own})
     others = [NodeProfile(), *(NodeProfile(terms={ADDRESS: term}) for term in rivals)]
 
-    assert {ADDRESS: expected} == advance_terms(terms, [ADDRESS], others, is_cut_off=is_cut_off)
+    assert {ADDRESS: expected} == advance_terms(terms, [ADDRESS], others, is_isolated=is_isolated)

@@ -10,12 +10,12 @@ import asyncio
 from typing import NamedTuple
 
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none, seconds_since
-from weaveipam.daemon.kubernetes.check.pods import PULL_S, Phase, advice, read_pods
+from weaveipam.daemon.kubernetes.check.pods import IMAGE_PULL_S, Phase, advice, read_pods
 from weaveipam.kube.client import DEPLOYMENTS, LEASES, Client, Object
 
 NAME = "weaveipam-controller"
 """The name of the controller's Lease and Deployment, and the `app.kubernetes.io/name` label of its pods."""
-CHANGE_S = 45.0
+LEADER_CHANGE_S = 45.0
 """Seconds for which it is normal to have no leader. Another replica takes over within 20 s."""
 RENEWAL_S = 3.0
 """Seconds within which a leader renews its Lease at least once."""
@@ -54,7 +54,7 @@ async def read_controller(client: Client) -> ControllerState:
     holder, renewed_s = (lease or {}).get("holderIdentity"), seconds_since((lease or {}).get("renewTime"))
     if deployment is None and lease is None:
         return ControllerState(None, f"{APPLY}.", f"there is no Deployment {NAME}", is_wanted=False)
-    if lease and holder and not is_scaled_down and abs(renewed_s) < CHANGE_S:
+    if lease and holder and not is_scaled_down and abs(renewed_s) < LEADER_CHANGE_S:
         return _state_with_leader(lease)
     if (holder or not is_scaled_down) and (renewed := await _wait_for_renewal(client, lease)):
         return _state_with_leader(renewed)
@@ -76,8 +76,8 @@ async def explain(client: Client, deployment: Object, lease: Object | None) -> C
     expected.
     """
     namespace, pods = client.access.namespace, await read_pods(client, NAME)
-    patience_s = PULL_S if any(pod.phase is Phase.STARTING for pod in pods) else CHANGE_S
-    if min(abs(seconds_since((lease or {}).get("renewTime"))), age_s(deployment)) < patience_s:
+    grace_s = IMAGE_PULL_S if any(pod.phase is Phase.STARTING for pod in pods) else LEADER_CHANGE_S
+    if min(abs(seconds_since((lease or {}).get("renewTime"))), age_s(deployment)) < grace_s:
         return ControllerState()
     pod = max(pods, key=lambda pod: pod.phase.value)  # one working pod is enough for a leader
     if pod.phase is not Phase.RUNNING:

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, seconds_since
 from weaveipam.kube.client import ANY_VERSION, PODS, Client, Object
 
-PULL_S = 300.0
+IMAGE_PULL_S = 300.0
 """Seconds that a new pod may take to be scheduled and to pull its image."""
 START_S = 45.0
 """Seconds that a process may take to start once its container is running."""
@@ -68,7 +68,7 @@ def state_of(pod: Object) -> PodState:
     if deleted_at := pod["metadata"].get("deletionTimestamp"):
         return PodState(Phase.STARTING if seconds_since(deleted_at) < START_S else Phase.STUCK, name)
     if not main or not all(_state(container, "running") for container in main):
-        return PodState(Phase.STARTING if age_s(pod) < PULL_S else Phase.STUCK, name)
+        return PodState(Phase.STARTING if age_s(pod) < IMAGE_PULL_S else Phase.STUCK, name)
     return PodState(Phase.STARTING if _uptime_s(main) < START_S else Phase.RUNNING, name)
 
 

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from weaveipam.core.protocol.wording import listed
 from weaveipam.daemon.findings import Finding
-from weaveipam.daemon.kubernetes.check.controller import CHANGE_S, NAME, ControllerState
+from weaveipam.daemon.kubernetes.check.controller import LEADER_CHANGE_S, NAME, ControllerState
 from weaveipam.daemon.kubernetes.check.object_helpers import age_s, get_or_none
 from weaveipam.kube.client import CONFIG_MAPS, Client, InvalidError, Keep, Object
 from weaveipam.kube.objects import condition_of
@@ -103,7 +103,7 @@ def findings(controller: ControllerState, pending: Sequence[Pending], namespace:
     elif not controller.cure:
         yield from _rejection_findings([service for service in served if service.reason])
         leads_s = controller.leads_s or 0.0
-        if unseen := [it for it in served if not it.reason and min(it.waits_s, leads_s) >= CHANGE_S]:
+        if unseen := [it for it in served if not it.reason and min(it.waits_s, leads_s) >= LEADER_CHANGE_S]:
             cure = f"Correct the error in `kubectl -n {namespace} logs -l app.kubernetes.io/name={NAME}`."
             cause = f"{_describe_pending(unseen)}. The controller is running, but has reported no reason."
             yield Finding(PENDING, cure, cause, services=_names(unseen))

@@ -54,7 +54,7 @@ from weaveipam.system import files
 
 FILE_NAME = "announced-services"
 """The file in the data directory that stores the latest `Snapshot`, as JSON."""
-REFUSED_S = 30.0
+REVOKED_AFTER_S = 30.0
 """
 Seconds of denied requests after which the permissions count as revoked.
 
@@ -85,7 +85,7 @@ class Snapshot(NamedTuple):
     """
 
 
-class _RefusedError(Exception):
+class _RevokedError(Exception):
     """The daemon lacks the RBAC permissions for a watch."""
 
 
@@ -99,14 +99,16 @@ class ServiceCache:
 
     Args:
         client: The API client, with the RBAC permissions of the daemon's pod.
-        changed: Called when `snapshot` or `trouble` may have changed.
-        refused_s: Seconds of denied requests after which the permissions count as revoked.
+        changed: Called when `snapshot` or `last_error` may have changed.
+        revoked_after_s: Seconds of denied requests after which the permissions count as revoked.
     """
 
-    def __init__(self, client: Client, changed: Callable[[], None], refused_s: float = REFUSED_S) -> None:
+    def __init__(
+        self, client: Client, changed: Callable[[], None], revoked_after_s: float = REVOKED_AFTER_S
+    ) -> None:
         self._client = client
         self._changed = changed
-        self._refused_s = refused_s
+        self._refused_s = revoked_after_s
         self._objects: dict[str, dict[str, Object]] = {}
         """The objects of each watch, by watch name and then UID. A watch appears with its first list."""
         self._endpoints = EndpointCache(self._watch_slices, self._service_names)
@@ -115,10 +117,10 @@ class ServiceCache:
         self._is_disabled = False
         self._denied_at = math.inf
         """When the API server started to report that the permissions are missing. Otherwise infinite."""
-        self.trouble = "the API server has not responded yet"
+        self.last_error = "the API server has not responded yet"
         """Why Services cannot be read, or "" if they can."""
-        self.is_refused = False
-        """Whether `trouble` is caused by missing permissions."""
+        self.is_forbidden = False
+        """Whether `last_error` is caused by missing permissions."""
 
     def snapshot(self) -> Snapshot | None:
         """Returns the current state, or None until all initial lists have arrived."""
@@ -152,13 +154,13 @@ class ServiceCache:
                 watch_task = None
                 self._disable()
             if "services" not in self._objects:
-                self.trouble, self.is_refused = f"{_ADVICE}: this daemon may not watch them", True
+                self.last_error, self.is_forbidden = f"{_ADVICE}: this daemon may not watch them", True
                 self._changed()
 
         def failed(error: ApiError | ConfigError) -> None:
             self._denied_at = math.inf
             if watch_task is None and not self._is_disabled:
-                self.trouble, self.is_refused = str(error), False
+                self.last_error, self.is_forbidden = str(error), False
                 self._changed()
 
         async with asyncio.TaskGroup() as group:
@@ -180,7 +182,7 @@ class ServiceCache:
                         )
                     )
                     group.create_task(self._endpoints.follow())
-            except* _RefusedError:
+            except* _RevokedError:
                 self._disable()
 
     def _disable(self) -> None:
@@ -213,19 +215,19 @@ class ServiceCache:
             nonlocal first_at, last_at
             if isinstance(error, InvalidError if fields else NotFoundError):
                 raise _UnsupportedError
-            is_refusal, now = isinstance(error, ForbiddenError), time.monotonic()
+            is_denial, now = isinstance(error, ForbiddenError), time.monotonic()
             if not is_listed:
-                advice = f"{_ADVICE}: " if is_refusal else ""
-                self.trouble, self.is_refused = f"{advice}{error}", is_refusal
+                advice = f"{_ADVICE}: " if is_denial else ""
+                self.last_error, self.is_forbidden = f"{advice}{error}", is_denial
                 self._changed()
-            if is_refusal and not self._is_disabled:
+            if is_denial and not self._is_disabled:
                 if (
                     now - last_at > MAX_BACKOFF_S
                 ):  # the previous denial is too old to count as the same series
                     first_at = now
                 last_at = now
                 if now - first_at >= self._refused_s:
-                    raise _RefusedError
+                    raise _RevokedError
 
         start = partial(follow, labels=labels, keep=keep, failed=failed, may_lag=True, version=version)
         for kind, fields in itertools.cycle(queries):
@@ -234,7 +236,7 @@ class ServiceCache:
                     async for changes in stream:
                         note(changes)
                         is_listed = True
-                        self.trouble, self.is_refused, self._is_disabled = "", False, False
+                        self.last_error, self.is_forbidden, self._is_disabled = "", False, False
                         self._changed()
             await asyncio.sleep(MAX_BACKOFF_S if (kind, fields) == queries[-1] else 0)
 

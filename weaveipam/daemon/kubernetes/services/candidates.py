@@ -134,17 +134,17 @@ class Segment(NamedTuple):
     """
     The nodes that can currently announce the addresses that share a rule and a network segment.
 
-    `nodes`, `answering` and `steady` are increasingly strict subsets, and the election prefers the strictest.
+    `nodes`, `responsive` and `steady` are increasingly strict subsets. The election prefers the strictest.
     """
 
     devices: Mapping[str, str]
     """The name of the interface to use, by node name. The names are empty for remote addresses."""
     nodes: frozenset[str]
     """The live nodes on which `weaveipam routes` runs and the link is not down."""
-    answering: frozenset[str]
+    responsive: frozenset[str]
     """The subset of `nodes` whose link has not stopped responding to probes."""
     steady: frozenset[str]
-    """The subset of `answering` whose daemon pod is ready, and whose link has not been down recently."""
+    """The subset of `responsive` whose daemon pod is ready, and whose link has not been down recently."""
     allowed: frozenset[str]
     """The nodes that could announce the addresses if their daemon and `weaveipam routes` were running."""
     why_none: str
@@ -245,12 +245,12 @@ class Candidates:
             (up, f"the link is down: {_abbreviate([f'{links[name].name} of {name}' for name in running])}"),
         )
         silent = self._presence.quiet if rule.is_fast else self._presence.silent
-        answering = frozenset(name for name in up if not has_any(links[name], silent))
+        responsive = frozenset(name for name in up if not has_any(links[name], silent))
         allowed = frozenset(name for name in included if links[name].state != "down")
-        steady = (name for name in answering if nodes[name].is_ready and links[name].state == "up")
+        steady = (name for name in responsive if nodes[name].is_ready and links[name].state == "up")
         why_none = next((why for nodes_left, why in conditions if not nodes_left), "")
         is_sticky = all(nodes[name].terms is not None for name in up)
-        return Segment(up, frozenset(up), answering, frozenset(steady), allowed, why_none, is_sticky)
+        return Segment(up, frozenset(up), responsive, frozenset(steady), allowed, why_none, is_sticky)
 
 
 def _abbreviate(texts: Sequence[str], limit: int = 3) -> str:

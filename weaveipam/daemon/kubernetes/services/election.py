@@ -234,7 +234,7 @@ class NodeElection:
         address = ip_address(choice.address)
         segment = self._candidates.local(rule, address)
         failures = self._failures.get(address, {})
-        ranks = (segment.steady, segment.answering, segment.nodes)
+        ranks = (segment.steady, segment.responsive, segment.nodes)
         eligible = (nodes.difference(failures) if failures else nodes for nodes in ranks)
         incumbents = self._incumbents(self._terms.get(choice.address, {}), segment, services)
         node = _elect_node(choice.address, services, _required_nodes(services), eligible, incumbents)
@@ -301,7 +301,7 @@ class NodeElection:
             return choice._replace(
                 node=holder, why=f"it still answers for the address, so {node} is waiting to take over"
             )
-        if holder and choice.rechecks and presence.gives_way_to(holder):
+        if holder and choice.rechecks and presence.yields_to(holder):
             return choice._replace(
                 node=holder, why=f"it answers for the address, and {node} is isolated from the other daemons"
             )

@@ -86,7 +86,7 @@ class ElectionLoop:
         """The latest report from `weaveipam routes`, and when it arrived."""
         self._inputs = Inputs(None, None)
         """The inputs from which `_response` was computed."""
-        self._response = encoded_response(name, why=self._services.trouble)
+        self._response = encoded_response(name, why=self._services.last_error)
         self._response_updated = asyncio.Condition()
         self._outages = OutageTimer()
 
@@ -101,7 +101,7 @@ class ElectionLoop:
 
     def announcing(self) -> Announcing:
         """Returns the state of the announcements, for `weaveipam check`."""
-        return Announcing(self._outages.lasting(time.monotonic()), self._services.is_refused)
+        return Announcing(self._outages.lasting(time.monotonic()), self._services.is_forbidden)
 
     def wake(self) -> None:
         """Schedules an election. Call it when `reported`, `is_ready`, `is_cordoned` or `calico` changes."""
@@ -116,7 +116,7 @@ class ElectionLoop:
         if self._has_services or self._inputs.members is None:
             self._due.set()
 
-    async def answer(self, report: NodeProfile | None, after: str | None, wait_s: float) -> EncodedResponse:
+    async def poll(self, report: NodeProfile | None, after: str | None, wait_s: float) -> EncodedResponse:
         """
         Records a report from `weaveipam routes`, and long-polls for the result of the election.
 
@@ -196,19 +196,19 @@ class ElectionLoop:
     async def _run_election(self) -> float:
         """Runs one step of the election and publishes its outcome. Returns when the next step is due."""
         self._take_snapshot()
-        is_on = self._has_services or not self._services.is_refused
+        is_enabled = self._has_services or not self._services.is_forbidden
         pools = await self._ask(GetServicePools())
         inputs = Inputs(
             self._snapshot,
             # After Services are disabled, fetch the members once more to withdraw this node's profile.
-            await self._read_members() if is_on or self._inputs.is_on else (),
+            await self._read_members() if is_enabled or self._inputs.is_enabled else (),
             pools if isinstance(pools, ServicePools) else self._inputs.pools,
             *self._report,
             is_ready=self._is_ready(),
             is_cordoned=self._is_cordoned(),
             node_addresses=self._reported(),
-            is_on=is_on,
-            trouble=self._services.trouble,
+            is_enabled=is_enabled,
+            last_error=self._services.last_error,
         )
         hosts = self._state.hosts
         outcome = await asyncio.to_thread(self._state.step, inputs, time.monotonic())

@@ -76,9 +76,9 @@ class Inputs(NamedTuple):
     """Whether this daemon's pod is ready."""
     node_addresses: Sequence[str] = ()
     """The addresses that the kubelet reports for this node."""
-    is_on: bool = True
+    is_enabled: bool = True
     """False if the daemon lacks permission to read Services, and has none cached."""
-    trouble: str = ""
+    last_error: str = ""
     """Why the daemon cannot read Services, or "" if it can."""
     is_cordoned: bool = False
 
@@ -93,7 +93,7 @@ class Outcome(NamedTuple):
     """When the outcome may change even if the inputs do not."""
 
 
-class _Moment(NamedTuple):
+class _TimedInputs(NamedTuple):
     """The election's time-dependent inputs. If they and the other inputs are unchanged, so is the result."""
 
     own: NodeProfile | None
@@ -101,7 +101,7 @@ class _Moment(NamedTuple):
     live: frozenset[str]
     abandoned: frozenset[str]
     """The members that have been dead for so long that no node waits for them."""
-    strangers: Mapping[str, str]
+    unknown_hosts: Mapping[str, str]
     """The address of each node whose profile has not arrived since this daemon started, by name."""
     members: Sequence[tuple[str, str, bytes]] | None
     """The name, address and encoded profile of each member. None if this daemon belongs to no cluster."""
@@ -173,19 +173,19 @@ class ElectionState:
         until = min(self._discovery_until, now + (DISCOVERY_S if len(members) > 1 else ALONE_S))
         # Members publish their profiles only once they may watch Services, so the wait for profiles starts
         # then.
-        self._discovery_until = until if members and inputs.is_on else math.inf
+        self._discovery_until = until if members and inputs.is_enabled else math.inf
         self._unready_at = math.inf if inputs.is_ready else min(self._unready_at, now)
         self._changed_at = math.inf if is_reported else self._changed_at
         published = next((member.profile for member in members if member.is_self), None)
-        moment = self._evaluate_timeouts(inputs, decode_profile(published or b""), now)
-        arguments = inputs._replace(members=None, reported_at=0), moment
+        timed = self._evaluate_timeouts(inputs, decode_profile(published or b""), now)
+        arguments = inputs._replace(members=None, reported_at=0), timed
         if self._cached_result is None or self._cached_result[0] != arguments:
             self._cached_result = arguments, *self._choose(*arguments)
         _, response, profile = self._cached_result
         if is_reported:
             self._reported = inputs.reported_at, response.version
         self._changed_at = math.inf if response.version == self._reported[1] else min(self._changed_at, now)
-        if moment.own is None and inputs.is_on:
+        if timed.own is None and inputs.is_enabled:
             profile = _interim_profile(published or b"", is_ready=inputs.is_ready)
         return Outcome(
             response, None if published in (None, profile) else profile, self._wake_at(inputs, now)
@@ -206,7 +206,7 @@ class ElectionState:
         """Returns when `weaveipam routes` will count as down unless it reports again."""
         return min(inputs.reported_at + ABSENT_S, self._changed_at + LATE_S)
 
-    def _evaluate_timeouts(self, inputs: Inputs, published: NodeProfile | None, now: float) -> _Moment:
+    def _evaluate_timeouts(self, inputs: Inputs, published: NodeProfile | None, now: float) -> _TimedInputs:
         """Applies all timeouts to the inputs. `published` is this node's current profile in gossip."""
         members = inputs.members or ()
         views = [(view.peer.name, view.endpoint.host, view.profile) for view in members]
@@ -222,10 +222,10 @@ class ElectionState:
             live |= self.hosts.keys() - gossiped.keys()
         elif inputs.snapshot is not None:
             self.hosts = {name: host for name, host, profile in views if profile}
-        own = self._own_profile(inputs, published, now) if inputs.is_on else None
+        own = self._own_profile(inputs, published, now) if inputs.is_enabled else None
         is_isolated = own is not None and (own.probe_results.is_deaf or own.probe_results.isolated)
         abandoned = frozenset() if is_isolated else abandoned_names(members)
-        return _Moment(own, live, abandoned, unknown_hosts, None if inputs.members is None else views)
+        return _TimedInputs(own, live, abandoned, unknown_hosts, None if inputs.members is None else views)
 
     def _own_profile(self, inputs: Inputs, published: NodeProfile | None, now: float) -> NodeProfile | None:
         """Returns this node's profile. None just after a start, while the previous profile still applies."""
@@ -260,16 +260,16 @@ class ElectionState:
         self._profiles_when_deaf = profiles if self._profiles_when_deaf in (None, profiles) else {}
         return bool(self._profiles_when_deaf)
 
-    def _choose(self, inputs: Inputs, moment: _Moment) -> tuple[EncodedResponse, bytes]:
+    def _choose(self, inputs: Inputs, timed: _TimedInputs) -> tuple[EncodedResponse, bytes]:
         """Runs the election for all Services, and returns the response and this daemon's encoded profile."""
-        snapshot, why = inputs.snapshot, inputs.trouble
-        election, profile = self._prepare(inputs, moment)
+        snapshot, why = inputs.snapshot, inputs.last_error
+        election, profile = self._prepare(inputs, timed)
         encode = partial(encoded_response, self._name, in_use=election.in_use())
         if snapshot is None:
             return encode(why=why or "the daemon is reading the Services"), profile
-        if moment.members is None and snapshot.services:
+        if timed.members is None and snapshot.services:
             return encode(why="this daemon is not part of a cluster"), profile
-        if snapshot.services and not (moment.own and moment.own.is_running):
+        if snapshot.services and not (timed.own and timed.own.is_running):
             why = "weaveipam routes does not run on this node"
         choices, last = election.choices(snapshot.services), self._previous_nodes
         self._previous_nodes = {
@@ -281,27 +281,27 @@ class ElectionState:
         documents = [choice.document() for choice in choices]
         return encode(documents, digest[:16], why, watched=watched, calico=snapshot.calico), profile
 
-    def _prepare(self, inputs: Inputs, moment: _Moment) -> tuple[NodeElection, bytes]:
+    def _prepare(self, inputs: Inputs, timed: _TimedInputs) -> tuple[NodeElection, bytes]:
         """Returns the election for the current view of the cluster, and this daemon's encoded profile."""
-        known, members, pools = inputs.snapshot or Snapshot(()), moment.members or (), inputs.pools
+        known, members, pools = inputs.snapshot or Snapshot(()), timed.members or (), inputs.pools
         decoded = {
             content: self._decoded.get(content) or decode_profile(content) for _, _, content in members
         }
         self._decoded = decoded
         cluster = ClusterView(
             nodes={},
-            live=moment.live,
+            live=timed.live,
             profiles={name: found for name, _, content in members if (found := decoded[content])},
             hosts={name: address for name, host, _ in members if (address := _parse_address(host))},
             servers=[ip_address(text) for text in known.servers],
             reported=tuple(filter(None, map(_parse_address, inputs.node_addresses))),
             gateways=inputs.report.gateways if inputs.report else (),
-            abandoned=moment.abandoned,
+            abandoned=timed.abandoned,
         )
         others = {entry for service in known.services for entry in service.announcers}
         rules, profile = PoolRules(pools.pools, others), b""
-        if moment.own is not None:
-            own = rules.applied(with_relevant_conflicts(moment.own, cluster), dict(pools.labels))
+        if timed.own is not None:
+            own = rules.applied(with_relevant_conflicts(timed.own, cluster), dict(pools.labels))
             terms = self._update_terms(own, cluster, has_report=inputs.report is not None)
             profile = content_of(own._replace(terms=terms), CONTENT_BYTES_MAX)
             published = decode_profile(profile) or own
@@ -311,7 +311,7 @@ class ElectionState:
                 links=published.links, terms=published.terms, is_ready=own.is_ready or own.is_holding
             )
             cluster = cluster._replace(profiles={**cluster.profiles, self._name: own})
-        cluster = cluster._replace(nodes=_nodes_of(cluster, moment.strangers))
+        cluster = cluster._replace(nodes=_nodes_of(cluster, timed.unknown_hosts))
         if self._election is None or self._election[0] != (cluster, pools, others):
             self._election = (cluster, pools, others), NodeElection(self._name, cluster, rules)
         return self._election[1], profile
@@ -325,8 +325,8 @@ class ElectionState:
         held = [str(address) for address in own.held]
         if self._terms is None:
             self._terms = {address: published.get(address, BASE) for address in held}
-        is_cut_off = own.probe_results.has_lost_gateway or has_lost_majority(cluster)
-        self._terms = advance_terms(self._terms, held, others.values(), is_cut_off=is_cut_off)
+        is_isolated = own.probe_results.has_lost_gateway or has_lost_majority(cluster)
+        self._terms = advance_terms(self._terms, held, others.values(), is_isolated=is_isolated)
         return self._terms
 
 

@@ -27,7 +27,7 @@ UNWATCHED_S = 300.0
 """Maximum seconds between two access reviews if the binding cannot be watched."""
 WATCHED_S = 1200.0
 """Maximum seconds between two access reviews while the binding is watched."""
-GROWTH = 4
+BACKOFF_FACTOR = 4
 """The backoff factor between reviews. They start fast because a binding takes effect after a short delay."""
 
 
@@ -83,7 +83,11 @@ class ServicePermissions:
                         was_allowed = is_allowed
                         longest_s = WATCHED_S if is_watched else UNWATCHED_S
                         pause_s = longest_s if is_confirmed else min(pause_s, longest_s)
-                    pause_s = INITIAL_BACKOFF_S if await self._wait_for_change(pause_s) else GROWTH * pause_s
+                    pause_s = (
+                        INITIAL_BACKOFF_S
+                        if await self._wait_for_change(pause_s)
+                        else BACKOFF_FACTOR * pause_s
+                    )
 
     async def _watch_binding(self, group: asyncio.TaskGroup) -> None:
         """Starts to watch the binding once that is permitted, and waits briefly for the initial list."""

@@ -77,7 +77,7 @@ class Presence:
         self.is_outside = self._is_deaf or has_lost_majority(cluster)
         """Whether the others may consider this node dead, because it is deaf or has lost most nodes."""
 
-    def gives_way_to(self, holder: str) -> bool:
+    def yields_to(self, holder: str) -> bool:
         """Returns whether this node, although it has elected itself, leaves an address with `holder`."""
         return self._is_deaf or (self.is_outside and holder in self.absent)
 

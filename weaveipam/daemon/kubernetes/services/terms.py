@@ -20,7 +20,7 @@ BASE = 1
 
 
 def advance_terms(
-    terms: Mapping[str, int], held: Collection[str], others: Iterable[NodeProfile], *, is_cut_off: bool
+    terms: Mapping[str, int], held: Collection[str], others: Iterable[NodeProfile], *, is_isolated: bool
 ) -> dict[str, int]:
     """
     Returns the new term of each address that this node holds, sorted by address.
@@ -29,7 +29,7 @@ def advance_terms(
         terms: The result of the previous call.
         held: The addresses in this node's kernel.
         others: The profiles of the other members, including dead ones.
-        is_cut_off: Whether this node has lost contact with its gateway or with most other nodes.
+        is_isolated: Whether this node has lost contact with its gateway or with most other nodes.
     """
     rivals: dict[str, int] = {}
     for node in others:
@@ -39,7 +39,7 @@ def advance_terms(
     def term_of(address: str) -> int:
         """Returns the new term of one address. A newly held address outranks all its other holders."""
         rival = rivals.get(address)
-        if is_cut_off and rival is not None and rival > YIELDING:
+        if is_isolated and rival is not None and rival > YIELDING:
             return YIELDING
         if address not in terms:
             return max(rival or BASE, BASE) + 1

@@ -44,7 +44,7 @@ class WatchedLink(NamedTuple):
         }
 
 
-class _Place(NamedTuple):
+class _CircleEntry(NamedTuple):
     """A node's link in the circle of its segment. The circle is ordered by `position`."""
 
     position: int
@@ -65,7 +65,7 @@ class Circles:
         self._me = me
         self._live = cluster.live
         self._presence = presence
-        circles: dict[Network, list[_Place]] = {}
+        circles: dict[Network, list[_CircleEntry]] = {}
         for name, node in cluster.profiles.items():
             if name in cluster.abandoned:
                 continue
@@ -74,12 +74,12 @@ class Circles:
                     # Order by hash, because nodes with similar names often share a rack, and so a power
                     # supply.
                     circles.setdefault(found[0], []).append(
-                        _Place(crc32(name.encode()), name, link, found[1])
+                        _CircleEntry(crc32(name.encode()), name, link, found[1])
                     )
         self._circles = {
-            network: sorted(circle, key=lambda place: place[:2])
+            network: sorted(circle, key=lambda entry: entry[:2])
             for network, circle in circles.items()
-            if {place.node for place in circle} > {me}
+            if {entry.node for entry in circle} > {me}
         }
 
     def watched(
@@ -97,28 +97,28 @@ class Circles:
         return [
             link
             for network, circle in self._circles.items()
-            if any((place.node, place.link.name) in chosen for place in circle)
-            or any(has_any(place.link, self._presence.quiet) for place in circle)
+            if any((entry.node, entry.link.name) in chosen for entry in circle)
+            or any(has_any(entry.link, self._presence.quiet) for entry in circle)
             for link in self._links_to_probe(network, circle, fast)
         ]
 
     def _links_to_probe(
-        self, network: Network, circle: Sequence[_Place], fast: Collection[str | None]
+        self, network: Network, circle: Sequence[_CircleEntry], fast: Collection[str | None]
     ) -> Iterator[WatchedLink]:
         """Yields the watched links of one segment, and then the witnesses: another node and the gateway."""
-        index, own = next((index, place) for index, place in enumerate(circle) if place.node == self._me)
+        index, own = next((index, entry) for index, entry in enumerate(circle) if entry.node == self._me)
         # The others are ordered from this node's successor to its predecessor.
-        others = [place for place in (*circle[index:], *circle[:index]) if place.node != self._me]
+        others = [entry for entry in (*circle[index:], *circle[:index]) if entry.node != self._me]
         source = own.link.name, str(own.address)
-        for place in others[-WATCHERS:]:
-            is_fast = place.node in fast or place.address in self._presence.own.probe_results.quiet
-            target = place.node, str(place.address), place.link.hardware
+        for entry in others[-WATCHERS:]:
+            is_fast = entry.node in fast or entry.address in self._presence.own.probe_results.quiet
+            target = entry.node, str(entry.address), entry.link.hardware
             yield WatchedLink(*target, *source, is_needed=True, is_fast=is_fast)
-        for place in [place for place in others[:-WATCHERS] if place.node in self._live][:1]:
-            yield WatchedLink(place.node, str(place.address), place.link.hardware, *source, is_needed=False)
+        for entry in [entry for entry in others[:-WATCHERS] if entry.node in self._live][:1]:
+            yield WatchedLink(entry.node, str(entry.address), entry.link.hardware, *source, is_needed=False)
         for gateway in self._presence.own.gateways:
             is_near = gateway.is_link_local and gateway.version == network.version and own.link.is_default
-            if (is_near or gateway in network) and all(place.address != gateway for place in circle):
+            if (is_near or gateway in network) and all(entry.address != gateway for entry in circle):
                 yield WatchedLink("", str(gateway), "", *source, is_needed=False)
                 return
 

@@ -9,7 +9,7 @@ from weaveipam.core.protocol.keys import is_shared, kept_key, shared_key
 from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.requests.allocation import Allocate, Collect
 from weaveipam.core.protocol.values import Allocation, Assigned
-from weaveipam.core.requests.shared_allocations import attach, collected, detach, existing_for, key_for
+from weaveipam.core.requests.shared_allocations import attach, collect, detach, existing_for, key_for
 from weaveipam.core.state.allocation_table import AllocationTable
 
 KEY = shared_key("vm")
@@ -81,7 +81,7 @@ def test_a_collection_releases_unused_shared_allocations(allocations: Allocation
 
 def _outcome(allocations: AllocationTable, asked: Collect) -> tuple[tuple[str, ...], int]:
     """The keys of released allocations, and the number of others that are written."""
-    over, steps = collected(allocations, asked)
+    over, steps = collect(allocations, asked)
     return tuple(allocation.key for allocation in over), len(steps)
 
 

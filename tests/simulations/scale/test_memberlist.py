@@ -119,7 +119,7 @@ def test_only_exchanges_repair(memberlist: Fleet) -> None:
     author, deaf = memberlist.hosts["node-0001"], memberlist.hosts["node-0005"]
     others = [name for name in memberlist.hosts if name != deaf.name]
     memberlist.network.cut(others, [deaf.name])
-    memberlist.state(author)
+    memberlist.publish_change(author)
     memberlist.run(1.6)
     memberlist.network.heal()
     memberlist.run(0.5)

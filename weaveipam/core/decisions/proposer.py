@@ -620,8 +620,7 @@ class Proposer:
             return self._back_off_and_retry(now)
         is_progressing = now < self._lists.pages.progressing_until
         if self._lists.is_awaited(proposal) and not is_progressing:
-            # An elector may have been downgraded to a release without pagination, which only its next promise
-            # would reveal.
+            # An elector has stopped sending or fetching pages, so do not wait for its list any longer.
             if proposal.is_decided():
                 return self._commit_if_accepted(now)
             return self._start_ballot(now)

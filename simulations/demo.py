@@ -184,6 +184,7 @@ class Demo:
         if self._lab is not None:
             for name in NAMES:
                 self._add_pod(name)
+            # The newest pods are the three that were just added, and the first of them is on alpha.
             self._report_previous_owner(self._pods[-len(NAMES)], runs)
             self._ping_across_partition()
 
@@ -270,6 +271,7 @@ class Demo:
     def _add_all(self, wanted: dict[str, int], label: str) -> list[float]:
         """Sends `wanted[name]` ADDs to each daemon concurrently, and returns the seconds of each success."""
         lists = ([(name, f"{label}-{name}-{n:02}") for n in range(count)] for name, count in wanted.items())
+        # Interleave the daemons' jobs, so that all daemons allocate at the same time.
         jobs = [job for turn in zip_longest(*lists) for job in turn if job is not None]
         with ThreadPoolExecutor(WORKERS) as workers:
             outcomes = list(workers.map(lambda job: self._add(*job), jobs))

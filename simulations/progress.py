@@ -24,7 +24,9 @@ class Meter:
         self._stream = screen
         self._quiet_s = quiet_s
         self._drawn = 0.0
+        """The fraction of the work that was last displayed."""
         self._quarters = 0
+        """The number of complete quarters that have been reported in a progress line."""
         self._began = time.monotonic()
         self._bar: Progress | None = None
 

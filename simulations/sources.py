@@ -25,7 +25,11 @@ def commit() -> str:
 
 @cache
 def identity() -> str:
-    """Returns the Python version and a hash of all source files. Identical runs require equal values."""
+    """
+    Returns the Python version and a hash of all source files.
+
+    Two processes produce the same run from a seed only if this value is the same in both.
+    """
     digest = hashlib.sha256()
     for package in PACKAGES:
         for path in sorted((HOME / package).rglob("*.py")):

@@ -34,6 +34,7 @@ from weaveipam.daemon.lazy_imports import long_lived_objects
 ROUNDS = 2000
 MANY_POOLS = 1_000
 MANY_LIVE = 1_000_000
+"""The number of existing allocations in the case with many allocations."""
 MANY_RANGES = 1_000
 """The number of separate ranges that the daemon owns in the case with a fragmented ring."""
 GROWTH_MAX = 1.5
@@ -70,7 +71,7 @@ class SingleNode:
     Args:
         pools: The cluster's pools, which must include one named `p`.
         live: The number of allocations that already exist.
-        owned: Ownership records to restore as well.
+        owned: Additional records of range ownership to restore.
     """
 
     def __init__(self, pools: list[Pool], live: int, owned: Iterable[Owned] = ()) -> None:
@@ -84,12 +85,14 @@ class SingleNode:
             decoded = map(codec.decode_record, records)
             self.node = Node.restore(ME, settings(), Random(1), decoded, 0.0)
         self.now = 0.0
+        # Advance virtual time until the node is ready, which is when it replies to a request immediately.
         while not any(
             isinstance(effect, Reply) for effect in self.ask(Allocate("ready", wants=(Want(pools=("p",)),)))
         ):
             self.now = max(self.now + 0.01, self.node.wake_at)
             self.node.wake(self.now)
         self.held_bytes = resident_bytes() - empty_bytes
+        """The resident memory that the node and its allocations use."""
 
     def ask(self, request: Request) -> tuple[object, ...]:
         """Submits a request to the node, and returns the effects."""
@@ -139,6 +142,7 @@ def measure(bench: Bench) -> list[Table]:
     growth = [seconds / medians[0] for seconds in medians]
     rows = [
         Row(text="an allocation and its release", unit="s", values=medians),
+        # The cost relative to the first column.
         Row(text="beside the first case", unit="x", values=growth, bar=GROWTH_MAX),
         Row(
             text="memory of each allocation",

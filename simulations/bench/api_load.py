@@ -45,10 +45,13 @@ RBAC_MANIFEST = Path("deploy/services/node-rights.yaml")
 SLICE = 100
 """The number of endpoints per EndpointSlice, which matches the Kubernetes default."""
 NAMESPACE_PODS = 100
+"""The number of pods per namespace."""
 BALANCERS, OTHER_SERVICES = 20, 100
 """The number of LoadBalancer Services, and the number of ClusterIP Services."""
 CLUSTER = "0123456789abcdef"
+"""The cluster ID that the daemons report, and that the ConfigMap records."""
 WATCHES_MAX = 3
+"""The most watches that an idle daemon may keep open in a cluster without Services."""
 REQUESTS_MAX = 1
 """The most requests that an idle daemon may send per minute in a cluster without Services."""
 _READ_RESOURCES = (
@@ -76,12 +79,14 @@ class Load(NamedTuple):
     requests: float
     """Requests from the daemons' service account. The other fields also include the server's own work."""
     refused: float
+    """Requests that RBAC denied."""
     objects: float
     """Objects that the server read from etcd or from its cache to serve list requests."""
     sent_bytes: float
     events: float
     """Events sent to watches. `sent_bytes` does not include all of them until the watch has ended."""
     watches: float
+    """The number of open watches."""
 
     def minus(self, other: Load) -> Load:
         """Returns this load minus `other`, field by field."""
@@ -138,6 +143,7 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
             bar=[WATCHES_MAX, *no_bars],
         ),
     ]
+    # `published` reuses the first four numbers of this text by position.
     text = (
         f"An API server has {sizes.nodes:,} Nodes and {sizes.pods:,} pods. {sizes.daemons:,} nodes run those"
         " parts of a daemon that use it, with the rights of the manifests. All counts are from the server's"
@@ -189,6 +195,7 @@ async def _measure(bench: Bench, server: ApiServer, sizes: Sizes) -> dict[str, L
         bench.progress(f"idle for {sizes.idle_s:g} s")
         before = await _read_load(admin)
         await asyncio.sleep(sizes.idle_s)
+        # Scale the counts to one minute.
         idle = Load(*(count * 60 / sizes.idle_s for count in (await _read_load(admin)).minus(before)))
         loads = {"an idle minute": idle._replace(watches=updated.watches), "a rolling update": updated}
         bench.progress("restarting the server")

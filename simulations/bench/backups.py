@@ -19,6 +19,7 @@ from weaveipam.integrations.migration.allocation_records import AllocationRecord
 ALLOCATIONS = 50_000
 CLUSTER_SIZES = (1, 3)
 BAR_S = 60.0
+"""The most seconds that a backup or a restore may take."""
 TIMEOUT_S = 900.0
 
 
@@ -54,7 +55,7 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def _make_records(count: int) -> list[AllocationRecord]:
-    """Returns the allocation records of three nodes, each of which used its own third of the pool."""
+    """Returns `count` allocation records, which are spread evenly over the three thirds of the pool."""
     family, whole = parse_range(RANGE)
     records = []
     for number in range(count):
@@ -63,6 +64,7 @@ def _make_records(count: int) -> list[AllocationRecord]:
         addresses = (RecordedRange(family, Range(address, address + 1), "pods"),)
         labels = (("owner", "bench"),)
         record = AllocationRecord(f"vm/{number}", "default", addresses, durable=True, labels=labels)
+        # Assign each third to the next node, so that the restoring daemon must first obtain those addresses.
         records.append(replace(record, node=f"n{1 + (node + 1) % 3}"))
     return records
 

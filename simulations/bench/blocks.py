@@ -39,8 +39,11 @@ SHIFT_S = 200.0
 BUSY = (0.3, 1.0, 1.0, 2.5)
 """The weights from which each node draws its relative share of new pods."""
 SECONDS = 600
+"""The virtual seconds for which pods are simulated."""
 FORMED_S = 10.0
+"""The virtual seconds in which the cluster forms, before the first pod starts."""
 SAMPLE_S = 20.0
+"""The virtual seconds between two counts of the ranges and routes."""
 
 
 @dataclass(slots=True)
@@ -52,6 +55,7 @@ class _Pods:
     rng: Random = field(default_factory=lambda: Random("pods"))
     numbers: count[int] = field(default_factory=lambda: count(1))
     busy: list[float] = field(default_factory=list)
+    """Each node's current weight, in the order of `World.machines`."""
 
     def shift(self) -> None:
         """Gives each node a new random weight, and schedules the next shift."""
@@ -99,9 +103,11 @@ def _simulate(block_size: str, used: float, seconds: float) -> tuple[float, floa
     for machine in machines:
         machine.start()
     world.timeline.run(FORMED_S)
+    # By Little's law, this arrival rate keeps the fraction `used` of the pool in use on average.
     pods = _Pods(world, used * size_of(pools) / HOLD_S)
     pods.shift()
     pods.start()
+    # Skip the first third of the run, during which the pool is still filling.
     world.timeline.run(FORMED_S + seconds / 3)
     samples: list[tuple[int, int]] = []
     while not samples or world.now < FORMED_S + seconds:

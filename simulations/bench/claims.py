@@ -42,6 +42,7 @@ COUNT = 100
 SLOWER_MAX = 1.2
 """The maximum duration of a round with many addresses in use, as a multiple of the duration with few."""
 AT_ONCE = 16
+"""The most API requests that `for_each` has in progress concurrently."""
 CLAIM_NAMESPACE = "default"
 NETWORKS = "10.{}.0.0/16"
 """The CIDR template of the pools. A pool is identified by its second octet, and the first pool has 64."""

@@ -1,4 +1,10 @@
-"""The `bench`, `bench-compare` and `scale` commands of `python -m simulations`."""
+"""
+The `bench`, `bench-compare` and `scale` commands of `python -m simulations`.
+
+`bench` runs benchmarks, which the code also calls *parts*, and `scale` measures large simulated clusters.
+Both store their results in a JSON file, and generate a page of the manual from that file. `bench-compare`
+compares two such files from `bench`.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +27,14 @@ SCALE_PAGE = Path("docs/reference/scale.md")
 
 
 def _parts() -> Collection[str]:
+    """Returns the names of all benchmarks, in running order."""
     from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
 
     return PARTS
 
 
 def _measurements() -> Collection[str]:
+    """Returns the names of all scale measurements."""
     from simulations.scale.measures import ALL  # noqa: PLC0415 - keeps --help fast
 
     return ALL
@@ -78,7 +86,11 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
 
 
 def _run_part(name: str, share: float) -> Iterator[BenchmarkRun]:
-    """Runs one benchmark and yields its result. Prints the tables after the caller has stored the result."""
+    """
+    Runs one benchmark, yields its result, and then prints its tables.
+
+    This is a generator so that `_run_jobs` can treat it like the series of runs that `scale` produces.
+    """
     from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
     from simulations.bench.run_benchmark import run_part  # noqa: PLC0415 - as above
 
@@ -175,7 +187,8 @@ def _run_jobs(jobs: Iterable[Iterator[Entry]], results: Results[Entry]) -> int:
     """
     Runs the jobs, stores each result as soon as it arrives, and returns the exit status.
 
-    If a job fails, its error is printed and the next job starts.
+    A job is an iterator that performs a measurement for each result that it yields. If a job fails, its error
+    is printed and the next job starts. Ctrl-C skips all remaining jobs.
     """
     status = 0
     for job in jobs:
@@ -191,6 +204,7 @@ def _run_jobs(jobs: Iterable[Iterator[Entry]], results: Results[Entry]) -> int:
 
 
 def _print_tables(tables: Iterable[Table]) -> None:
+    """Prints the tables as Markdown, and reports each value that misses its target on standard error."""
     for table in tables:
         print(section(table), flush=True)
         for line in missed(table):

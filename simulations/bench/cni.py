@@ -1,4 +1,9 @@
-"""Measures how long a container runtime waits for CNI ADD and DEL, with weaveipam and with host-local."""
+"""
+Measures how long a container runtime waits for CNI ADD and DEL, with weaveipam and with host-local.
+
+The plugins are called sequentially and concurrently, with more and more addresses already in use. Two
+baselines show the fixed costs: weaveipam's plugin with a stub server, and a binary that exits immediately.
+"""
 
 from __future__ import annotations
 
@@ -117,6 +122,7 @@ def _one_caller_table(times: Times, columns: Sequence[int], peer: str) -> Table:
             Row(text="ADD, weaveipam", unit="s", values=[add[load] for load in ours]),
             Row(text="ADD, host-local", unit="s", values=[add[load] for load in host_local]),
             Row(
+                # The duration of host-local's ADD, as a multiple of weaveipam's.
                 text="host-local takes as long as",
                 unit="x",
                 values=[
@@ -127,6 +133,7 @@ def _one_caller_table(times: Times, columns: Sequence[int], peer: str) -> Table:
                 more_is_better=True,
             ),
             Row(
+                # The duration of weaveipam's ADD, relative to the first column.
                 text="weaveipam, beside an empty one",
                 unit="x",
                 values=[add[load] / add[ours[0]] for load in ours],
@@ -138,6 +145,7 @@ def _one_caller_table(times: Times, columns: Sequence[int], peer: str) -> Table:
                 text="DEL, host-local", unit="s", values=[times.median_s("DEL", load) for load in host_local]
             ),
             Row(text="an echo server", unit="s", values=[echo_s, *blanks]),
+            # The time that the daemon adds, compared with the stub server.
             Row(text="ADD above that", unit="s", values=[add[ours[0]] - echo_s, *blanks], bar=250e-6),
             Row(
                 text="a program that does nothing",
@@ -181,6 +189,7 @@ def _many_callers_table(times: Times, in_use: int) -> Table:
                 unit="s",
                 values=[times.p99_s("ADD", load) for load in host_local],
             ),
+            # host-local's 99th percentile, as a multiple of weaveipam's.
             Row(text="host-local's p99 is", unit="x", values=p99_ratios, bar=bar, more_is_better=True),
         ],
     )

@@ -47,9 +47,11 @@ REQUESTS = 20_000
 ROUNDS = 1_000
 """The number of allocate-and-release pairs per socket, and of allocations with cold CPU caches."""
 TICK_S = 0.001
+"""Seconds between two measurements of the event loop's lag."""
 NODES = (100, 1_000)
 """The sizes of the clusters that a new node joins. The ring has one range per member."""
 MERGED_WITHIN_S = 20.0
+"""The most virtual seconds to wait until a joining node knows all members and owners."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,6 +95,7 @@ def _requests_table(served: Sequence[Served], cold_s: float) -> Table:
 
 
 def _sockets_table(bench: Bench, without_s: float) -> Table:
+    """Times an allocation and its release through each socket. `without_s` is their time without one."""
     with alone(bench.directory) as daemon:
         start(daemon)
 
@@ -196,6 +199,7 @@ class _TimedNode(Node):
 
 
 def _merges_table() -> Table:
+    """Measures the CPU time that a joining node spends on received packets, for each cluster size."""
     totals, longest = [], []
     for count in NODES:
         _TimedNode.busy_s.clear()
@@ -203,6 +207,7 @@ def _merges_table() -> Table:
         totals.append(sum(_TimedNode.busy_s.values()))
         longest.append(max(_TimedNode.busy_s.values()))
     rows = [
+        # The total CPU time for all packets that the node receives.
         Row(text="all that it is told", unit="s", values=totals),
         Row(text="longest stall of the event loop", unit="s", values=longest),
     ]

@@ -18,12 +18,14 @@ ROUNDS = 100
 PACKETS = 100
 """The number of packets per round and operation."""
 CONTENT = bytes((codec.WIRE_VERSION,)) + bytes(DATAGRAM_BYTES_MAX - 33)
+"""The plaintext of a datagram, which is close to the maximum size once it is encrypted."""
 RINGS = {
     "no key": UNSEALED,
     "AES-128": KeyRing((Key(bytes(16)),)),
     "AES-256": KeyRing((Key(bytes(32)),)),
 }
 WORK = ("seal", "open", "refuse")
+"""The row texts, which stand for encrypting, decrypting, and rejecting a forged datagram."""
 
 
 def seconds_per_packet(job: Callable[[bytes], object], packets: Sequence[bytes]) -> float:

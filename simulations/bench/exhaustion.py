@@ -18,6 +18,7 @@ from simulations.bench.results import Row, Table
 DAEMONS = 10
 ADDRESSES = 1000
 FIRST = "10.0.0.1"
+"""The first address of the pool."""
 LAST = 10
 """The number of stragglers. The table also shows the time until all other pods have their addresses."""
 

@@ -37,25 +37,33 @@ from weaveipam.routing.services.gratuitous_arp import ARP
 
 RBAC_MANIFEST = Path("deploy/services/node-rights.yaml")
 NODES = (2, 5)
+"""The cluster sizes to measure."""
 ROUNDS, FAST_ROUNDS = 8, 3
+"""The number of power failures with the default settings, and with `fast_failover`."""
 LONGER_S, FAST_S = 0.5, 1.5
 """
 Targets in seconds: how much slower than keepalived a failover may be, and its limit with `fast_failover`.
 """
 GAP_S = 2.5
+"""Seconds for which the switch drops a node's packets in a brief network outage."""
 PROBES_MAX, CORE_PERCENT_MAX = 5, 1
+"""The limits for an idle node: ARP packets per second, and CPU usage in percent of one core."""
 WEAVEIPAM_IPS, KEEPALIVED_IPS = ("172.30.0.200", "fd30::200"), ("172.30.0.210", "fd30::210")
 """The IPv4 and IPv6 addresses that weaveipam announces, and those that keepalived announces."""
 LOST, NEXT = "node-1", "node-2"
 """The node that initially announces the addresses and then fails, and a second node that stays up."""
 _ALL_PROTOCOLS = 3
+"""`ETH_P_ALL`, which makes a packet socket capture every protocol."""
 SETTLE_S = 4.0
 """Seconds to wait before each round, so that gossip recovers from the previous one."""
 DOWN_S = 10.0
+"""Seconds for which a node stays frozen, stopped or isolated."""
 SERVICES = (1, 20, 200)
+"""The numbers of Services with which idle nodes are measured."""
 ANNOUNCE_S, IDLE_S = 65.0, 30.0
 """Seconds to wait until new addresses have been announced, and seconds for which packets are then counted."""
 
+# `published` reuses the first three numbers of this text by position.
 CUT_TEXT = (
     "The node with the addresses is cut off and killed, until a client on the segment connects again."
     f" It tries every 0.15 s. Hosts are network namespaces, with the default timings; {ROUNDS} rounds,"
@@ -188,6 +196,7 @@ def _measure_power_cut(testbed: _Testbed) -> tuple[float, float]:
         return time.monotonic()
 
     testbed.settle()
+    # The random delay varies the point in the probe cycle at which the failure happens.
     time.sleep(SETTLE_S + random.random())
     testbed.settle()
     began = time.monotonic()
@@ -233,12 +242,14 @@ def _drop_packets_briefly(testbed: _Testbed, _down_s: float) -> None:
 
 
 def _isolate_other_node(testbed: _Testbed, down_s: float) -> None:
+    """Isolates the standby node for `down_s` seconds, which must not disturb the announcing node."""
     with testbed.cluster.lab.gap(NEXT):
         time.sleep(down_s)
     time.sleep(down_s)
 
 
 def _drain(testbed: _Testbed, _down_s: float) -> None:
+    """Moves the endpoint to the standby node, and cordons the announcing node until the addresses move."""
     testbed.cluster.move_endpoints("web", [NEXT])
     testbed.keepalived[LOST].send(signal.SIGTERM)
     with testbed.cluster.cordoned(LOST):
@@ -274,6 +285,7 @@ def _measure_disruptions(bench: Bench, testbed: _Testbed) -> Table:
             for callers in (weaveipam_clients, keepalived_clients)
         ]
         rows.append(Row(text=f"{name}: failed connections", unit="", values=failed, bar=[0, None]))
+        # Only a drain is supposed to move the addresses.
         bar = None if disrupt is _drain else [0, None]
         rows.append(Row(text=f"{name}: addresses that moved, of 2", unit="", values=moved, bar=bar))
     title = f"Connections through one of {len(cluster.daemons)} nodes"
@@ -287,6 +299,7 @@ def _measure_idle(bench: Bench, testbed: _Testbed) -> Table:
     for keepalived in testbed.keepalived.values():
         keepalived.send(signal.SIGTERM)
 
+    # One Service exists from the start, and each step adds only the missing Services.
     for existing, count in zip([1, *counts], counts, strict=False):
         bench.progress(f"{count} Services")
         for number in range(existing, count):

@@ -27,6 +27,7 @@ ROUNDS = 5
 CALLS = 200
 """The number of ADDs per round, for each kind of flood."""
 LABELS: dict[Kind | None, str] = {None: "quiet", "noise": "random bytes", "foreign": "another cluster's"}
+"""The column heading for each kind of flood."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +75,7 @@ def measure(bench: Bench) -> list[Table]:
         target = daemon.plan.place.bind
         floods = {
             "quiet": FloodResult(target),
+            # This flood targets an unused port, to show how much the sender alone slows the machine down.
             "sent elsewhere": FloodResult(f"127.0.0.1:{free_port()}", "noise"),
             **{LABELS[kind]: FloodResult(target, kind) for kind in get_args(Kind)},
         }

@@ -101,6 +101,7 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
         Row(text="processor time", unit="s", values=cpu_s),
         Row(text="resident memory", unit="B", values=rss_bytes),
     ]
+    # `published` reuses the first number of this text.
     text = (
         "A real daemon that is alone in its cluster, from the start of its process; medians. The times"
         " include [six seconds](config.md#after-a-restart) in which such a daemon listens for others, and"

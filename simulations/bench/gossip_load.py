@@ -37,6 +37,7 @@ PER_S = 200
 The datagrams sent to the daemon per second. An idle daemon receives one or two, which contain no changes.
 """
 RUN_ADDRESSES = 64
+"""The number of addresses in each range whose owner changes."""
 GROWTH_MAX = 2.0
 """The maximum factor by which gossip may increase the 99th percentile of the ADD latency."""
 
@@ -72,8 +73,10 @@ class FakeMember:
                 due += 1 / PER_S
 
     def _next_change(self) -> Ownership:
+        """Returns a change that assigns a range to a former member, with a newer epoch than any before."""
         family, whole = parse_range(RANGE)
         number, places = next(self._numbers), whole.size // 2 // RUN_ADDRESSES
+        # Work downwards from the end of the pool, and start again at the end after reaching its middle.
         start = whole.stop - (1 + number % places) * RUN_ADDRESSES
         gone = Peer(f"gone-{number % 100}", 1)
         return Ownership(

@@ -26,10 +26,14 @@ ROUNDS = 7
 PAIRS = 40
 """The number of allocate-and-release pairs per client and round."""
 AT_ONCE = 16
+"""The number of clients in the concurrent workload."""
 START_S_MAX = 60.0
+"""Seconds to wait for the gRPC server to accept connections."""
 
 
 class _Http:
+    """The benchmark's operations over the HTTP API."""
+
     def __init__(self, daemon: InternalClient) -> None:
         self._daemon = daemon
 
@@ -42,6 +46,8 @@ class _Http:
 
 
 class _Grpc:
+    """The benchmark's operations over the gRPC API."""
+
     def __init__(self, channel: grpc.aio.Channel) -> None:
         self._channel = channel
 

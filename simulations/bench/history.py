@@ -1,4 +1,9 @@
-"""Measures how much a full allocation history slows down ADD and DEL, and how long a history query takes."""
+"""
+Measures how much a full allocation history slows down ADD and DEL, and how long a query takes.
+
+The history is a file of limited size in which a daemon records the allocations that have ended, so that an
+operator can look up which pod had an address. The benchmark fills that file before the daemon starts.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +29,11 @@ from weaveipam.daemon.history_file import HistoryFile
 PODS = 200_000
 """The number of entries to write, which is more than the history can hold."""
 ADDRESSES = 250
+"""The number of distinct addresses that the entries in the history cycle through."""
 ROUNDS, CALLS = 100, 100
+"""The number of rounds, and the number of calls per verb, daemon and round."""
 _FIRST = parse_range(RANGE)[1].start + 1
+"""The first of the addresses in the history, as an integer."""
 
 
 def measure(bench: Bench) -> list[Table]:
@@ -41,14 +49,17 @@ def measure(bench: Bench) -> list[Table]:
         for daemon in (full, disabled):
             start(daemon)
             ipam = {"type": OURS, "socket": str(daemon.cni_socket)}
+            # The key is the daemon's name and the number of addresses in use, as in `plugins.Plugins`.
             programs[daemon.name, 0] = Program(
                 program, configuration(directory / f"cni-{daemon.name}", ipam), callers
             )
         times = Times(programs)
         for _ in range(bench.rounds(ROUNDS)):
             for name, in_use in programs:
+                # The 1 stands for a single caller.
                 times.take((name, in_use, 1), CALLS)
         query_s = median(_time_query(full, _FIRST + number) for number in range(bench.rounds(ROUNDS)))
+    # Each row has the median duration with a full history, as a multiple of the duration without one.
     rows = [
         Row(
             text=f"{verb}, beside no history",
@@ -64,6 +75,7 @@ def measure(bench: Bench) -> list[Table]:
 
 
 def _fill(daemon: Daemon, count: int) -> None:
+    """Writes `count` entries into a stopped daemon's history file, one second apart and ending now."""
     data, now = daemon.plan.directory / "data", int(time.time())
     data.mkdir(parents=True)
     with closing(HistoryFile(data / FILE_NAME, int(HISTORY_DAYS * DAY_S), int(HISTORY_MB * 10**6))) as file:
@@ -80,6 +92,7 @@ def ended_pod(number: int, until: int) -> HistoryEntry:
 
 
 def _time_query(daemon: Daemon, address: int) -> float:
+    """Returns the seconds that the daemon takes to list the former holders of an address."""
     began = time.perf_counter()
     daemon.ask("GET", f"/v1/cluster/history/{format_address(Family.V4, address)}")
     return time.perf_counter() - began

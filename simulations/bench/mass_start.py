@@ -43,6 +43,7 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         Row(
             text="half have their address",
             unit="s",
+            # `-(-size // 2)` is half of the pods, rounded up.
             values=[burst.served_s(-(-size // 2)) for burst, size in zip(bursts, sizes, strict=True)],
         ),
         Row(
@@ -54,6 +55,7 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         Row(text="pods with another address", unit="", values=[None, None, moved_count], bar=0),
     ]
     columns = [f"{on_one:,} on one", f"{on_all:,} over all", "these, after kill -9 of all daemons"]
+    # `published` reuses the two numbers of this text by position.
     text = (
         f"Pods start on {daemons_count} real daemons. Up to 100 wait at the same time."
         " All daemons start at the same moment, and share the processors of this machine."

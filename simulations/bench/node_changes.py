@@ -33,10 +33,12 @@ from weaveipam.kube.client import Client, Object
 from weaveipam.kube.watch import Changes
 
 COUNTS = (50, 5_000)
+"""The numbers of Nodes to compare."""
 ROUNDS = 15
 CHANGES = 200
 """The number of Node updates per round."""
 SLOWER_MAX = 1.5
+"""The maximum cost of an update with many Nodes, as a multiple of the cost with few."""
 _CONTROLLERS = {"nodes", "network", "services"}
 
 
@@ -87,6 +89,7 @@ async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequenc
             await asyncio.sleep(0.05)
         informer = next(it for it in running["network"].informers if it.source == ALL_NODES)
         (queue,) = running["network"].queues
+        # Start far above the API server's resource versions, so that every injected update is newer.
         versions = itertools.count(1 << 40)
 
         async def apply_changes(changes: Changes) -> None:

@@ -22,9 +22,11 @@ from weaveipam.core.protocol.values import Allocation
 DAEMONS = 10
 ALLOCATIONS = 1000
 SETTLE_S = 10.0
+"""The virtual seconds in which the cluster forms, before the first request."""
 WITHIN_S = 2.0
 """Seconds over which the requests arrive. The power fails as soon as the last one has its response."""
 STEP_S = 0.001
+"""The virtual seconds between two checks of a condition."""
 READY_S_MAX = 60.0
 
 

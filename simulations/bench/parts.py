@@ -1,7 +1,8 @@
 """
 The registry of the benchmarks, or *parts*, that `make bench` runs.
 
-To add a benchmark, write a module with a `measure` function, and list it in `PARTS`.
+To add a benchmark, write a module with a `measure` function, and list it in `PARTS`. The keys of `PARTS` also
+identify the stored results, so they cannot be renamed.
 """
 
 from __future__ import annotations

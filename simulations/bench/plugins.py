@@ -20,6 +20,7 @@ HOST_LOCAL = "host-local"
 ECHO = "an echo server"
 """The name of a baseline: weaveipam's plugin, connected to a stub server that responds immediately."""
 NOTHING = "a program that does nothing"
+"""The name of a baseline: a static binary that exits immediately."""
 
 PLUGIN_DIRECTORIES = (Path("/opt/cni/bin"), DEBIAN_PLUGINS)
 """The directories that are searched for the standard plugins, starting with the one that runtimes use."""

@@ -43,7 +43,9 @@ CHAIN_ROUNDS = 50
 PAUSE_S = 1.0
 """Seconds between two pods on the same node. A tight loop would keep all caches unrealistically warm."""
 FLOOR, MANY_POOLS = "only the kernel's work", f"weaveipam with {POOLS_MAX:,} pools"
+"""The names of two cases: a minimal plugin (`floor.c`) as a lower bound, and a daemon with many pools."""
 ABOVE_FLOOR_MAX = 1.6
+"""The maximum duration of weaveipam's ADD, as a multiple of the lower bound."""
 TIMES_MIN = 3.0
 """The minimum speedup of ADD over the standard plugins."""
 MTU = 1450
@@ -56,6 +58,7 @@ class Node:
         self._lab, self._programs, self._callers, self._document = lab, programs, callers, document
         self._namespace = Path(lab.add_pod()).name
         self.pods = 0
+        """The number of pods that keep running on the node."""
 
     def keep_pod(self) -> None:
         """Adds a pod that keeps running until the end of the benchmark."""
@@ -121,6 +124,7 @@ def _standard_conflist(directory: Path) -> dict[str, Any]:
 
 
 def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path, callers: Path) -> Table:
+    """Times ADD and DEL through each plugin chain, on an empty node and on a full one."""
     documents = {
         name: Example(daemon.cni_socket, network=NetworkKind.VETH, mtu=MTU).document()
         for name, daemon in daemons.items()
@@ -208,6 +212,7 @@ def _measure_bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path)
         rows += [
             Row(text=f"{verb}, bridge and IPAM", unit="s", values=whole),
             Row(text=f"{verb}, IPAM alone", unit="s", values=own),
+            # The IPAM plugin's share of the whole call.
             Row(text="that is", unit="%", values=shares, bar=bar),
         ]
     text = (

@@ -3,10 +3,11 @@ Measures how the number and size of pools affect real daemons.
 
 There are three measurements:
 
-- `growth` compares the cost of pool operations in a new cluster and in one with nearly the most pools
-  allowed.
+- `growth` compares the cost of pool operations in a new cluster and in one that is close to the pool limit.
 - `measure_fill` measures the cost per prefix of `weaveipam fill`.
 - `pauses` measures how long a change to a very large pool delays unrelated allocations.
+
+An *aggregate* is a pool that contains other pools.
 """
 
 from __future__ import annotations
@@ -42,6 +43,7 @@ from weaveipam.core.state.extent import added_ranges
 from weaveipam.daemon.store import STORE_NAME, Store
 
 MEMBERS = (1, 3)
+"""The cluster sizes to measure."""
 BATCH = 20
 """The number of operations of one kind that are measured together."""
 ROUNDS = 3
@@ -49,9 +51,13 @@ IDLE_S = 10
 SETTLE_S = 12
 """Seconds to wait until restarted daemons have finished their startup work."""
 GROWTH_MAX = 2.0
+"""The maximum cost in a large case, as a multiple of the cost in the smallest case."""
 PREFIXES = (30, 300, 1_500)
+"""The numbers of prefixes in the input of `weaveipam fill`."""
 RANGES = (100, 300, 1_000, 10_000)
+"""The numbers of ranges in the large pools."""
 PAUSE_S_MAX = 0.1
+"""The most seconds by which a change may delay an allocation."""
 AFTER_S = 1.5
 """Seconds for which the measurement continues after a change, while the daemon merges its new ranges."""
 _PLAIN, _NESTED = 0x2000_0000, 0x4000_0000
@@ -102,6 +108,7 @@ def _create(daemon: Daemon, number: int) -> None:
 
 
 def _change(daemon: Daemon, number: int) -> None:
+    # Replace the block's final "0/24" with "9", to exclude a single address.
     daemon.ask("PATCH", f"/v1/pools/p{number}", {"exclude": [_block(_PLAIN, 2 * number)[:-4] + "9"]})
 
 
@@ -157,6 +164,8 @@ def restart_with_many_pools(daemons: Sequence[Daemon], share: float) -> float:
     take minutes. Each member owns a part of each pool.
     """
     networks = range(BATCH, BATCH + round((NETWORKS_MAX - BATCH) * share))
+    # Each network has three pools, a round needs up to `2 * BATCH` more, and the cluster already has two. The
+    # remaining room is divided equally between top-level pools and nested pools.
     others = range(BATCH, BATCH + round((POOLS_MAX - 3 * NETWORKS_MAX - 2 * BATCH - 2) * share) // 2)
     top_level = [*map(parse_pool, map(_plain_pool, others))]
     top_level += [parse_pool(table) for number in networks for table in _instance_pools(number)]
@@ -243,6 +252,7 @@ def growth(bench: Bench, members: int) -> Table:
                 _clean_up(daemons[0], 0)
         sent = [(_sent_bytes(each) - before) / rounds for each, before in zip((new, full), sent, strict=True)]
     rows = [row for text in WORK for row in _rows(text, *costs[text])]
+    # For the idle cluster, keep only the two rows about CPU time.
     rows += _rows("an idle second", idle[:1], idle[1:])[:2]
     rows += _comparison_rows("all changes of a round", "bytes gossiped", "B", *sent) if members > 1 else ()
     rows.append(
@@ -259,6 +269,7 @@ def growth(bench: Bench, members: int) -> Table:
 
 
 def _rows(text: str, new: Sequence[Cost], full: Sequence[Cost]) -> list[Row]:
+    """Returns the rows for one operation: its CPU time, the ratio of that, and the ratio of bytes written."""
     cpu_s = (median(cost.cpu_s for cost in costs) for costs in (new, full))
     written = (median(cost.written_bytes for cost in costs) for costs in (new, full))
     return [
@@ -299,6 +310,7 @@ def _children_cpu_s() -> float:
 def measure_fill(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
     """Measures `weaveipam fill` for each number of prefixes in `counts`, each time with a new daemon."""
     daemon_s, own_s = [], []
+    # The run without prefixes measures the fixed cost of the command.
     for count in (0, *counts):
         file = bench.directory / f"plan{count}.yaml"
         file.write_text(_instance_yaml(count and bench.rounds(count)))

@@ -3,6 +3,9 @@ The data model for the results of `bench` and `scale`, and the JSON file that st
 
 Because the results are stored, a page can be regenerated without repeating the measurements. A *bar* is the
 target that a measured value should meet.
+
+Table titles, row texts and column headings identify the stored values, so rewording one breaks the comparison
+with earlier results. In a row text, "beside X" means "as a multiple of X".
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ class Row:
     """One measured quantity, with a value for each column of its table."""
 
     text: str
+    """The row's label, which also identifies it in the stored results."""
     unit: str
     """A unit that `simulations.report.formatting.reading` accepts, such as `s`, `B`, or `x` for a ratio."""
     values: Sequence[float | None]

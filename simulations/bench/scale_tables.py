@@ -29,7 +29,9 @@ class Summary:
     name: str
     """The name of the measurement."""
     reading: str
+    """The key of the value in `FleetRun.readings`."""
     fold: Fold
+    """The function that combines the values from all runs with the same cluster size."""
     unit: str
     bar: float | None = None
     """The highest acceptable value in the row's unit, or None if there is no target."""
@@ -45,6 +47,7 @@ class Summary:
             run.readings[self.reading] for run in runs if (run.name, run.nodes) == (self.name, nodes)
         ):
             if isinstance(result, list):
+                # A list has one sample per ownership change, except for changes that did not arrive in time.
                 values += [*result, *[inf] * (statements(nodes) - len(result))]
             else:
                 values.append(inf if result is None else result)
@@ -52,6 +55,7 @@ class Summary:
 
 
 def _rows(name: str, *rows: tuple[str, str, Fold, str, float | None]) -> list[Summary]:
+    """Builds the rows for the measurement `name` from (text, reading, fold, unit, bar) tuples."""
     return [
         Summary(text=text, name=name, reading=reading, fold=fold, unit=unit, bar=bar)
         for text, reading, fold, unit, bar in rows
@@ -63,6 +67,7 @@ _LOSSES = {"0": (0.25, 0.5), "5": (0.25, 0.5), "25": (None, 0.8)}
 
 
 def _spread_rows(prefix: str, *, barred: bool) -> Iterator[Summary]:
+    """Yields the rows about the speed and cost of spreading a change, for each rate of packet loss."""
     for loss, (most, last) in _LOSSES.items():
         yield from _rows(
             f"{prefix}-{loss}",

@@ -28,6 +28,7 @@ IN_USE = (10, 2_000)
 """The numbers of existing Services. Each Service uses one of the 2,768 available node ports."""
 ROUNDS = 100
 LONGEST_S = 1.0
+"""The most seconds that any Service may wait for its address."""
 SLOWER_MAX = 1.5
 """The maximum median latency with many Services, as a multiple of the latency with few."""
 NAMESPACE = "default"

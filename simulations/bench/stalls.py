@@ -2,8 +2,11 @@
 Measures how long ordinary allocations stall while the daemons perform an expensive operation.
 
 Each daemon has a client that keeps allocating and releasing an address. Meanwhile the benchmark runs an
-operation, such as adding a member or listing all allocations, and records the clients' longest wait. A *name*
-is the cluster-wide name of a sticky allocation.
+operation, such as adding a member or listing all allocations, and records the clients' longest wait.
+
+A *name* is the cluster-wide name of a sticky allocation. Each name corresponds to a special address
+(`name_address`), whose owner serves the name. The *electors* are the members that vote on cluster-wide
+decisions.
 """
 
 from __future__ import annotations
@@ -45,6 +48,7 @@ IDLE_CPU_MAX = 0.1
 
 def measure(bench: Bench) -> list[Table]:
     """Measures three clusters: one with many names, one with many pools, and one with many allocations."""
+    # `published` reuses the first number of this text.
     text = (
         f"Three daemons. A client of each allocates and releases an address every {BETWEEN_S * 1000:g} ms. "
         "*Busy* is the most processor time that a daemon used during one such request. Unlike the wait, it "
@@ -227,6 +231,8 @@ def _named_allocations(
 
 
 def _wait_until_calm(daemons: Sequence[Daemon]) -> None:
+    """Waits until the daemons together use less CPU than `IDLE_CPU_MAX`."""
+
     def is_calm() -> bool:
         before_s = sum(daemon.cpu_s for daemon in daemons)
         time.sleep(2)
@@ -285,6 +291,7 @@ def _run_clients(parent: Connection, daemons: Sequence[tuple[Path, int]]) -> Non
         _allocate_and_release(*daemon)
     parent.send("ready")
     with ThreadPoolExecutor(len(daemons)) as threads:
+        # Combine the samples from all daemons, and take the maximum of each of their two fields.
         parent.send(
             [*map(max, zip(*itertools.chain(*threads.map(allocate_until_stopped, daemons)), strict=True))]
         )

@@ -42,7 +42,9 @@ class Clients:
     world: World
     machine: Machine
     refused: int = 0
+    """The number of ADDs that failed."""
     at_once: int = 0
+    """The number of ADDs that the daemon served immediately from its own addresses."""
     waited_s: list[float] = field(default_factory=list)
     """The latency in seconds of each ADD that had to wait for another daemon."""
 

@@ -36,7 +36,9 @@ class Bar:
     """A mark, or several merged marks, as drawn above the lanes."""
 
     kind: str
+    """The kind of the mark, which determines the bar's CSS class."""
     at: float
+    """The start time in seconds."""
     until: float
     """The end time in seconds. For a flag, this is the end of the space for its label."""
     text: str
@@ -100,6 +102,7 @@ def _merge(group: Sequence[Bar]) -> Bar:
 
 def _assign_rows(bars: Sequence[Bar]) -> list[Bar]:
     """Assigns each bar to the first free row or, if all rows are taken, to the row that is free soonest."""
+    # The time from which each row is free.
     free: list[float] = []
     placed = []
     for bar in bars:

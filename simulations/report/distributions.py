@@ -45,6 +45,7 @@ class LogAxis:
     @classmethod
     def of(cls, times_s: Sequence[float]) -> LogAxis:
         """Returns an axis that covers these times and spans at least half a decade."""
+        # The small offset keeps rounding errors from moving a time on a bin edge into the previous bin.
         first = math.floor(_bins(min(times_s)) + 1e-9)
         last = math.floor(_bins(max(times_s)) + 1e-9) + 1
         return cls(first, max(last, first + BINS_PER_DECADE // 2))
@@ -75,6 +76,7 @@ class LogAxis:
 
 
 def _bins(seconds: float) -> float:
+    """Returns the position of a time on the logarithmic axis, in bins from one second."""
     return math.log10(max(seconds, LEAST_S)) * BINS_PER_DECADE
 
 
@@ -118,6 +120,7 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
 
 
 def _histogram(ordered: Sequence[float], axis: LogAxis) -> tuple[Markup, Scale]:
+    """Draws the histogram of sorted times, and returns it with the scale of its y axis."""
     edges = axis.edges
     below = [0, *(bisect_right(ordered, edge * (1 + 1e-9)) for edge in edges[1:])]
     counts = [high - low for low, high in pairwise(below)]
@@ -150,6 +153,7 @@ def _distribution(ordered: Sequence[float], axis: LogAxis) -> str:
 
 
 def _quantile(name: str, seconds: float, axis: LogAxis, row: int) -> Markup:
+    """Draws a labelled vertical line for a quantile. Each `row` puts the label one line further down."""
     share = axis.share(seconds)
     x = percent(share)
     right = share > 0.7  # noqa: PLR2004 - further right, the label would overflow

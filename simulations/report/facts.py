@@ -1,4 +1,9 @@
-"""Renders the textual parts of a run's report: verdict, key figures, violations, faults and rare states."""
+"""
+Renders the textual parts of a run's report: verdict, key figures, violations, faults and rare states.
+
+A *rare state* is a notable code path whose occurrences the simulator counts, to show what a run has
+exercised.
+"""
 
 from __future__ import annotations
 
@@ -10,13 +15,13 @@ from simulations.simulator.outcome import Outcome, Violation
 
 
 def verdict(violations: int, held: str = "all invariants held") -> Markup:
-    """Returns a badge with the number of violations, or with the text `held` if there are none."""
+    """Renders a badge with the number of violations, or with the text `held` if there are none."""
     text = noun(violations, "violation") if violations else held
     return el("span", text, class_="verdict bad" if violations else "verdict good")
 
 
 def tiles(outcome: Outcome) -> Markup:
-    """Returns the key figures of a run as tiles."""
+    """Renders the key figures of a run as tiles."""
     refusals = sum(outcome.failures_by_reason.values())
     convergence = outcome.convergence_seconds
     speed = outcome.virtual_seconds / outcome.wall_seconds if outcome.wall_seconds > 0 else 0.0
@@ -39,7 +44,7 @@ def tiles(outcome: Outcome) -> Markup:
 
 
 def tiled(shown: Iterable[tuple[str, str, str]]) -> Markup:
-    """Returns a row of tiles, each given as a name, a value and a remark that may be empty."""
+    """Renders a row of tiles, each given as a name, a value and a remark that may be empty."""
     return el(
         "dl",
         many(
@@ -51,7 +56,7 @@ def tiled(shown: Iterable[tuple[str, str, str]]) -> Markup:
 
 
 def command(text: str) -> Markup | None:
-    """Returns a command with a button that copies it, or None if `text` is empty."""
+    """Renders a command with a button that copies it. Returns None if `text` is empty."""
     if not text:
         return None
     return el(
@@ -63,7 +68,7 @@ def command(text: str) -> Markup | None:
 
 
 def origin(outcome: Outcome) -> Markup:
-    """Returns a line with the commit and the trace hash that identify the run."""
+    """Renders a line with the commit and the trace hash that identify the run."""
     items = [("commit", outcome.commit or "unknown")]
     if outcome.trace_hash:
         items.append(("trace", outcome.trace_hash))
@@ -71,7 +76,7 @@ def origin(outcome: Outcome) -> Markup:
 
 
 def violations_table(violations: Sequence[Violation]) -> Markup | None:
-    """Returns a table of the violations in the order of their detection, or None if there are none."""
+    """Renders a table of the violations in the order of their detection. Returns None if there are none."""
     if not violations:
         return None
     rows = many(
@@ -93,7 +98,7 @@ def violations_table(violations: Sequence[Violation]) -> Markup | None:
 
 
 def tail(lines: Sequence[str]) -> Markup | None:
-    """Returns the last events before the first violation, or None if there are none."""
+    """Renders the last events before the first violation. Returns None if there are none."""
     if not lines:
         return None
     return el(
@@ -105,7 +110,7 @@ def tail(lines: Sequence[str]) -> Markup | None:
 
 
 def lists(outcome: Outcome) -> Markup:
-    """Returns the injected faults and the rejection reasons side by side, with the rare states below them."""
+    """Renders the injected faults and the rejection reasons side by side, with the rare states below them."""
     columns = [
         el(
             "div",
@@ -123,7 +128,7 @@ def lists(outcome: Outcome) -> Markup:
 
 def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) -> Markup:
     """
-    Returns a list of the rare states with their counts, followed by those that were never reached.
+    Renders a list of the rare states with their counts, followed by those that were never reached.
 
     Args:
         states: How often each state was reached, keyed by its name.
@@ -133,6 +138,7 @@ def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) ->
         return el("p", "None are counted.", class_="note")
     occurred = sorted(name for name, occurrences in states.items() if occurrences)
     never = sorted(name for name, occurrences in states.items() if not occurrences)
+    # Each row has the state's name, its count as text, and a CSS class.
     rows = [
         (
             name,
@@ -150,7 +156,7 @@ def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) ->
 
 
 def failures(by_reason: Mapping[str, int]) -> Markup:
-    """Returns a bar chart of counts by reason, most frequent first."""
+    """Renders a bar chart of the counts, keyed by their labels, with the most frequent first."""
     if not any(by_reason.values()):
         return el("p", "No request was rejected.", class_="note")
     most = max(by_reason.values())
@@ -171,6 +177,7 @@ def failures(by_reason: Mapping[str, int]) -> Markup:
 
 
 def _pairs(pairs: Sequence[tuple[str, str]], empty_text: str) -> Markup:
+    """Renders (name, text) pairs as a definition list, or `empty_text` if there are none."""
     if not pairs:
         return el("p", empty_text, class_="note")
     return el("dl", many(el("div", el("dt", name), el("dd", text)) for name, text in pairs), class_="pairs")

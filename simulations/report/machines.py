@@ -21,7 +21,9 @@ from simulations.report.scene import Scene
 from simulations.simulator.outcome import Chart
 
 LANES_MAX = 60
+"""The most machines that get a lane each."""
 GROUPS_MAX = 40
+"""The most lanes when machines are grouped."""
 LANES_TALL_MAX = 20
 LANE_PX, LOW_LANE_PX = 18.0, 13.0
 """The height of a lane in pixels, and the reduced height for more than `LANES_TALL_MAX` machines."""
@@ -29,7 +31,9 @@ NUMBERS_PLACES = 25
 """The number of slots across the chart's width. Violations in the same slot share one label."""
 
 _ENDS_RUN = ("crash", "stop", "power-cut", "pause")
+"""The kinds of mark at which a machine stops running."""
 _BEGINS_RUN = ("start", "join")
+"""The kinds of mark at which a machine starts running."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,12 +58,14 @@ def draw_signs(marks: Sequence[Mark], heights: Mapping[str, float], scene: Scene
         heights: The centre of each machine's lane in pixels from the top, keyed by machine name.
         scene: The run's scene, which provides the time axis.
     """
+    # The marks by kind, for each combination of a lane's centre and a slot.
     slots: dict[tuple[float, int], dict[str, list[Mark]]] = {}
     for mark in marks:
         if is_bar(mark):
             continue
         kind = mark.kind if mark.kind in KINDS else "other"
         place = scene.axis.x(mark.at) * PLACES // WIDTH
+        # A mark without machines applies to every lane, and machines in one group share a lane.
         for middle in dict.fromkeys(heights[name] for name in mark.machines or heights if name in heights):
             slots.setdefault((middle, place), {}).setdefault(kind, []).append(mark)
     drawn = many(

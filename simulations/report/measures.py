@@ -39,7 +39,9 @@ from simulations.report.scene import Scene
 from simulations.simulator.outcome import Chart
 
 POINTS_MAX = 600
+"""The most samples in a full-width chart."""
 SMALL_POINTS_MAX = 120
+"""The most samples in the small chart of one machine."""
 SMALL_MACHINES_MAX = 60
 """The most machines that get a chart each. Above that, one chart shows the minimum, median and maximum."""
 HEIGHT_PX = 110
@@ -58,9 +60,12 @@ class Sketch:
     title: str
     unit: str
     text: str
+    """A description of the chart for screen readers."""
     lines: Sequence[Line]
+    """The series whose values appear in the tooltips."""
     height_px: int
     values: Sequence[tuple[float, str]]
+    """The horizontal grid lines. See `Area.values`."""
     shapes: Markup
     key: tuple[tuple[str, str], ...] = ()
     """The legend, as pairs of a CSS class and its label."""
@@ -166,6 +171,7 @@ class Measures:
         if any(refused):
             share = down.top / (up.top + down.top) if any(allocated) else 0.8
             up, down = Scale(up.top, HEIGHT_PX), Scale(down.top, max(round(HEIGHT_PX * share), HALF_PX_MIN))
+        # The axis is `zero` pixels from the top. Rejections are mirrored into the `low` pixels below it.
         zero, low = up.height_px, down.height_px
         above = self._points(allocated, up)
         below = [(x, round(zero + low - y, 1)) for x, y in self._points(refused, down)]
@@ -308,4 +314,5 @@ def _area_between(
 
 
 def _integer_marks(scale: Scale) -> list[tuple[float, str]]:
+    """Returns the grid lines of a scale that are at whole numbers."""
     return [(y, text) for y, text in value_marks(scale, 2) if "." not in text]

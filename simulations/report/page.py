@@ -32,6 +32,7 @@ The size budget for all charts. Once it is spent, runs get only text. Runs with 
 """
 
 _POLICY = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'"
+"""The Content Security Policy, which allows only inline styles and scripts."""
 
 
 def render(outcomes: Sequence[Outcome]) -> str:
@@ -77,6 +78,7 @@ def render(outcomes: Sequence[Outcome]) -> str:
 
 def _sections(outcomes: Sequence[Outcome]) -> tuple[list[Markup], list[str | None]]:
     """Returns the sections of the runs that are shown, and each run's section ID or None if it has none."""
+    # Runs with violations sort first, so they get a section and charts before the budgets run out.
     order = sorted(range(len(outcomes)), key=lambda place: (outcomes[place].held, place))[:RUNS_SHOWN_MAX]
     drawn: dict[int, Markup] = {}
     budget = CHARTS_BYTES_MAX
@@ -155,4 +157,5 @@ def _readings(document: object) -> Markup:
 
 
 def _asset(name: str, package: str = "simulations.report", *folders: str) -> Markup:
+    """Returns the text of a static file in a package."""
     return Markup(files(package).joinpath(*folders, name).read_text(encoding="utf-8"))

@@ -27,6 +27,7 @@ _STEPS_S = (
     0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 30, 60, 120, 300, 600, 1200, 1800,
     3600, 7200, 10800, 21600, 43200, 86400, 172800, 432000,
 )  # fmt: skip
+"""The possible distances between the ticks of a time axis, in seconds."""
 _TICKS_MAX = 12
 
 LEAST = 1e-9
@@ -228,6 +229,7 @@ def stairs_between(upper: Sequence[tuple[int, float]], lower: Sequence[tuple[int
     """Returns a closed SVG path between two step lines that have the same x coordinates."""
     if not upper:
         return ""
+    # Trace the lower line from right to left, to close the shape.
     back = [f"V{_px(lower[-1][1])}"]
     for (x, y), (_, before) in zip(reversed(lower), [*reversed(lower[:-1]), lower[0]], strict=True):
         back.append(f"H{x}" + (f"V{_px(before)}" if before != y else ""))

@@ -26,11 +26,14 @@ The most rectangles in all ring charts of a run, at about 18 bytes each. Above i
 """
 
 COLUMNS_MAX = 1000
+"""The most samples that are drawn per ring."""
 COLUMNS_MIN = 60
+"""The number of samples at which downsampling stops, even if there are too many rectangles."""
 HEIGHT_PX = 256
 RINGS_TALL_MAX = 4
 """The most rings that are drawn at full height. With more rings, each chart is half as high."""
 NO_OWNER = -1
+"""The owner index of a cell that has no owner."""
 IPV4 = 4
 GUTTER_LETTERS = 14
 """The most characters of an address label in the left margin."""
@@ -43,6 +46,7 @@ class Column:
     left: int
     right: int
     cells: tuple[int, ...]
+    """The owner of each cell, as an index into `Chart.owners` or `NO_OWNER`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +90,7 @@ def rectangles(columns: Sequence[Column]) -> dict[int, list[Rectangle]]:
     found: dict[int, list[Rectangle]] = {}
     # The left edge of each unfinished rectangle, keyed by its owner, top and bottom.
     left_edges: dict[tuple[int, int, int], int] = {}
+    # The right edge of the previous column. After a gap between columns, no rectangle continues.
     reached = 0
     for column in columns:
         runs = dict.fromkeys(_runs(column.cells))

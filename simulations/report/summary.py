@@ -43,6 +43,7 @@ def draw_summary(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> M
 
 
 def _sums(outcomes: Sequence[Outcome]) -> Markup:
+    """Renders the totals of all runs as tiles."""
     bad = sum(not outcome.held for outcome in outcomes)
     allocations = sum(outcome.allocations for outcome in outcomes)
     refusals = sum(sum(outcome.failures_by_reason.values()) for outcome in outcomes)
@@ -61,6 +62,7 @@ def _sums(outcomes: Sequence[Outcome]) -> Markup:
 
 
 def _lists(outcomes: Sequence[Outcome]) -> Markup:
+    """Renders the violations, faults, rejections and rare states, summed over all runs."""
     states: Counter[str] = Counter()
     in_runs: Counter[str] = Counter()
     reasons: Counter[str] = Counter()
@@ -86,6 +88,7 @@ def _lists(outcomes: Sequence[Outcome]) -> Markup:
 
 
 def _missing(sentences: Counter[str]) -> Markup:
+    """Renders the limitations of the machine, each with the number of runs that it affected."""
     items = many(
         el("li", f"{text} ({noun(occurrences, 'run')})") for text, occurrences in sorted(sentences.items())
     )
@@ -144,6 +147,7 @@ def _row(outcome: Outcome, ident: str | None) -> Markup:
 
 
 def _number(shown: Markup | str, value: float) -> Markup:
+    """Renders a numeric table cell, whose `data-v` attribute is the value by which it is sorted."""
     return el("td", shown, class_="num", data_v=str(value))
 
 

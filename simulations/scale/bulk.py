@@ -1,4 +1,9 @@
-"""Measures bulk synchronization: after a partition, for a new node in a large ring, and in a mass join."""
+"""
+Measures bulk synchronization: after a partition, for a new node in a large ring, and in a mass join.
+
+Each public function performs one run of a measurement in `measures`. Two nodes agree on all ownership if
+their rings have the same hash, which is called the *fingerprint*.
+"""
 
 from __future__ import annotations
 

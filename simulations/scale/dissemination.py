@@ -52,6 +52,7 @@ class Wave:
         for host in fleet.hosts.values():
             host.on_owned = self._on_owned
         self._statement = fleet.publish_change(author)
+        """The first address and the epoch of the statement, which together identify it."""
 
     def _on_owned(self, host: Host, owned: Owned) -> None:
         if (owned.run.start, owned.run.token.epoch) == self._statement and host.name not in self._reached:
@@ -90,6 +91,7 @@ def spread(fleet: Fleet, rng: Random, loss: float) -> Readings:
         "most_s": _samples(waves, 0.99),
         "last_s": _samples(waves, 1.0),
         "missed": float(sum(wave.at(1.0) is None for wave in waves)),
+        # Subtract the idle traffic, and report the remainder per statement and node.
         "copies": (sent.datagrams - baseline_periods * idle.datagrams) / divisor,
         "copy_bytes": (sent.datagram_bytes - baseline_periods * idle.datagram_bytes) / divisor,
         "streamed_bytes": sent.streamed_bytes / divisor,
@@ -97,6 +99,7 @@ def spread(fleet: Fleet, rng: Random, loss: float) -> Readings:
 
 
 def _samples(waves: list[Wave], share: float) -> list[float]:
+    """Returns the seconds in which each statement reached a fraction of the nodes, if it did."""
     return [round(at, 6) for at in (wave.at(share) for wave in waves) if at is not None]
 
 

@@ -54,6 +54,7 @@ FORMED_MS = 1_700_000_000_000
 """When the first node was created, in Unix milliseconds. Each further node was created one second later."""
 KEYRING = KeyRing((Key(b"sixteen bytes..."),))
 FOREIGN_RUN_ADDRESSES = 64
+"""The number of addresses in each run that does not belong to a running node."""
 FOREIGN_OWNERS = 1000
 """The number of former members that own the additional runs, beyond the one run of each node."""
 SETTLE_S = 12.0
@@ -203,11 +204,14 @@ class Fleet:
         self._policy = policy
         self._seal = Seal(UNSEALED if shape.loopback else KEYRING, bytes(SESSION_BYTES))
         self._epochs: dict[str, int] = {}
+        """The epoch of the latest change that each node has published, keyed by node name."""
         self._numbers: dict[str, int] = {}
+        """The index of each initial node, keyed by node name."""
         self._identities = [Peer(f"node-{number:04}", _incarnation(number)) for number in range(shape.nodes)]
         self._genesis = ClusterGenesis(Random(seed).randbytes(16), (self._identities[0],), _pools())
         self.ring = RingId(self._genesis.pools[0].network, self._genesis.pools[0].ranges[0].family)
         self._stop = self._genesis.pools[0].ranges[0].range.stop
+        """The exclusive end of the pool."""
         self._start_settled()
 
     def _start_settled(self) -> None:
@@ -220,6 +224,8 @@ class Fleet:
             own = settled.own(identity)
             disk = _ThinDisk(Random(rng.random()), settled.common, (*own, *settled.known))
             host.disk = disk
+            # Only the first start gets the full member table. After a restart, the node knows just the few
+            # members on its disk, like a real daemon.
             host.configure(self._policy, settled.rumours)
             host.start()
             host.configure(self._policy, ())
@@ -310,6 +316,7 @@ class Fleet:
         """
         name = host.name
         self._epochs[name] += 1
+        # Each node has its own small range for these changes, counted from the end of the pool.
         start = self._stop - (1 + self._numbers[name]) * FOREIGN_RUN_ADDRESSES
         gone = Peer(f"late-{name}", 1)
         run = Run(start, start + FOREIGN_RUN_ADDRESSES, Token(0, self._epochs[name]), gone, gone)

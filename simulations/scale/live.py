@@ -50,6 +50,7 @@ class _Bridge:
         self._transports: dict[Endpoint, Transport] = {}
         self._loop = asyncio.get_running_loop()
         self._ahead_s = fleet.now - self._loop.time()
+        """The offset of virtual time from the event loop's clock, in seconds."""
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[None]:
@@ -118,6 +119,7 @@ async def _daemon(fleet: Fleet, seconds: float, settle_s: float, burst_s: float)
                 rss_bytes = float(process.rss_bytes)
                 began_s = process.cpu_s
                 count = await bridge.burst(burst_s)
+                # Subtract the CPU time that an idle daemon would have used during the burst.
                 burst_cpu_s = process.cpu_s - began_s - idle_s * burst_s / seconds
                 members = len(await asyncio.to_thread(process.ask, "GET", "/v1/members"))
     return {

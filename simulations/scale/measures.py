@@ -13,6 +13,7 @@ from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Shape
 
 SIZES = (10, 100, 1000, 5000)
+"""The default cluster sizes."""
 
 Run: TypeAlias = Callable[..., Readings]
 """
@@ -36,11 +37,13 @@ class Measurement:
     seeds: Mapping[int, int]
     """The number of runs, keyed by cluster size."""
     policy: str = "ours"
+    """The gossip variant of the nodes. See `Shape.policy`."""
     runs_count: int = 0
     """The number of entries in the ring. See `Shape.runs_count`."""
     seconds: Mapping[int, float] = field(default_factory=dict)
     """The virtual seconds to pass to `run`, keyed by cluster size. Empty if `run` takes no duration."""
     nodes_max: int = SIZES[-1]
+    """The largest cluster size at which the measurement is taken."""
     loopback: bool = False
     """Whether the nodes use loopback addresses. See `Shape.loopback`."""
     founders: int = 0

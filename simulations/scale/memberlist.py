@@ -113,6 +113,7 @@ class MemberlistPush(Push):
         self._members_count = 1 + len(members)
         if now < self.wake_at:
             return []
+        # If the tick passed while the queue was empty, wait for the next one, as a periodic timer would.
         late, self._idle = self._idle and now > self._tick_at, False
         self._tick_at = self._next_tick(now)
         if late:

@@ -12,6 +12,7 @@ from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.requests.remote import GetReport, MemberReport
 
 WITHIN_S = 60.0
+"""The most virtual seconds to wait until every node can allocate."""
 AFTER_S = 5.0
 """Seconds for which transfers are still counted after every node can allocate."""
 
@@ -28,6 +29,7 @@ def new_pool(fleet: Fleet, rng: Random) -> Readings:
 
 
 def _serves(host: Host) -> bool:
+    """Returns whether a node owns a free address in the new pool."""
     report = host.show(GetReport()) if host.idle else None
     return isinstance(report, MemberReport) and any(
         count.free for count in report.counts if count.pool == "new"
@@ -35,4 +37,5 @@ def _serves(host: Host) -> bool:
 
 
 def _grants(fleet: Fleet) -> int:
+    """Returns the number of requested address transfers between nodes so far."""
     return sum(host.reports["space-granted"] for host in fleet.hosts.values())

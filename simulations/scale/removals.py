@@ -46,7 +46,7 @@ class _Command:
 
 
 def reclaim(fleet: Fleet, rng: Random) -> Readings:
-    """Crashes one node, and measures its removal until all others know of it and own its addresses."""
+    """Crashes one node, and measures its removal until the survivors have taken over its addresses."""
     (victim,) = _power_off(fleet, rng, 1)
     others = len(fleet.hosts) - 1
     dead = once_all(fleet.running(), lambda host: host.gossip.members.alive_count == others - 1)

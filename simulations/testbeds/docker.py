@@ -289,6 +289,7 @@ def _is_listening(path: Path) -> bool:
 
 
 def _wait(condition: Callable[[], bool], what: str, log: Path) -> None:
+    """Polls a condition until it is true. On timeout, raises `DockerError` with `what` and the log's end."""
     deadline = time.monotonic() + READY_TIMEOUT_S
     while not condition():
         if time.monotonic() > deadline:

@@ -48,6 +48,7 @@ PORT = 80
 OTHER_PORT = 22
 """A port that belongs to no Service, but on which every node listens at all its addresses."""
 PATIENCE_S = 90.0
+"""The timeout for every wait, in seconds."""
 _SERVICE_NAMESPACE = "default"
 _CONNECT_TIMEOUT_S = 0.1
 """The timeout for one connection attempt by the client, in seconds."""
@@ -58,7 +59,9 @@ class _PodPlan(DaemonPlan):
     """The plan for a daemon that finds the API server and its service account as it would in a pod."""
 
     account: Path
+    """The directory with the service account's token, namespace and CA certificate."""
     port: int
+    """The API server's port on the node's loopback interface."""
 
     def command(self) -> list[str]:
         """Returns a command line that starts the daemon with its service account in a private /run."""
@@ -114,6 +117,7 @@ class AnnouncingCluster(Closable):
             self._stack = stack.pop_all()
 
     def _install(self, account: Path, authority: Path) -> Path:
+        """Creates the Nodes and weaveipam's objects, and fills and returns the account directory."""
         addresses = {name: f"172.30.0.{number}" for number, name in enumerate(self._hosts, 1)}
         for name in addresses:
             self.administer(partial(Client.create, kind=NODES, new={"metadata": {"name": name}}))
@@ -164,9 +168,10 @@ class AnnouncingCluster(Closable):
 
     def wait_for_profiles(self) -> None:
         """
-        Waits until every daemon knows the profile of every node, so that all nodes can be elected.
+        Waits until every daemon knows every node's interface addresses, which are part of its node profile.
 
-        A Service that is created earlier stays on whichever node started first.
+        Only then can each node be elected to announce a Service. A Service that is created earlier stays on
+        whichever node started first.
         """
 
         def knows_all(daemon: Daemon) -> bool:
@@ -176,7 +181,7 @@ class AnnouncingCluster(Closable):
         self.wait(lambda: all(map(knows_all, self.daemons.values())), "each daemon has all profiles")
 
     def proxy(self, addresses: Iterable[str]) -> None:
-        """Adds DNAT rules for the addresses on all nodes, as kube-proxy does whichever node has them."""
+        """Adds DNAT rules for the addresses on every node, as kube-proxy does."""
         for address in addresses:
             for number, host in enumerate(self._hosts.values(), 1):
                 program, base = ("ip6tables", "fd30::") if ":" in address else ("iptables", "172.30.0.")
@@ -287,7 +292,7 @@ class AnnouncingCluster(Closable):
         self._stack.close()
 
     def _forward(self, port: int, downstream: socket.socket) -> None:
-        """Proxies a connection from a node's loopback interface to the API server on the machine's."""
+        """Proxies a connection from a node's loopback interface to the API server outside it."""
         with socket.create_connection(("127.0.0.1", port)) as upstream:
             while self.has_api_server:
                 for source in select.select([downstream, upstream], [], [], 0.2)[0]:

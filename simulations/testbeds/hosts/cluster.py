@@ -34,7 +34,9 @@ class ResponseLog:
     assigned_count: int = 0
     """The total number of addresses assigned so far, not counting repeated responses."""
     _held: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """The addresses of each container, keyed by container ID."""
     _holders: dict[str, str] = field(default_factory=dict)
+    """The ID of the container that holds each address, keyed by address."""
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
     def given(self, container: str, addresses: Sequence[str]) -> None:
@@ -136,7 +138,7 @@ class Cluster(Closable):
 
     def start(self) -> None:
         """
-        Starts every daemon, and waits until all are ready and know the first decision.
+        Starts every daemon, and waits until all are ready and know the cluster's first consensus decision.
 
         Raises:
             DaemonError: a daemon exited, or was not ready in time.

@@ -38,6 +38,7 @@ from weaveipam.routing.lazy_imports import import_messages_only
 _NETWORK = Path("/proc/thread-self/ns/net")
 _REQUEST_BYTES_MAX = 1 << 20
 _REPORT_BYTES = 32
+"""The fixed size to which each report (a PID or an exit status) is padded, so that reads never mix two."""
 
 _lock = threading.Lock()
 
@@ -182,6 +183,8 @@ def _serve() -> None:
     _enter(os.open(f"/proc/{os.getppid()}/ns/net", os.O_RDONLY))
     with socket.socket(fileno=os.dup(0)) as requests:
         while True:
+            # A request comes with five descriptors: the report pipe, the network namespace, and the three
+            # streams.
             request, descriptors, _, _ = socket.recv_fds(requests, _REQUEST_BYTES_MAX, 5)
             if not request:
                 sys.exit()
@@ -189,6 +192,7 @@ def _serve() -> None:
                 break
             for descriptor in descriptors:
                 os.close(descriptor)
+            # Reap the children that have exited since the previous request.
             with suppress(ChildProcessError):
                 while os.waitpid(-1, os.WNOHANG)[0]:
                     pass

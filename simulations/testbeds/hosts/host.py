@@ -100,6 +100,7 @@ class Host:
             **document["plugins"][0],
         }
         self.network: str = document["name"]
+        """The name of the CNI network."""
         file = plan.directory / "pods.conflist"
         file.write_text(json.dumps(document))
         self._runner = ConflistRunner(file, self._paths, plan.place.namespace)

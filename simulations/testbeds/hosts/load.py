@@ -1,9 +1,12 @@
 """
 Generates client load on real hosts by acting as their container runtimes.
 
-Each test pod gets addresses from a CNI ADD, holds them for a random time, and releases them with a DEL. Every
-call is recorded in the journal, as an `Asked` fact before the call and another fact for its outcome. Before a
-DEL, the runtime calls CHECK to find out whether the daemon still has the allocation.
+Each test pod gets addresses from a CNI ADD, holds them for a random time, and releases them with a DEL.
+Before a DEL, the runtime calls CHECK to find out whether the daemon still has the allocation.
+
+Every ADD and DEL is recorded in the journal as two facts for the invariant checkers. `Asked` precedes the
+call. It is followed by `Given` for an allocation, `Taken` for a release, `Refused` for a rejection, or
+`Vanished` if the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -268,6 +271,7 @@ class Clients:
         return Pod(container, self._lab.add_pod())
 
     def _unplug(self, pod: Pod) -> None:
+        """Removes a pod's network namespace, if it has one."""
         if pod.namespace is not None and self._lab is not None:
             with self._changed:
                 self._plugged_count -= 1
@@ -345,7 +349,11 @@ class Clients:
         self._unplug(pod)
 
     def _run_check(self, host: Host, pod: Pod) -> Addresses | None:
-        """Runs CHECK, and returns the addresses that the daemon confirms, or None if it does not respond."""
+        """
+        Runs CHECK, and returns the addresses that the daemon confirms.
+
+        The result is empty if the daemon no longer has the allocation, and None if it did not respond.
+        """
         if not host.running:
             return None
         try:

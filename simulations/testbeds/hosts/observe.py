@@ -21,6 +21,7 @@ REQUEST_TIMEOUT_S = 3.0
 """The timeout for one HTTP request, in seconds. A daemon that takes longer is left out."""
 
 _ATTEMPTS = 4
+"""The most attempts to get a consistent snapshot."""
 
 Rings = Mapping[RingId, tuple[Run, ...]]
 

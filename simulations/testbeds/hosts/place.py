@@ -53,8 +53,7 @@ def within(namespace: str | None, job: Callable[[], T]) -> T:
     """
     if namespace is None:
         return job()
-    with ThreadPoolExecutor(
-        max_workers=1
-    ) as executor:  # the thread never leaves the namespace, so discard it
+    # The thread never leaves the namespace, so it must not be reused.
+    with ThreadPoolExecutor(max_workers=1) as executor:
         executor.submit(netns.setns, namespace, 0).result()
         return executor.submit(job).result()

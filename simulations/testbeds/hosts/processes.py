@@ -310,4 +310,5 @@ class Daemon(Closable):
 def cpu_s(pid: int | None) -> float:
     """Returns the CPU time that a running process and its exited children have used, in seconds."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    # These are the fields utime, stime, cutime and cstime in proc_pid_stat(5).
     return sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")

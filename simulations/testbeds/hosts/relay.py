@@ -41,6 +41,7 @@ class _Station:
         self.host = host
         self.stand_in = stand_in
         self.cut = False
+        """Whether the daemon is isolated."""
         self.datagrams: asyncio.DatagramTransport | None = None
         self.listener: asyncio.Server | None = None
         self.connections: set[asyncio.WriteTransport] = set()

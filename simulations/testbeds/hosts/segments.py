@@ -20,6 +20,7 @@ UPLINK = "eth0"
 """The interface that connects a host to its segment."""
 _ROUTER = 254
 _CARRIER_S = 60.0
+"""Seconds to wait for a new link's carrier."""
 
 
 class Segments(Lab):

@@ -1,9 +1,10 @@
 """
 Implements the scenarios' `Stage` interface with real daemons in network namespaces.
 
-Time and faults are real, and the load consists of real CNI plugin calls, so this stage is meant for short
-runs with few hosts. If a scenario asks for something that it cannot do, or can only approximate, the stage
-records the limitation in `unavailable` and continues.
+A *stage* is the environment that a scenario controls to generate load and inject faults. Here time and faults
+are real, and the load consists of real CNI plugin calls, so this stage is meant for short runs with few
+hosts. If a scenario asks for something that the stage cannot do, or can only approximate, the stage records
+the limitation in `unavailable` and continues.
 """
 
 from __future__ import annotations
@@ -622,7 +623,7 @@ class HostStage:
 
     @contextmanager
     def _recording_limitations(self) -> Iterator[None]:
-        """Records a `UnsupportedError` from the `with` block as a limitation, instead of raising it."""
+        """Records an `UnsupportedError` from the `with` block as a limitation, instead of raising it."""
         try:
             yield
         except UnsupportedError as error:

@@ -1,4 +1,9 @@
-"""Observes the daemons in a run on real hosts, producing facts for the checkers and samples for charts."""
+"""
+Observes the daemons in a run on real hosts, for the invariant checkers and for the report's charts.
+
+Each observation has one `View` per daemon, with its rings, members and allocations. It is recorded in the
+`Journal` as a fact for the checkers, and as a sample for the charts.
+"""
 
 from __future__ import annotations
 
@@ -83,6 +88,7 @@ class Watcher:
         return self.samples.chart(self._hosts, self._journal.marks, self.spells)
 
     def _compare(self, views: Mapping[str, View], reach: Reach) -> None:
+        """Starts or ends a period in which connected daemons have different rings."""
         now = self._journal.now
         if all(_agree(views[name], views[other]) for name, other in _pairs(views, reach)):
             if self._differ_since is not None:
@@ -103,10 +109,12 @@ class Watcher:
 
 
 def _agree(one: View, other: View) -> bool:
+    """Returns whether two daemons have equal rings. A daemon that is not ready agrees with any other."""
     return one.rings == other.rings or not (one.serving and other.serving)
 
 
 def _pairs(views: Mapping[str, View], reach: Reach) -> list[tuple[str, str]]:
+    """Returns every pair of observed daemons that can reach each other."""
     return [
         (name, other)
         for name in views

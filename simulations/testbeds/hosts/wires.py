@@ -44,6 +44,7 @@ class _Direction:
         self.free_at = 0.0
         """The time at which the last queued frame will have been transmitted."""
         self.waiting_count = 0
+        """The number of frames in flight."""
 
 
 class Wires(Closable):

@@ -11,9 +11,7 @@ from simulations.testbeds.kubernetes.programs import CannotStartError
 
 PAUSE = "registry.k8s.io/pause:3.6"
 BUSYBOX = "docker.io/library/busybox:1"
-"""
-One image serves as both `PAUSE` and `BUSYBOX`. Its default command sleeps, which is all a sandbox needs.
-"""
+"""The two names of the image. Its default command sleeps, which is all that a pod sandbox needs."""
 
 _SETTINGS = {"Env": ["PATH=/bin"], "Cmd": ["/bin/sleep", "2147483647"]}
 

@@ -3,6 +3,8 @@ Checks that the pods, allocations, address owners and kernel routes of a cluster
 
 Each check returns one message per problem, so an empty list means success. This module performs no I/O, and
 works on the data that `observe` collects.
+
+An address is *lent* if one node owns it, but a pod on another node is using it.
 """
 
 from __future__ import annotations

@@ -211,6 +211,7 @@ def _module(source: Path, target: PurePosixPath, compiled: Compiled) -> Iterator
 def _compile(source: Path, size_bytes: int) -> bytes:
     """Returns a module's bytecode, from `__pycache__` if that is current. Empty if it does not compile."""
     cached = Path(importlib.util.cache_from_source(str(source)))
+    # A timestamp-based `.pyc` header has the magic number, zero flags, and the source's mtime and size.
     stamp = (int(source.stat().st_mtime) & 0xFFFFFFFF).to_bytes(4, "little")
     expected = importlib.util.MAGIC_NUMBER + bytes(4) + stamp + size_bytes.to_bytes(4, "little")
     if cached.exists():

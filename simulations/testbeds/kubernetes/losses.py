@@ -74,6 +74,7 @@ The faults by their `--faults` names. Each raises `FaultError`, or `OSError` if 
 
 
 def _wait_settled(cluster: Cluster, say: Say) -> None:
+    """Waits until the cluster has all its electors (voting members), and the controller knows every node."""
     count = elector_count(len(cluster.nodes))
     until(f"there are {count} electors", lambda: len(electors_of(cluster.nodes[0])) >= count, say)
     until("the controller knows all nodes", lambda: are_bound(cluster), say)

@@ -161,5 +161,7 @@ def _next_hops(node: Node, addresses: Sequence[str]) -> dict[str, str]:
                 continue
             device = words[words.index("dev") + 1]
             gateway = words[words.index("via") + 1] if "via" in words else None
+            # Without a gateway, a route through the uplink is wrong, and any other device leads to a local
+            # pod.
             hops[words[0]] = gateway or (device if device == UPLINK else SELF)
     return hops

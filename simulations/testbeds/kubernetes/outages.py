@@ -2,7 +2,10 @@
 Faults in which the cluster must keep working while a node is down, but its Node object still exists.
 
 Each fault leaves the cluster with its original nodes. The faults require at least three nodes, because a
-smaller cluster has no quorum while one is down.
+smaller cluster has no quorum of electors (voting members) while one is down.
+
+A *name* identifies a cluster-wide key or a sticky pod. Each name corresponds to a special IPv6 address, and
+the daemon that owns this address serves the name.
 """
 
 from __future__ import annotations

@@ -54,6 +54,7 @@ def identify(pid: int) -> Process | None:
         fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     except (FileNotFoundError, ProcessLookupError):
         return None
+    # The fields after the command name start with the state, and the start time is at index 19.
     return None if fields[0] in {"Z", "X"} else Process(pid, int(fields[19]))
 
 
@@ -75,6 +76,7 @@ def resources(pid: int) -> Usage:
     """
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+    # These are the fields utime and stime in proc_pid_stat(5).
     ticks = int(fields[11]) + int(fields[12])
     return Usage(ticks / os.sysconf("SC_CLK_TCK"), pages * os.sysconf("SC_PAGE_SIZE"))
 

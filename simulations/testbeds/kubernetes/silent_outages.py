@@ -28,8 +28,11 @@ Seconds for which `check` may report nothing about an overdue client, because th
 A problem can already be fixed while the pod is still waiting for the kubelet's next attempt.
 """
 _PAUSE_S = 5.0
+"""Seconds between two observations."""
 _CHECK_S = 60.0
+"""The timeout for one run of `check`, in seconds."""
 _EXIT_PROBLEMS = 4
+"""The exit status with which `check` reports problems."""
 
 
 class SilenceDetector:
@@ -37,7 +40,9 @@ class SilenceDetector:
 
     def __init__(self) -> None:
         self._since: dict[str, float] = {}
+        """The time since which each client has been unserved."""
         self._quiet_since: dict[str, float] = {}
+        """The time since which `check` has reported nothing, for each overdue client."""
 
     def note_unserved(self, clients: Collection[str], now: float) -> list[str]:
         """Records the clients that are currently unserved, and returns those that are overdue."""

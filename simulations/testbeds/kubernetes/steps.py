@@ -18,7 +18,9 @@ Say = Callable[[str], None]
 
 PATIENCE_S = 3 * GRACE_S
 """
-The timeout for every wait. Another controller may have to become leader, and then wait its grace period.
+The timeout for every wait, in seconds.
+
+It allows for another controller to become leader, and then to wait for its grace period.
 """
 
 

@@ -213,14 +213,16 @@ class Database:
         taken += ((int(first), int(last)) for first, last in ends if first in network and last in network)
         start, stop = int(network[0]), int(network[-1]) + 1
         if not prefix.get("is_pool") and network.prefixlen < network.max_prefixlen - 1:
+            # Skip the network address and, for IPv4, the broadcast address.
             start, stop = start + 1, stop - isinstance(network, IPv4Network)
+        # Yield the gaps between the taken intervals. The final entry ends the last gap.
         for first, last in (*sorted(taken), (stop, stop)):
             for number in range(start, min(first, stop)):
                 yield f"{network[number - int(network[0])]}/{network.prefixlen}"
             start = max(start, last + 1)
 
     def free_prefix(self, parent: Record, length: int) -> str:
-        """Returns a prefix's first block that overlaps no child prefix, ignoring addresses and ranges."""
+        """Returns the first free block of a given length in a prefix. Only child prefixes count as used."""
         outer = ip_network(parent["prefix"])
         children = [
             ip_network(record["prefix"])

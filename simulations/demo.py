@@ -49,7 +49,7 @@ NAMES = ("alpha", "beta", "gamma")
 POOL = "10.32.0.0/24"
 """The pool, with 253 addresses for pods. It is so small that the daemons have to transfer ranges."""
 
-FIRST, ON_ALPHA, ON_BETA, ON_GAMMA = 8, 90, 12, 30
+BEFORE_PARTITION, ON_ALPHA, ON_BETA, ON_GAMMA = 8, 90, 12, 30
 """
 The number of containers per daemon before the partition, and on alpha, beta and gamma during it.
 
@@ -144,10 +144,10 @@ class Demo:
         if self._lab is not None:
             for name in NAMES:
                 self._add_pod(name)
-        seconds = self._add_all(dict.fromkeys(NAMES, FIRST), "first")
+        seconds = self._add_all(dict.fromkeys(NAMES, BEFORE_PARTITION), "first")
         self.output.table(NAMES, self._addresses_by_host())
         evidence = f"{len(seconds)} ADDs, median {1000 * statistics.median(seconds):.1f} ms"
-        self.output.claim("every ADD got an address", len(seconds) == FIRST * len(NAMES), evidence)
+        self.output.claim("every ADD got an address", len(seconds) == BEFORE_PARTITION * len(NAMES), evidence)
         self._ping_all("pods ping each other across hosts")
 
     def cut(self) -> None:
@@ -237,7 +237,7 @@ class Demo:
         """Deletes every container, and checks that no address has leaked."""
         self.output.chapter("Release all addresses")
         for pod in self._pods:
-            self.cluster.responses.returned(pod.attachment.container_id)
+            self.cluster.responses.record_release(pod.attachment.container_id)
             self._runtimes[pod.host].delete(pod.attachment)
         jobs = [
             (name, container)
@@ -296,7 +296,7 @@ class Demo:
         container = f"pod{len(self._pods) + 1}-{host}"
         attachment = Attachment(container, self._lab.add_pod())
         addresses = addresses_of(self._runtimes[host].add(attachment))
-        self.cluster.responses.given(container, addresses)
+        self.cluster.responses.record_allocation(container, addresses)
         self._pods.append(Pod(host, attachment, addresses[0]))
         self.output.say(f"{container} has {', '.join(addresses)}")
 

@@ -19,11 +19,11 @@ QUIET_S = 10.0
 class Meter:
     """A context manager that displays the progress of one task, and removes its bar on exit."""
 
-    def __init__(self, text: str, screen: TextIO, quiet_s: float = QUIET_S) -> None:
+    def __init__(self, text: str, stream: TextIO, quiet_s: float = QUIET_S) -> None:
         self._text = text
-        self._stream = screen
+        self._stream = stream
         self._quiet_s = quiet_s
-        self._drawn = 0.0
+        self._shown_share = 0.0
         """The fraction of the work that was last displayed."""
         self._quarters = 0
         """The number of complete quarters that have been reported in a progress line."""
@@ -53,9 +53,9 @@ class Meter:
             share: The fraction of the work that is done, from 0 to 1.
             note: A short status text. A new text appears only when the progress advances by a step.
         """
-        if share - self._drawn < _STEP and share < 1:
+        if share - self._shown_share < _STEP and share < 1:
             return
-        self._drawn = share
+        self._shown_share = share
         if self._bar is not None:
             self._bar.update(self._task, completed=share, note=note)
             return
@@ -67,7 +67,7 @@ class Meter:
             print(line, file=self._stream, flush=True)
 
 
-def _bar(screen: TextIO) -> Progress:
+def _bar(stream: TextIO) -> Progress:
     # Importing rich is slow, and output to a pipe does not need it.
     from rich.console import Console  # noqa: PLC0415 - see above
     from rich.progress import (  # noqa: PLC0415 - see above
@@ -85,6 +85,6 @@ def _bar(screen: TextIO) -> Progress:
         TimeElapsedColumn(),
         TimeRemainingColumn(),
         TextColumn("{task.fields[note]}", markup=False),
-        console=Console(file=screen),
+        console=Console(file=stream),
         transient=True,
     )

@@ -16,7 +16,7 @@ from ring.address import Family, Range
 from ring.ring import Peer, Run, Token
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.bench.timing import in_turn
+from simulations.bench.timing import run_interleaved
 from simulations.scale.members import resident_bytes
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.gossip.settings import GossipSettings
@@ -137,7 +137,7 @@ def measure(bench: Bench) -> list[Table]:
         "a pool of an IPv6 /32": SingleNode([pool("p", "fd00::/32")], 0),
         f"{live:,} live": large,
     }
-    timings = in_turn({name: case.time_cycle for name, case in cases.items()}, bench.rounds(ROUNDS))
+    timings = run_interleaved({name: case.time_cycle for name, case in cases.items()}, bench.rounds(ROUNDS))
     medians = [median(each) for each in timings.values()]
     growth = [seconds / medians[0] for seconds in medians]
     rows = [

@@ -42,7 +42,7 @@ from weaveipam.kube.discovery import OBJECT, SLICES
 from weaveipam.kube.service_status import SERVICES, Announced
 
 RBAC_MANIFEST = Path("deploy/services/node-rights.yaml")
-SLICE = 100
+SLICE_SIZE = 100
 """The number of endpoints per EndpointSlice, which matches the Kubernetes default."""
 NAMESPACE_PODS = 100
 """The number of pods per namespace."""
@@ -249,7 +249,7 @@ async def _create_objects(admin: Client, sizes: Sizes) -> str:
 
     token = await install(admin, {})
     await admin.patch(CONFIG_MAPS, OBJECT, {"data": {"cluster": CLUSTER}}, NAMESPACE)
-    for first in range(0, sizes.nodes, SLICE):
+    for first in range(0, sizes.nodes, SLICE_SIZE):
         await admin.create(SLICES[0], _slice(sizes, first), NAMESPACE)
     for kind, prefix, count in (
         (NODES, "node", sizes.nodes),
@@ -267,9 +267,9 @@ def _address(number: int) -> str:
 
 def _slice(sizes: Sizes, number: int) -> Object:
     """Returns the EndpointSlice that lists the daemon on node `number`."""
-    first = number - number % SLICE
+    first = number - number % SLICE_SIZE
     endpoint_slice = slice_of(
-        {f"node-{other}": _address(other) for other in range(first, min(first + SLICE, sizes.nodes))}
+        {f"node-{other}": _address(other) for other in range(first, min(first + SLICE_SIZE, sizes.nodes))}
     )
     endpoint_slice["metadata"]["name"] = f"daemons-{first}"
     return endpoint_slice
@@ -277,7 +277,7 @@ def _slice(sizes: Sizes, number: int) -> Object:
 
 async def _write_slice(admin: Client, sizes: Sizes, number: int, *, is_serving: bool) -> None:
     endpoint_slice = _slice(sizes, number)
-    endpoint_slice["endpoints"][number % SLICE]["conditions"] = {"serving": is_serving}
+    endpoint_slice["endpoints"][number % SLICE_SIZE]["conditions"] = {"serving": is_serving}
     await admin.patch(
         SLICES[0], endpoint_slice["metadata"]["name"], {"endpoints": endpoint_slice["endpoints"]}, NAMESPACE
     )

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ring.address import Range, parse_range
 from simulations.bench.bench import Bench, FailedError
-from simulations.bench.daemons import RANGE, start_all, together
+from simulations.bench.daemons import RANGE, cluster_daemons, start_all
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts import forks
 from simulations.testbeds.hosts.processes import Daemon
@@ -18,7 +18,7 @@ from weaveipam.integrations.migration.allocation_records import AllocationRecord
 
 ALLOCATIONS = 50_000
 CLUSTER_SIZES = (1, 3)
-BAR_S = 60.0
+DURATION_S_MAX = 60.0
 """The most seconds that a backup or a restore may take."""
 TIMEOUT_S = 900.0
 
@@ -34,7 +34,7 @@ def measure(bench: Bench) -> list[Table]:
         bench.progress(f"restoring {count} allocations into a cluster of {size}")
         directory = bench.directory / str(size)
         with ExitStack() as stack:
-            daemons = [stack.enter_context(daemon) for daemon in together(directory, size, RANGE)]
+            daemons = [stack.enter_context(daemon) for daemon in cluster_daemons(directory, size, RANGE)]
             start_all(daemons)
             restore_s.append(_time_backup_command(daemons[0], "restore", file))
             repeat_s.append(_time_backup_command(daemons[0], "restore", file))
@@ -43,9 +43,9 @@ def measure(bench: Bench) -> list[Table]:
         if len(saved) != count:
             raise FailedError(f"the backup has {len(saved)} of {count} allocations")
     rows = [
-        Row(text="backup", unit="s", values=backup_s, bar=BAR_S),
-        Row(text="restore", unit="s", values=restore_s, bar=BAR_S),
-        Row(text="repeated restore", unit="s", values=repeat_s, bar=BAR_S),
+        Row(text="backup", unit="s", values=backup_s, bar=DURATION_S_MAX),
+        Row(text="restore", unit="s", values=restore_s, bar=DURATION_S_MAX),
+        Row(text="repeated restore", unit="s", values=repeat_s, bar=DURATION_S_MAX),
     ]
     text = (
         f"{count:,} durable allocations, in three equal groups across the pool. One command restores each "

@@ -28,19 +28,19 @@ from weaveipam.routing.prefixes import Stretch, aggregate, merge_adjacent
 NODES = 8
 POOL = "10.32.0.0/22"
 BLOCK_SIZE = "/26"
-USED = (0.5, 0.8)
+UTILIZATIONS = (0.5, 0.8)
 """The average fractions of the pool that pods use. Each is measured separately."""
-HOLD_S = 100.0
+LIFETIME_S = 100.0
 """The average lifetime of a pod, in seconds."""
 COOLDOWN_S = 2
 """The pool's cooldown in seconds. It is short because the simulated pods are shorter-lived than real ones."""
 SHIFT_S = 200.0
 """Seconds between changes in the distribution of pods over the nodes."""
-BUSY = (0.3, 1.0, 1.0, 2.5)
+NODE_WEIGHTS = (0.3, 1.0, 1.0, 2.5)
 """The weights from which each node draws its relative share of new pods."""
 SECONDS = 600
 """The virtual seconds for which pods are simulated."""
-FORMED_S = 10.0
+FORMATION_S = 10.0
 """The virtual seconds in which the cluster forms, before the first pod starts."""
 SAMPLE_S = 20.0
 """The virtual seconds between two counts of the ranges and routes."""
@@ -54,24 +54,24 @@ class _Pods:
     starts_per_s: float
     rng: Random = field(default_factory=lambda: Random("pods"))
     numbers: count[int] = field(default_factory=lambda: count(1))
-    busy: list[float] = field(default_factory=list)
+    weights: list[float] = field(default_factory=list)
     """Each node's current weight, in the order of `World.machines`."""
 
     def shift(self) -> None:
         """Gives each node a new random weight, and schedules the next shift."""
-        self.busy = [self.rng.choice(BUSY) for _ in self.world.machines]
+        self.weights = [self.rng.choice(NODE_WEIGHTS) for _ in self.world.machines]
         self.world.timeline.after(SHIFT_S, self.shift)
 
     def start(self) -> None:
         """Starts a pod on a random node, and schedules the next pod."""
-        (machine,) = self.rng.choices([*self.world.machines.values()], self.busy)
+        (machine,) = self.rng.choices([*self.world.machines.values()], self.weights)
         key = f"pod-{next(self.numbers)}"
         machine.ask(next(self.numbers), Allocate(key), partial(self._on_response, machine, key))
         self.world.timeline.after(self.rng.expovariate(self.starts_per_s), self.start)
 
-    def _on_response(self, machine: Machine, key: str, answered: RequestResult | None) -> None:
-        if answered is not None and isinstance(answered.response, Allocated):
-            self.world.timeline.after(self.rng.expovariate(1 / HOLD_S), self._release, machine, key)
+    def _on_response(self, machine: Machine, key: str, result: RequestResult | None) -> None:
+        if result is not None and isinstance(result.response, Allocated):
+            self.world.timeline.after(self.rng.expovariate(1 / LIFETIME_S), self._release, machine, key)
 
     def _release(self, machine: Machine, key: str) -> None:
         machine.ask(next(self.numbers), Release(key=key), lambda _: None)
@@ -80,17 +80,17 @@ class _Pods:
 def measure(bench: Bench) -> list[Table]:
     """Counts the contiguous ranges in the ring, and the minimum number of routes that cover them."""
     seconds = bench.rounds(SECONDS)
-    runs = [_simulate(block_size, used, seconds) for used in USED for block_size in ("", BLOCK_SIZE)]
+    runs = [_simulate(block_size, used, seconds) for used in UTILIZATIONS for block_size in ("", BLOCK_SIZE)]
     rows = [
         Row(text="ranges", unit="", values=[ranges for ranges, _ in runs]),
         Row(text="routes", unit="", values=[routes for _, routes in runs]),
     ]
     text = (
-        f"{NODES} nodes share {POOL} in virtual time. Pods live for {HOLD_S:g} s on average, and every"
+        f"{NODES} nodes share {POOL} in virtual time. Pods live for {LIFETIME_S:g} s on average, and every"
         f" {SHIFT_S:g} s other nodes are busy. These are averages over the last two thirds of {seconds:,} s,"
         f" without and with `block_size = {BLOCK_SIZE}`."
     )
-    columns = [f"{used:.0%} used{blocks}" for used in USED for blocks in ("", ", blocks")]
+    columns = [f"{used:.0%} used{blocks}" for used in UTILIZATIONS for blocks in ("", ", blocks")]
     return [Table(title="Ranges of a busy pool", text=text, columns=columns, rows=rows)]
 
 
@@ -102,15 +102,15 @@ def _simulate(block_size: str, used: float, seconds: float) -> tuple[float, floa
     machines = world.found([f"n{number + 1}" for number in range(NODES)])
     for machine in machines:
         machine.start()
-    world.timeline.run(FORMED_S)
+    world.timeline.run(FORMATION_S)
     # By Little's law, this arrival rate keeps the fraction `used` of the pool in use on average.
-    pods = _Pods(world, used * size_of(pools) / HOLD_S)
+    pods = _Pods(world, used * size_of(pools) / LIFETIME_S)
     pods.shift()
     pods.start()
     # Skip the first third of the run, during which the pool is still filling.
-    world.timeline.run(FORMED_S + seconds / 3)
+    world.timeline.run(FORMATION_S + seconds / 3)
     samples: list[tuple[int, int]] = []
-    while not samples or world.now < FORMED_S + seconds:
+    while not samples or world.now < FORMATION_S + seconds:
         world.timeline.run(world.now + SAMPLE_S)
         samples.append(_count_ranges_and_routes(world, machines[0]))
     return mean(ranges for ranges, _ in samples), mean(routes for _, routes in samples)

@@ -50,12 +50,12 @@ class Program:
     netns: str = "/var/run/netns/bench"
     """The network namespace of every container. An IPAM plugin never enters it."""
 
-    def call(self, verb: str, first: int, count: int, at_once: int = 1) -> CallSeries:
+    def call(self, verb: str, first: int, count: int, concurrency: int = 1) -> CallSeries:
         """
         Calls the plugin once for each of `count` containers, which are numbered from `first`.
 
-        Up to `at_once` calls run concurrently. The plugin's output is saved next to the configuration file,
-        with the suffix `.answers`.
+        Up to `concurrency` calls run in parallel. The plugin's output is saved next to the configuration
+        file, with the suffix `.answers`.
 
         Raises:
             CallError: a call failed. The message quotes the end of the plugin's output.
@@ -65,7 +65,7 @@ class Program:
             "CNI_NETNS": self.netns,
             "CNI_PATH": str(self.path.parent),
         }
-        command = map(str, (self.callers, self.path, self.config, at_once, first, count))
+        command = map(str, (self.callers, self.path, self.config, concurrency, first, count))
         with self.config.with_suffix(".answers").open("w+b") as responses:
             result = subprocess.run(
                 [*command], env=environ, stdout=subprocess.PIPE, stderr=responses, check=False
@@ -78,7 +78,7 @@ class Program:
         return CallSeries(tuple(duration_ns / 1e9 for duration_ns in each_ns), wall_ns / 1e9)
 
 
-def configuration(path: Path, ipam: Mapping[str, object]) -> Path:
+def write_config(path: Path, ipam: Mapping[str, object]) -> Path:
     """Writes the configuration that a main plugin passes to its IPAM plugin, and returns `path`."""
     path.write_text(json.dumps({"cniVersion": "1.0.0", "name": "bench", "type": "bridge", "ipam": ipam}))
     return path

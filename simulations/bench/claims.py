@@ -2,7 +2,7 @@
 Measures how fast the controller serves Cluster API claims from pools with few or many addresses in use.
 
 The controller runs in this process, against a real API server and a real daemon. Other controller benchmarks
-reuse `lead` and `for_each`.
+reuse `run_controllers` and `for_each`.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from statistics import median
 
 from ring.address import format_address, parse_cidr
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import alone, start
+from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.cluster_api import definitions
@@ -39,9 +39,9 @@ IN_USE = (100, 10_000)
 ROUNDS = 5
 COUNT = 100
 """The number of claims per round, all of which are created concurrently."""
-SLOWER_MAX = 1.2
+SLOWDOWN_MAX = 1.2
 """The maximum duration of a round with many addresses in use, as a multiple of the duration with few."""
-AT_ONCE = 16
+CONCURRENCY = 16
 """The most API requests that `for_each` has in progress concurrently."""
 CLAIM_NAMESPACE = "default"
 NETWORKS = "10.{}.0.0/16"
@@ -63,7 +63,7 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
         raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
     folder = bench.directory / "kubernetes"
     folder.mkdir()
-    with ApiServer(folder) as server, alone(bench.directory) as daemon:
+    with ApiServer(folder) as server, single_daemon(bench.directory) as daemon:
         start(daemon)
         medians = asyncio.run(_measure(bench, server.kubeconfig, str(daemon.socket), in_use))
     rows = [
@@ -72,7 +72,7 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
             text=f"time, beside {in_use[0]:,}",
             unit="x",
             values=[each / medians[0] for each in medians],
-            bar=SLOWER_MAX,
+            bar=SLOWDOWN_MAX,
         ),
     ]
     text = (
@@ -95,7 +95,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
             await client.create(POOLS, {**base, "spec": spec}, CLAIM_NAMESPACE)
             await for_each(range(count), partial(_reserve_address, client, pool))
         log = Log(lambda report: bench.progress(f"{report.event} {dict(report.fields)}"))
-        await lead(stack, controller.register, client, socket, log)
+        await run_controllers(stack, controller.register, client, socket, log)
         await _time_round(client, 64, 1)  # wait until the controller is ready
         bench.progress("claiming")
         durations: list[list[float]] = [[] for _ in in_use]
@@ -105,7 +105,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
         return [median(times) for times in durations]
 
 
-async def lead(
+async def run_controllers(
     stack: AsyncExitStack, register: Callable[[Manager], None], client: Client, socket: str, log: Log
 ) -> None:
     """Runs the controllers that `register` adds in this process, until `stack` is closed."""
@@ -119,7 +119,7 @@ async def lead(
 
 
 async def for_each(numbers: Iterable[int], work: Callable[[int], Awaitable[object]]) -> None:
-    """Awaits `work` for each number, with up to `AT_ONCE` calls in progress concurrently."""
+    """Awaits `work` for each number, with up to `CONCURRENCY` calls in progress concurrently."""
     remaining = iter(numbers)
 
     async def worker() -> None:
@@ -127,7 +127,7 @@ async def for_each(numbers: Iterable[int], work: Callable[[int], Awaitable[objec
             await work(number)
 
     async with asyncio.TaskGroup() as group:
-        for _ in range(AT_ONCE):
+        for _ in range(CONCURRENCY):
             group.create_task(worker())
 
 

@@ -16,7 +16,7 @@ from pathlib import Path
 import click
 
 from simulations.bench.bench import FailedError
-from simulations.bench.page import missed, section
+from simulations.bench.page import missed_targets, render_table
 from simulations.bench.published import PART_ALIASES, benchmarks_page, scale_page
 from simulations.bench.results import BenchmarkRun, Entry, FleetRun, Results, Table
 from simulations.options import CommandError, examples, names_option
@@ -26,14 +26,14 @@ PAGE = Path("docs/reference/benchmarks.md")
 SCALE_PAGE = Path("docs/reference/scale.md")
 
 
-def _parts() -> Collection[str]:
+def _benchmark_names() -> Collection[str]:
     """Returns the names of all benchmarks, in running order."""
     from simulations.bench.parts import PARTS  # noqa: PLC0415 - keeps --help fast
 
     return PARTS
 
 
-def _measurements() -> Collection[str]:
+def _measurement_names() -> Collection[str]:
     """Returns the names of all scale measurements."""
     from simulations.scale.measures import ALL  # noqa: PLC0415 - keeps --help fast
 
@@ -50,7 +50,7 @@ def _measurements() -> Collection[str]:
 @click.option(
     "--only",
     metavar="NAME,...",
-    callback=names_option("part", lambda: [*_parts(), *PART_ALIASES]),
+    callback=names_option("part", lambda: [*_benchmark_names(), *PART_ALIASES]),
     help="Run only these benchmarks. Default: all.",
 )
 @click.option(
@@ -78,14 +78,16 @@ def bench(*, only: list[str] | None, share: float, out: Path) -> None:
     if not out.parent.is_dir():
         raise CommandError(f"the directory {out.parent} does not exist. Create it, or use another --out")
     results = _load_results(out.with_suffix(".json"), BenchmarkRun)
-    chosen = _parts() if only is None else {PART_ALIASES.get(name, name) for name in only}
-    status = _run_jobs((_run_part(name, share) for name in _parts() if name in chosen), results)
+    chosen = _benchmark_names() if only is None else {PART_ALIASES.get(name, name) for name in only}
+    status = _run_jobs(
+        (_run_benchmark(name, share) for name in _benchmark_names() if name in chosen), results
+    )
     # The file rounds the values, and the page must be reproducible from the file.
     out.write_text(benchmarks_page([*_load_results(out.with_suffix(".json"), BenchmarkRun)]))
     sys.exit(status)
 
 
-def _run_part(name: str, share: float) -> Iterator[BenchmarkRun]:
+def _run_benchmark(name: str, share: float) -> Iterator[BenchmarkRun]:
     """
     Runs one benchmark, yields its result, and then prints its tables.
 
@@ -109,9 +111,9 @@ def bench_compare(*, old: Path, new: Path) -> None:
 
     The comparison compensates for the speed of the machine. The exit status is 1 if there is a regression.
     """
-    from simulations.bench.compare import slower  # noqa: PLC0415 - keeps --help fast
+    from simulations.bench.compare import find_regressions  # noqa: PLC0415 - keeps --help fast
 
-    changes = slower(_load_results(old, BenchmarkRun), _load_results(new, BenchmarkRun))
+    changes = find_regressions(_load_results(old, BenchmarkRun), _load_results(new, BenchmarkRun))
     for change in changes:
         print(f"{change.factor:6.2f} times  {change.where}: {change.old} -> {change.new}")
     if not changes:
@@ -130,7 +132,7 @@ def bench_compare(*, old: Path, new: Path) -> None:
 @click.option(
     "--only",
     metavar="NAME,...",
-    callback=names_option("measurement", _measurements),
+    callback=names_option("measurement", _measurement_names),
     help="Take only these measurements. Default: all.",
 )
 @click.option(
@@ -206,8 +208,8 @@ def _run_jobs(jobs: Iterable[Iterator[Entry]], results: Results[Entry]) -> int:
 def _print_tables(tables: Iterable[Table]) -> None:
     """Prints the tables as Markdown, and reports each value that misses its target on standard error."""
     for table in tables:
-        print(section(table), flush=True)
-        for line in missed(table):
+        print(render_table(table), flush=True)
+        for line in missed_targets(table):
             _print_progress(f"misses its bar: {line}")
 
 

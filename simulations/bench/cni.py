@@ -17,17 +17,17 @@ from simulations.bench.plugins import ECHO, HOST_LOCAL, NOTHING, OURS, Plugins, 
 from simulations.bench.results import Row, Table
 from simulations.bench.timing import percentile
 
-HELD = (0, 1_000, 10_000, 50_000)
+IN_USE = (0, 1_000, 10_000, 50_000)
 """The numbers of addresses that are already in use during the measurements."""
-TIMES_MIN = {0: 4.0, 1_000: 15.0, 10_000: 100.0}
+SPEEDUP_MIN = {0: 4.0, 1_000: 15.0, 10_000: 100.0}
 """The minimum speedup of ADD over host-local, keyed by the number of addresses in use."""
-AT_ONCE = (8, 32, 100)
+CONCURRENCY_LEVELS = (8, 32, 100)
 """The numbers of concurrent callers."""
 VERBS = ("ADD", "DEL")
 
 ROUNDS = 12
 CALLS: Mapping[str, Mapping[int, int]] = {
-    OURS: dict.fromkeys(HELD, 40),
+    OURS: dict.fromkeys(IN_USE, 40),
     HOST_LOCAL: {0: 40, 1_000: 20, 10_000: 4, 50_000: 2},
     ECHO: {0: 40},
     NOTHING: {0: 40},
@@ -41,25 +41,25 @@ BURST_ROUNDS = 3
 BURST_CALLS = {0: 400, 1_000: 100}
 """The number of calls per verb and round with concurrent callers, keyed by the number of addresses in use."""
 
-BARRED_CALLERS = 32
+TARGET_CONCURRENCY = 32
 """The number of concurrent callers at which the throughput and latency targets are checked."""
 
 Load: TypeAlias = tuple[str, int, int]
 """One measured case: the plugin's name, the number of addresses in use, and the number of callers."""
 
 
-class Times:
+class Timings:
     """Calls the plugins, and collects the timings by verb and load."""
 
     def __init__(self, plugins: Plugins) -> None:
         self._plugins = plugins
         self._series: dict[tuple[str, Load], list[CallSeries]] = {}
 
-    def take(self, load: Load, count: int) -> None:
+    def record(self, load: Load, count: int) -> None:
         """Times ADD for `count` containers, and then DEL for the same containers."""
-        name, in_use, at_once = load
+        name, in_use, concurrency = load
         for verb in VERBS:
-            series = self._plugins[name, in_use].call(verb, 0, count, at_once)
+            series = self._plugins[name, in_use].call(verb, 0, count, concurrency)
             self._series.setdefault((verb, load), []).append(series)
 
     def median_s(self, verb: str, load: Load) -> float:
@@ -70,7 +70,7 @@ class Times:
         """Returns the 99th percentile of the duration of a call, in seconds."""
         return percentile(self._seconds(verb, load), 0.99)
 
-    def per_s(self, verb: str, load: Load) -> float:
+    def calls_per_s(self, verb: str, load: Load) -> float:
         """Returns the median throughput of the rounds, in calls per second."""
         return median(len(series.seconds) / series.wall_s for series in self._series[verb, load])
 
@@ -78,42 +78,42 @@ class Times:
         return [took for series in self._series[verb, load] for took in series.seconds]
 
 
-def measure(bench: Bench, columns: Sequence[int] = HELD) -> list[Table]:
+def measure(bench: Bench, columns: Sequence[int] = IN_USE) -> list[Table]:
     """Measures sequential and concurrent calls, for each number of addresses in use in `columns`."""
     with prepare_plugins(bench, columns) as programs:
-        times = Times(programs)
+        timings = Timings(programs)
         for number in range(rounds := bench.rounds(ROUNDS)):
             bench.progress(f"one caller, round {number + 1} of {rounds}")
             for name, calls in CALLS.items():
                 for in_use in (column for column in columns if column in calls):
-                    times.take((name, in_use, 1), calls[in_use])
+                    timings.record((name, in_use, 1), calls[in_use])
         bursts = {in_use: count for in_use, count in BURST_CALLS.items() if in_use in columns}
         for in_use, count in bursts.items():
             bench.progress(f"many callers, {in_use:,} addresses in use")
             for _ in range(BURST_ROUNDS):
-                for at_once in AT_ONCE:
+                for concurrency in CONCURRENCY_LEVELS:
                     for name in (OURS, HOST_LOCAL):
-                        times.take((name, in_use, at_once), max(at_once, bench.rounds(count)))
-        peer = f"{HOST_LOCAL} {version(programs[HOST_LOCAL, 0].path)}"
+                        timings.record((name, in_use, concurrency), max(concurrency, bench.rounds(count)))
+        host_local_version = f"{HOST_LOCAL} {version(programs[HOST_LOCAL, 0].path)}"
     return [
-        _one_caller_table(times, columns, peer),
-        *(_many_callers_table(times, in_use) for in_use in bursts),
+        _one_caller_table(timings, columns, host_local_version),
+        *(_many_callers_table(timings, in_use) for in_use in bursts),
     ]
 
 
-def _one_caller_table(times: Times, columns: Sequence[int], peer: str) -> Table:
+def _one_caller_table(timings: Timings, columns: Sequence[int], host_local_version: str) -> Table:
     ours, host_local = (
         [(OURS, in_use, 1) for in_use in columns],
         [(HOST_LOCAL, in_use, 1) for in_use in columns],
     )
     blanks = [None] * (len(columns) - 1)  # the baselines do not depend on the addresses in use
-    add = {load: times.median_s("ADD", load) for load in (*ours, *host_local)}
-    echo_s = times.median_s("ADD", (ECHO, 0, 1))
+    add = {load: timings.median_s("ADD", load) for load in (*ours, *host_local)}
+    echo_s = timings.median_s("ADD", (ECHO, 0, 1))
     return Table(
         title="One caller",
         text=(
             "Time from the start of the program to its exit, by the number of addresses in use; medians."
-            f" For comparison: {peer}; our program with an echo server in place of the daemon;"
+            f" For comparison: {host_local_version}; our program with an echo server in place of the daemon;"
             " and a static program that does nothing."
         ),
         columns=columns,
@@ -129,7 +129,7 @@ def _one_caller_table(times: Times, columns: Sequence[int], peer: str) -> Table:
                     add[host_local_load] / add[our_load]
                     for our_load, host_local_load in zip(ours, host_local, strict=True)
                 ],
-                bar=[TIMES_MIN.get(in_use) for in_use in columns],
+                bar=[SPEEDUP_MIN.get(in_use) for in_use in columns],
                 more_is_better=True,
             ),
             Row(
@@ -139,10 +139,12 @@ def _one_caller_table(times: Times, columns: Sequence[int], peer: str) -> Table:
                 values=[add[load] / add[ours[0]] for load in ours],
                 bar=1.2,
             ),
-            Row(text="ADD, p99, weaveipam", unit="s", values=[times.p99_s("ADD", load) for load in ours]),
-            Row(text="DEL, weaveipam", unit="s", values=[times.median_s("DEL", load) for load in ours]),
+            Row(text="ADD, p99, weaveipam", unit="s", values=[timings.p99_s("ADD", load) for load in ours]),
+            Row(text="DEL, weaveipam", unit="s", values=[timings.median_s("DEL", load) for load in ours]),
             Row(
-                text="DEL, host-local", unit="s", values=[times.median_s("DEL", load) for load in host_local]
+                text="DEL, host-local",
+                unit="s",
+                values=[timings.median_s("DEL", load) for load in host_local],
             ),
             Row(text="an echo server", unit="s", values=[echo_s, *blanks]),
             # The time that the daemon adds, compared with the stub server.
@@ -150,44 +152,44 @@ def _one_caller_table(times: Times, columns: Sequence[int], peer: str) -> Table:
             Row(
                 text="a program that does nothing",
                 unit="s",
-                values=[times.median_s("ADD", (NOTHING, 0, 1)), *blanks],
+                values=[timings.median_s("ADD", (NOTHING, 0, 1)), *blanks],
             ),
         ],
     )
 
 
-def _many_callers_table(times: Times, in_use: int) -> Table:
+def _many_callers_table(timings: Timings, in_use: int) -> Table:
     ours, host_local = (
-        [(OURS, in_use, callers) for callers in AT_ONCE],
-        [(HOST_LOCAL, in_use, callers) for callers in AT_ONCE],
+        [(OURS, in_use, callers) for callers in CONCURRENCY_LEVELS],
+        [(HOST_LOCAL, in_use, callers) for callers in CONCURRENCY_LEVELS],
     )
     rows: list[Row] = []
     for verb in VERBS:
         for name, loads in ((OURS, ours), (HOST_LOCAL, host_local)):
-            rates = [times.per_s(verb, load) for load in loads]
+            rates = [timings.calls_per_s(verb, load) for load in loads]
             rows.append(Row(text=f"{verb}, {name}", unit="/s", values=rates, more_is_better=True))
     rates = [
-        times.per_s("ADD", our_load) / times.per_s("ADD", host_local_load)
+        timings.calls_per_s("ADD", our_load) / timings.calls_per_s("ADD", host_local_load)
         for our_load, host_local_load in zip(ours, host_local, strict=True)
     ]
     p99_ratios = [
-        times.p99_s("ADD", host_local_load) / times.p99_s("ADD", our_load)
+        timings.p99_s("ADD", host_local_load) / timings.p99_s("ADD", our_load)
         for our_load, host_local_load in zip(ours, host_local, strict=True)
     ]
-    bar = [4.0 if callers == BARRED_CALLERS else None for callers in AT_ONCE]
+    bar = [4.0 if callers == TARGET_CONCURRENCY else None for callers in CONCURRENCY_LEVELS]
     return Table(
         title=f"Many callers, {in_use:,} addresses in use" if in_use else "Many callers",
         text="Calls in a second, and the 99th percentile of their time, while so many programs run.",
-        columns=AT_ONCE,
+        columns=CONCURRENCY_LEVELS,
         across="callers at once",
         rows=[
             *rows,
             Row(text="as many ADDs as host-local", unit="x", values=rates, bar=bar, more_is_better=True),
-            Row(text="ADD, p99, weaveipam", unit="s", values=[times.p99_s("ADD", load) for load in ours]),
+            Row(text="ADD, p99, weaveipam", unit="s", values=[timings.p99_s("ADD", load) for load in ours]),
             Row(
                 text="ADD, p99, host-local",
                 unit="s",
-                values=[times.p99_s("ADD", load) for load in host_local],
+                values=[timings.p99_s("ADD", load) for load in host_local],
             ),
             # host-local's 99th percentile, as a multiple of weaveipam's.
             Row(text="host-local's p99 is", unit="x", values=p99_ratios, bar=bar, more_is_better=True),

@@ -28,7 +28,7 @@ class Change:
     new: str
 
 
-def slower(
+def find_regressions(
     old: Results[BenchmarkRun], new: Results[BenchmarkRun], factor_min: float = FACTOR_MIN
 ) -> list[Change]:
     """

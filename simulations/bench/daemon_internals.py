@@ -24,9 +24,9 @@ import uvloop
 from ring.ring import Peer
 from simulations.bench.allocation_cost import ME, pool, settings
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import RANGE, alone, call, start
+from simulations.bench.daemons import RANGE, call, single_daemon, start
 from simulations.bench.results import Row, Table
-from simulations.bench.timing import in_turn, seconds_of
+from simulations.bench.timing import run_interleaved, time_call
 from simulations.scale.fleet import Fleet, Shape
 from simulations.scale.policies import POLICIES
 from weaveipam.core.node.node import Node
@@ -40,7 +40,7 @@ from weaveipam.daemon.lazy_imports import long_lived_objects
 from weaveipam.daemon.store import Store
 from weaveipam.daemon.transport import Transport
 
-AT_ONCE = (1, 8, 32, 100)
+CONCURRENCY_LEVELS = (1, 8, 32, 100)
 """The numbers of concurrent clients."""
 REQUESTS = 20_000
 """The total number of requests for each number of clients. Half are allocations, and half are releases."""
@@ -55,7 +55,7 @@ MERGED_WITHIN_S = 20.0
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class ServingCost:
     """The cost of serving a group of concurrent clients."""
 
     request_s: float
@@ -74,7 +74,7 @@ def measure(bench: Bench) -> list[Table]:
     return [_requests_table(served, cold_s), _sockets_table(bench, 2 * served[0].request_s), _merges_table()]
 
 
-def _requests_table(served: Sequence[Served], cold_s: float) -> Table:
+def _requests_table(served: Sequence[ServingCost], cold_s: float) -> Table:
     rows = [
         Row(text="a request", unit="s", values=[load.request_s for load in served]),
         Row(text="of that in the store", unit="s", values=[load.writing_s for load in served]),
@@ -91,12 +91,14 @@ def _requests_table(served: Sequence[Served], cold_s: float) -> Table:
         " Requests that arrive together share a commit. Before each CNI call another program starts, which"
         " empties the processor's caches: the last row shows the effect."
     )
-    return Table(title="Requests without a socket", text=text, columns=AT_ONCE, across="clients", rows=rows)
+    return Table(
+        title="Requests without a socket", text=text, columns=CONCURRENCY_LEVELS, across="clients", rows=rows
+    )
 
 
 def _sockets_table(bench: Bench, without_s: float) -> Table:
     """Times an allocation and its release through each socket. `without_s` is their time without one."""
-    with alone(bench.directory) as daemon:
+    with single_daemon(bench.directory) as daemon:
         start(daemon)
 
         def by_http() -> object:
@@ -105,20 +107,20 @@ def _sockets_table(bench: Bench, without_s: float) -> Table:
 
         jobs: Mapping[str, Callable[[], float]] = {
             "CNI socket": lambda: call(daemon, "ADD", "pod") + call(daemon, "DEL", "pod"),
-            "HTTP": partial(seconds_of, by_http),
+            "HTTP": partial(time_call, by_http),
         }
-        medians = {name: median(each) for name, each in in_turn(jobs, bench.rounds(ROUNDS)).items()}
+        medians = {name: median(each) for name, each in run_interleaved(jobs, bench.rounds(ROUNDS)).items()}
     row = Row(text="an allocation and its release", unit="s", values=[without_s, *medians.values()])
     text = "One client, which opens a connection for each request."
     return Table(title="The CNI socket and HTTP", text=text, columns=["none", *medians], rows=[row])
 
 
-async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple[list[Served], float]:
+async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple[list[ServingCost], float]:
     """
     Runs a daemon's components in this process, and sends requests directly to its driver.
 
     Returns:
-        The cost for each entry of `AT_ONCE`, and the seconds that an allocation takes with cold CPU caches.
+        The cost for each of the `CONCURRENCY_LEVELS`, and the seconds per allocation with cold CPU caches.
     """
     inbox, store = Inbox(), Store.open(directory / "store.db").store
     transport = await Transport.open(Endpoint("127.0.0.1", 0), inbox.deliver)
@@ -129,7 +131,7 @@ async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple
     driving = asyncio.ensure_future(driver.run())
     await _run_client(driver, 0, 1)  # wait until the node is ready
     cold_s = await _time_cold_allocations(driver, cold_count)
-    served = [await _run_clients(driver, clients, requests_count) for clients in AT_ONCE]
+    served = [await _run_clients(driver, clients, requests_count) for clients in CONCURRENCY_LEVELS]
     driver.stop()
     await driving
     await transport.close()
@@ -137,7 +139,7 @@ async def _serve(directory: Path, requests_count: int, cold_count: int) -> tuple
     return served, cold_s
 
 
-async def _run_clients(driver: Driver, clients: int, requests_count: int) -> Served:
+async def _run_clients(driver: Driver, clients: int, requests_count: int) -> ServingCost:
     """Runs concurrent clients that share `requests_count` requests, and returns the cost."""
     turns = max(1, requests_count // 2 // clients)
     count = 2 * turns * clients
@@ -148,7 +150,7 @@ async def _run_clients(driver: Driver, clients: int, requests_count: int) -> Ser
     took_s = time.perf_counter() - began
     watching.cancel()
     commits, writing_s = _commit_totals(driver)[0] - commits, _commit_totals(driver)[1] - writing_s
-    return Served(took_s / count, writing_s / count, commits / count, max(stalls))
+    return ServingCost(took_s / count, writing_s / count, commits / count, max(stalls))
 
 
 def _commit_totals(driver: Driver) -> tuple[int, float]:

@@ -32,7 +32,7 @@ POLL_S = 0.002
 _READY_S_MAX = 60.0
 
 
-def alone(directory: Path, name: str = "bench") -> Daemon:
+def single_daemon(directory: Path, name: str = "bench") -> Daemon:
     """
     Returns a daemon for a single-node cluster, without starting it.
 
@@ -51,7 +51,7 @@ def alone(directory: Path, name: str = "bench") -> Daemon:
     )
 
 
-def together(directory: Path, count: int, ranges: str) -> list[Daemon]:
+def cluster_daemons(directory: Path, count: int, ranges: str) -> list[Daemon]:
     """
     Returns `count` daemons that form one cluster, without starting them.
 

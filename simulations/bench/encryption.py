@@ -19,12 +19,12 @@ PACKETS = 100
 """The number of packets per round and operation."""
 CONTENT = bytes((codec.WIRE_VERSION,)) + bytes(DATAGRAM_BYTES_MAX - 33)
 """The plaintext of a datagram, which is close to the maximum size once it is encrypted."""
-RINGS = {
+KEY_RINGS = {
     "no key": UNSEALED,
     "AES-128": KeyRing((Key(bytes(16)),)),
     "AES-256": KeyRing((Key(bytes(32)),)),
 }
-WORK = ("seal", "open", "refuse")
+OPERATIONS = ("seal", "open", "refuse")
 """The row texts, which stand for encrypting, decrypting, and rejecting a forged datagram."""
 
 
@@ -49,8 +49,8 @@ def expect_rejection(receiver: Seal) -> Callable[[bytes], None]:
     return attempt
 
 
-def round_s(ring: KeyRing, number: int) -> tuple[float, ...]:
-    """Runs one round, and returns the seconds per datagram for each operation in `WORK`."""
+def time_round(ring: KeyRing, number: int) -> tuple[float, ...]:
+    """Runs one round, and returns the seconds per datagram for each operation in `OPERATIONS`."""
     sender, receiver = Seal(ring, number.to_bytes(8, "big")), Seal(ring, bytes(8))
     contents = [CONTENT] * PACKETS
     packets = [sender.seal(content, stream=False) for content in contents]
@@ -64,13 +64,17 @@ def round_s(ring: KeyRing, number: int) -> tuple[float, ...]:
 
 def measure(bench: Bench) -> list[Table]:
     """Times sealing, opening and rejecting a datagram with each key ring."""
-    timings: dict[str, list[tuple[float, ...]]] = {name: [] for name in RINGS}
+    timings: dict[str, list[tuple[float, ...]]] = {name: [] for name in KEY_RINGS}
     for number in range(bench.rounds(ROUNDS)):
-        for name, ring in RINGS.items():
-            timings[name].append(round_s(ring, number))
+        for name, ring in KEY_RINGS.items():
+            timings[name].append(time_round(ring, number))
     rows = [
-        Row(text=work, unit="s", values=[median(times[index] for times in timings[name]) for name in RINGS])
-        for index, work in enumerate(WORK)
+        Row(
+            text=work,
+            unit="s",
+            values=[median(times[index] for times in timings[name]) for name in KEY_RINGS],
+        )
+        for index, work in enumerate(OPERATIONS)
     ]
     text = f"A datagram of {len(CONTENT):,} bytes; medians. The refused one has one wrong bit."
-    return [Table(title="One datagram", text=text, columns=[*RINGS], rows=rows)]
+    return [Table(title="One datagram", text=text, columns=[*KEY_RINGS], rows=rows)]

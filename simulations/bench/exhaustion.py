@@ -11,25 +11,25 @@ from contextlib import ExitStack
 
 from ring.address import Family, format_address, parse_address
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import start_all, together
+from simulations.bench.daemons import cluster_daemons, start_all
 from simulations.bench.pod_burst import run_burst
 from simulations.bench.results import Row, Table
 
 DAEMONS = 10
 ADDRESSES = 1000
-FIRST = "10.0.0.1"
+FIRST_ADDRESS = "10.0.0.1"
 """The first address of the pool."""
-LAST = 10
+STRAGGLERS = 10
 """The number of stragglers. The table also shows the time until all other pods have their addresses."""
 
 
 def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
     """Allocates all addresses twice: first from an unused pool, and again right after releasing them."""
-    count = max(LAST, daemons_count, bench.rounds(ADDRESSES))
-    _, first = parse_address(FIRST)
+    count = max(STRAGGLERS, daemons_count, bench.rounds(ADDRESSES))
+    _, first = parse_address(FIRST_ADDRESS)
     with ExitStack() as stack:
-        daemons = together(
-            bench.directory, daemons_count, f"{FIRST}-{format_address(Family.V4, first + count - 1)}"
+        daemons = cluster_daemons(
+            bench.directory, daemons_count, f"{FIRST_ADDRESS}-{format_address(Family.V4, first + count - 1)}"
         )
         for daemon in daemons:
             stack.enter_context(daemon)
@@ -42,7 +42,9 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         Row(text="pods refused", unit="", values=[len(each.refused) for each in bursts.values()], bar=0),
         Row(text="half are served", unit="s", values=[each.served_s(count // 2) for each in bursts.values()]),
         Row(
-            text=f"all but {LAST}", unit="s", values=[each.served_s(count - LAST) for each in bursts.values()]
+            text=f"all but {STRAGGLERS}",
+            unit="s",
+            values=[each.served_s(count - STRAGGLERS) for each in bursts.values()],
         ),
         Row(text="all", unit="s", values=[each.served_s(count) for each in bursts.values()]),
     ]

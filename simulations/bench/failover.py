@@ -40,20 +40,20 @@ NODES = (2, 5)
 """The cluster sizes to measure."""
 ROUNDS, FAST_ROUNDS = 8, 3
 """The number of power failures with the default settings, and with `fast_failover`."""
-LONGER_S, FAST_S = 0.5, 1.5
-"""
-Targets in seconds: how much slower than keepalived a failover may be, and its limit with `fast_failover`.
-"""
-GAP_S = 2.5
+EXTRA_DELAY_S_MAX = 0.5
+"""The most seconds by which the mean failover time may exceed keepalived's."""
+FAST_FAILOVER_S_MAX = 1.5
+"""The most seconds that a failover may take with `fast_failover`."""
+BRIEF_OUTAGE_S = 2.5
 """Seconds for which the switch drops a node's packets in a brief network outage."""
-PROBES_MAX, CORE_PERCENT_MAX = 5, 1
+ARP_PER_S_MAX, CPU_PERCENT_MAX = 5, 1
 """The limits for an idle node: ARP packets per second, and CPU usage in percent of one core."""
 WEAVEIPAM_IPS, KEEPALIVED_IPS = ("172.30.0.200", "fd30::200"), ("172.30.0.210", "fd30::210")
 """The IPv4 and IPv6 addresses that weaveipam announces, and those that keepalived announces."""
-LOST, NEXT = "node-1", "node-2"
+ACTIVE_NODE, STANDBY_NODE = "node-1", "node-2"
 """The node that initially announces the addresses and then fails, and a second node that stays up."""
-_ALL_PROTOCOLS = 3
-"""`ETH_P_ALL`, which makes a packet socket capture every protocol."""
+_ETH_P_ALL = 3
+"""The protocol number with which a packet socket captures all frames."""
 SETTLE_S = 4.0
 """Seconds to wait before each round, so that gossip recovers from the previous one."""
 DOWN_S = 10.0
@@ -64,7 +64,7 @@ ANNOUNCE_S, IDLE_S = 65.0, 30.0
 """Seconds to wait until new addresses have been announced, and seconds for which packets are then counted."""
 
 # `published` reuses the first three numbers of this text by position.
-CUT_TEXT = (
+FAILOVER_DESCRIPTION = (
     "The node with the addresses is cut off and killed, until a client on the segment connects again."
     f" It tries every 0.15 s. Hosts are network namespaces, with the default timings; {ROUNDS} rounds,"
     f" and {FAST_ROUNDS} with `fast_failover`. Of IPv4 and IPv6, the later one counts."
@@ -73,16 +73,16 @@ CUT_TEXT = (
     " of 10 s has expired. MetalLB's says that failover takes a few seconds, and asks for a bug report above"
     " about 10 s."
 )
-WORK_TEXT = (
+DISRUPTIONS_DESCRIPTION = (
     f"For each family, a client keeps {OPEN} connections open and in use, and makes a new one about every"
     " 20 ms. A rule of each node translates the addresses, in place of kube-proxy."
     f" On the busy node, the processes are stopped for {DOWN_S:g} s. In the upgrade they end, and start again"
     " as much later; meanwhile the pod is not ready."
     " In the drain, the node is cordoned, the endpoint moves and keepalived ends."
-    f" In a gap, the switch passes no packets of the node for {GAP_S:g} s, three times. Another node is"
-    f" cut off in this way for {DOWN_S:g} s."
+    f" In a gap, the switch passes no packets of the node for {BRIEF_OUTAGE_S:g} s, three times."
+    f" Another node is cut off in this way for {DOWN_S:g} s."
 )
-IDLE_TEXT = (
+IDLE_DESCRIPTION = (
     f"The mean of the nodes over {IDLE_S:g} s. Each Service has one address, and endpoints on all nodes."
     " All packets include gossip, pings, and the lists of multicast groups that Linux sends when IPv6"
     " addresses are renewed. The processor time is that of the daemon, of `weaveipam routes`, and of the"
@@ -104,14 +104,14 @@ class _Testbed(NamedTuple):
             for address in KEEPALIVED_IPS:  # the client may have cached a node that briefly had the address
                 cluster.ip("client", "neighbour", "flush", "to", address)
             return all(
-                cluster.holders(text) == [cluster.reach(text)] == [LOST]
+                cluster.holders(text) == [cluster.reach(text)] == [ACTIVE_NODE]
                 for text in WEAVEIPAM_IPS + KEEPALIVED_IPS
             )
 
         if is_settled():
             return
-        with cluster.cordoned(*cluster.daemons.keys() - {LOST}):
-            cluster.wait(is_settled, f"{LOST} has the addresses")
+        with cluster.cordoned(*cluster.daemons.keys() - {ACTIVE_NODE}):
+            cluster.wait(is_settled, f"{ACTIVE_NODE} has the addresses")
 
 
 def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
@@ -140,13 +140,13 @@ def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
             text="weaveipam, mean",
             unit="s",
             values=weaveipam_s,
-            bar=[wait_s + LONGER_S for wait_s in keepalived_s],
+            bar=[wait_s + EXTRA_DELAY_S_MAX for wait_s in keepalived_s],
         ),
         Row(text="keepalived, mean", unit="s", values=keepalived_s),
-        Row(text="with `fast_failover`, slowest", unit="s", values=fast, bar=FAST_S),
+        Row(text="with `fast_failover`, slowest", unit="s", values=fast, bar=FAST_FAILOVER_S_MAX),
     ]
     columns = [f"{count} nodes" for count in counts]
-    return [Table(title="Failover", text=CUT_TEXT, columns=columns, rows=rows), *other_tables]
+    return [Table(title="Failover", text=FAILOVER_DESCRIPTION, columns=columns, rows=rows), *other_tables]
 
 
 @contextmanager
@@ -156,11 +156,13 @@ def _testbed(folder: Path, count: int) -> Iterator[_Testbed]:
         server = stack.enter_context(ApiServer(folder))
         cluster = stack.enter_context(AnnouncingCluster(folder, server.kubeconfig, count, "lan"))
         cluster.allow(RBAC_MANIFEST)
-        cluster.add_service("web", [Announced(address, "local") for address in WEAVEIPAM_IPS], [LOST])
+        cluster.add_service("web", [Announced(address, "local") for address in WEAVEIPAM_IPS], [ACTIVE_NODE])
         cluster.proxy(WEAVEIPAM_IPS + KEEPALIVED_IPS)
         keepalived = {}
         for name, daemon in cluster.daemons.items():
-            keepalived[name] = stack.enter_context(Keepalived(daemon, KEEPALIVED_IPS, is_first=name == LOST))
+            keepalived[name] = stack.enter_context(
+                Keepalived(daemon, KEEPALIVED_IPS, is_first=name == ACTIVE_NODE)
+            )
             keepalived[name].start()
         cluster.start(*cluster.daemons)
         yield _Testbed(cluster, keepalived)
@@ -176,7 +178,7 @@ def _measure_power_cuts(bench: Bench, testbed: _Testbed) -> tuple[float, float, 
     weaveipam_s, keepalived_s = zip(
         *(_measure_power_cut(testbed) for _ in range(bench.rounds(ROUNDS))), strict=True
     )
-    daemon = testbed.cluster.daemons[NEXT]
+    daemon = testbed.cluster.daemons[STANDBY_NODE]
     daemon.ask(
         "POST",
         "/v1/pools?wait=60",
@@ -200,61 +202,62 @@ def _measure_power_cut(testbed: _Testbed) -> tuple[float, float]:
     time.sleep(SETTLE_S + random.random())
     testbed.settle()
     began = time.monotonic()
-    cluster.kill(LOST)
-    testbed.keepalived[LOST].close()
+    cluster.kill(ACTIVE_NODE)
+    testbed.keepalived[ACTIVE_NODE].close()
     with ThreadPoolExecutor(len(WEAVEIPAM_IPS + KEEPALIVED_IPS)) as pool:
         seconds = [at - began for at in pool.map(reached_at, WEAVEIPAM_IPS + KEEPALIVED_IPS)]
-    cluster.lab.heal(LOST)
-    testbed.keepalived[LOST].start()
-    cluster.start(LOST)
+    cluster.lab.heal(ACTIVE_NODE)
+    testbed.keepalived[ACTIVE_NODE].start()
+    cluster.start(ACTIVE_NODE)
     return max(seconds[: len(WEAVEIPAM_IPS)]), max(seconds[len(WEAVEIPAM_IPS) :])
 
 
 def _freeze(testbed: _Testbed, down_s: float) -> None:
     """Freezes the announcing node's processes for `down_s` seconds, as if the node were overloaded."""
-    with testbed.cluster.stopped(LOST):
-        testbed.keepalived[LOST].send(signal.SIGSTOP)
+    with testbed.cluster.stopped(ACTIVE_NODE):
+        testbed.keepalived[ACTIVE_NODE].send(signal.SIGSTOP)
         time.sleep(down_s)
-        testbed.keepalived[LOST].send(signal.SIGCONT)
+        testbed.keepalived[ACTIVE_NODE].send(signal.SIGCONT)
     testbed.settle()
 
 
 def _upgrade(testbed: _Testbed, down_s: float) -> None:
     """Stops the announcing node's processes, and restarts them after `down_s` seconds."""
-    testbed.cluster.set_pod(LOST, is_ready=False)
-    testbed.cluster.routes[LOST].close()
-    testbed.cluster.daemons[LOST].terminate()
-    testbed.keepalived[LOST].send(signal.SIGTERM)
+    testbed.cluster.set_pod(ACTIVE_NODE, is_ready=False)
+    testbed.cluster.routes[ACTIVE_NODE].close()
+    testbed.cluster.daemons[ACTIVE_NODE].terminate()
+    testbed.keepalived[ACTIVE_NODE].send(signal.SIGTERM)
     time.sleep(down_s)
-    testbed.keepalived[LOST].start()
-    testbed.cluster.start(LOST)
+    testbed.keepalived[ACTIVE_NODE].start()
+    testbed.cluster.start(ACTIVE_NODE)
     testbed.settle()
-    testbed.cluster.set_pod(LOST, is_ready=True)
+    testbed.cluster.set_pod(ACTIVE_NODE, is_ready=True)
 
 
 def _drop_packets_briefly(testbed: _Testbed, _down_s: float) -> None:
-    """Makes the switch drop the announcing node's packets three times, for `GAP_S` seconds each."""
+    """Makes the switch drop the announcing node's packets three times, for `BRIEF_OUTAGE_S` seconds each."""
     for _ in range(3):
         time.sleep(SETTLE_S + random.random())
-        with testbed.cluster.lab.gap(LOST):
-            time.sleep(GAP_S)
+        with testbed.cluster.lab.gap(ACTIVE_NODE):
+            time.sleep(BRIEF_OUTAGE_S)
     time.sleep(SETTLE_S)
 
 
 def _isolate_other_node(testbed: _Testbed, down_s: float) -> None:
     """Isolates the standby node for `down_s` seconds, which must not disturb the announcing node."""
-    with testbed.cluster.lab.gap(NEXT):
+    with testbed.cluster.lab.gap(STANDBY_NODE):
         time.sleep(down_s)
     time.sleep(down_s)
 
 
 def _drain(testbed: _Testbed, _down_s: float) -> None:
     """Moves the endpoint to the standby node, and cordons the announcing node until the addresses move."""
-    testbed.cluster.move_endpoints("web", [NEXT])
-    testbed.keepalived[LOST].send(signal.SIGTERM)
-    with testbed.cluster.cordoned(LOST):
+    testbed.cluster.move_endpoints("web", [STANDBY_NODE])
+    testbed.keepalived[ACTIVE_NODE].send(signal.SIGTERM)
+    with testbed.cluster.cordoned(ACTIVE_NODE):
         testbed.cluster.wait(
-            lambda: all(testbed.cluster.holders(text) == [NEXT] for text in WEAVEIPAM_IPS), "they have moved"
+            lambda: all(testbed.cluster.holders(text) == [STANDBY_NODE] for text in WEAVEIPAM_IPS),
+            "they have moved",
         )
 
 
@@ -275,8 +278,8 @@ def _measure_disruptions(bench: Bench, testbed: _Testbed) -> Table:
             cluster.callers(WEAVEIPAM_IPS) as weaveipam_clients,
             cluster.callers(KEEPALIVED_IPS) as keepalived_clients,
         ):
-            cluster.wait(partial(weaveipam_clients.has_served, LOST), "connections are open")
-            cluster.wait(partial(keepalived_clients.has_served, LOST), "connections are open")
+            cluster.wait(partial(weaveipam_clients.has_served, ACTIVE_NODE), "connections are open")
+            cluster.wait(partial(keepalived_clients.has_served, ACTIVE_NODE), "connections are open")
             disrupt(testbed, DOWN_S * min(1.0, bench.share))
             time.sleep(2.0)
         failed = [len(callers.failures) for callers in (weaveipam_clients, keepalived_clients)]
@@ -289,7 +292,7 @@ def _measure_disruptions(bench: Bench, testbed: _Testbed) -> Table:
         bar = None if disrupt is _drain else [0, None]
         rows.append(Row(text=f"{name}: addresses that moved, of 2", unit="", values=moved, bar=bar))
     title = f"Connections through one of {len(cluster.daemons)} nodes"
-    return Table(title=title, text=WORK_TEXT, columns=["weaveipam", "keepalived"], rows=rows)
+    return Table(title=title, text=DISRUPTIONS_DESCRIPTION, columns=["weaveipam", "keepalived"], rows=rows)
 
 
 def _measure_idle(bench: Bench, testbed: _Testbed) -> Table:
@@ -308,13 +311,13 @@ def _measure_idle(bench: Bench, testbed: _Testbed) -> Table:
         rates.append(_measure_rates(cluster, IDLE_S * min(1.0, bench.share)))
     arp, packets, size, core = map(list, zip(*rates, strict=True))
     rows = [
-        Row(text="ARP packets", unit="/s", values=arp, bar=PROBES_MAX),
+        Row(text="ARP packets", unit="/s", values=arp, bar=ARP_PER_S_MAX),
         Row(text="all packets", unit="/s", values=packets),
         Row(text="bytes", unit="/s", values=size),
-        Row(text="processor time, % of a core", unit="", values=core, bar=CORE_PERCENT_MAX),
+        Row(text="processor time, % of a core", unit="", values=core, bar=CPU_PERCENT_MAX),
     ]
     title = f"One of {len(cluster.daemons)} idle nodes, by the number of Services"
-    return Table(title=title, text=IDLE_TEXT, columns=counts, rows=rows)
+    return Table(title=title, text=IDLE_DESCRIPTION, columns=counts, rows=rows)
 
 
 def _measure_rates(cluster: AnnouncingCluster, seconds: float) -> list[float]:
@@ -334,7 +337,7 @@ def _capture_sent_frames(seconds: float) -> list[tuple[int, int]]:
     """Captures outgoing frames for `seconds`, and returns the protocol and size of each frame."""
     sent, until = [], time.monotonic() + seconds
     with socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0) as link, suppress(TimeoutError):
-        link.bind((UPLINK, _ALL_PROTOCOLS))
+        link.bind((UPLINK, _ETH_P_ALL))
         while (left_s := until - time.monotonic()) > 0:
             link.settimeout(left_s)
             frame, (_, protocol, direction, *_) = link.recvfrom(1 << 16)

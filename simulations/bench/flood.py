@@ -15,7 +15,7 @@ from time import perf_counter
 from typing import get_args
 
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import alone, call, start
+from simulations.bench.daemons import call, single_daemon, start
 from simulations.bench.results import Row, Table
 from simulations.bench.timing import percentile
 from simulations.testbeds.hosts.flood import Flood, Kind
@@ -58,7 +58,7 @@ class FloodResult:
             yield
         self.rates.append(0.0 if flood is None else flood.sent_count / (perf_counter() - began))
 
-    def take(self, daemon: Daemon, calls: int) -> None:
+    def measure_round(self, daemon: Daemon, calls: int) -> None:
         """Times `calls` ADDs during the flood, and then releases their addresses."""
         with self.flooding():
             began, used_s = perf_counter(), daemon.cpu_s
@@ -70,7 +70,7 @@ class FloodResult:
 
 def measure(bench: Bench) -> list[Table]:
     """Measures ADDs under each kind of flood, alternating between the kinds."""
-    with alone(bench.directory) as daemon:
+    with single_daemon(bench.directory) as daemon:
         start(daemon)
         target = daemon.plan.place.bind
         floods = {
@@ -81,7 +81,7 @@ def measure(bench: Bench) -> list[Table]:
         }
         for _ in range(bench.rounds(ROUNDS)):
             for sample in floods.values():
-                sample.take(daemon, CALLS)
+                sample.measure_round(daemon, CALLS)
     medians = [median(sample.seconds) for sample in floods.values()]
     rows = [
         Row(text="ADD", unit="s", values=medians),

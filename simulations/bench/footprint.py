@@ -9,7 +9,7 @@ from functools import partial
 from statistics import median
 
 from simulations.bench.bench import Bench, FailedError
-from simulations.bench.daemons import POLL_S, add_allocations, alone, start
+from simulations.bench.daemons import POLL_S, add_allocations, single_daemon, start
 from simulations.bench.fleet_runs import fleet_runs
 from simulations.bench.plugins import install
 from simulations.bench.results import FleetRun, Row, Table
@@ -25,7 +25,7 @@ IDLE_S = 15
 """Seconds for which an idle daemon is measured."""
 READINGS = (("resident memory", "B", "rss_bytes"), ("share of a processor", "%", "cpu_share"))
 """The rows of the idle table. Each has a text, a unit, and the name of a reading from `live.daemon`."""
-LATE_MAX_S = 1.0
+LAG_S_MAX = 1.0
 """
 The most seconds by which the simulated members may lag behind real time.
 
@@ -74,13 +74,13 @@ def _reading(run: FleetRun | None, name: str) -> float | None:
     value, lag_s = run.readings[name], run.readings["lag_s"]
     assert isinstance(value, float)
     assert isinstance(lag_s, float)
-    return None if name == "cpu_share" and lag_s > LATE_MAX_S else value
+    return None if name == "cpu_share" and lag_s > LAG_S_MAX else value
 
 
 def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
     """Measures the time from process start until a daemon can allocate, with more and more allocations."""
-    restarted = alone(bench.directory, "again")
-    full = {count: alone(bench.directory, f"full-{count}") for count in counts}
+    restarted = single_daemon(bench.directory, "again")
+    full = {count: single_daemon(bench.directory, f"full-{count}") for count in counts}
     for daemon in (restarted, *full.values()):
         with daemon:
             start(daemon)
@@ -89,7 +89,7 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
     daemons = {"again": restarted} | {f"with {count:,} allocations": daemon for count, daemon in full.items()}
     samples: dict[str, list[tuple[float, float, int]]] = {}
     for number in range(bench.rounds(STARTS)):
-        for name, daemon in {"new": alone(bench.directory, f"first-{number}"), **daemons}.items():
+        for name, daemon in {"new": single_daemon(bench.directory, f"first-{number}"), **daemons}.items():
             with daemon:
                 readings = (start(daemon), daemon.cpu_s, daemon.rss_bytes)
             samples.setdefault(name, []).append(readings)

@@ -18,8 +18,8 @@ from threading import Event, Thread
 from ring.address import parse_range
 from ring.ring import Peer, Run, Token
 from simulations.bench.bench import Bench
-from simulations.bench.callers import SOURCE, Program, build, configuration
-from simulations.bench.daemons import RANGE, start_all, together
+from simulations.bench.callers import SOURCE, Program, build, write_config
+from simulations.bench.daemons import RANGE, cluster_daemons, start_all
 from simulations.bench.plugins import OURS, install
 from simulations.bench.results import Row, Table
 from simulations.bench.timing import percentile
@@ -32,7 +32,7 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, Endpoint, RingId
 ROUNDS = 10
 CALLS = 200
 """The number of ADDs per round, both with and without gossip."""
-PER_S = 200
+DATAGRAMS_PER_S = 200
 """
 The datagrams sent to the daemon per second. An idle daemon receives one or two, which contain no changes.
 """
@@ -70,7 +70,7 @@ class FakeMember:
             due = time.monotonic()
             while not stopped.wait(max(0.0, due - time.monotonic())):
                 sender.sendto(encode_packet(header, [self._next_change()]), self._target)
-                due += 1 / PER_S
+                due += 1 / DATAGRAMS_PER_S
 
     def _next_change(self) -> Ownership:
         """Returns a change that assigns a range to a former member, with a newer epoch than any before."""
@@ -87,21 +87,21 @@ class FakeMember:
 
 def measure(bench: Bench) -> list[Table]:
     """Measures ADDs with and without gossip load, alternating between the two."""
-    seconds: dict[str, list[float]] = {"quiet": [], f"{PER_S:,} changes a second": []}
+    seconds: dict[str, list[float]] = {"quiet": [], f"{DATAGRAMS_PER_S:,} changes a second": []}
     with ExitStack() as stack:
-        daemon, other = together(bench.directory, 2, RANGE)
+        daemon, other = cluster_daemons(bench.directory, 2, RANGE)
         for member in (daemon, other):
             stack.enter_context(member)
         start_all((daemon, other))
         other.kill()  # otherwise it would contradict the fake changes to its half of the pool
-        config = configuration(bench.directory / "conf", {"type": OURS, "socket": str(daemon.cni_socket)})
+        config = write_config(bench.directory / "conf", {"type": OURS, "socket": str(daemon.cni_socket)})
         program = Program(install(bench.directory), config, build(SOURCE, bench.directory / "callers"))
-        talker = FakeMember(daemon)
+        fake_member = FakeMember(daemon)
         for _ in range(bench.rounds(ROUNDS)):
             for name in seconds:
                 with ExitStack() as gossip_load:
                     if name != "quiet":
-                        gossip_load.enter_context(talker.gossiping())
+                        gossip_load.enter_context(fake_member.gossiping())
                     seconds[name] += program.call("ADD", 0, CALLS).seconds
                     program.call("DEL", 0, CALLS)
     p99_s = [percentile(durations, 0.99) for durations in seconds.values()]

@@ -15,17 +15,17 @@ from typing import Any
 import grpc
 
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import add_allocations, alone, start
+from simulations.bench.daemons import add_allocations, single_daemon, start
 from simulations.bench.results import Row, Table
 from weaveipam.client.internal_client import InternalClient
 from weaveipam.integrations.grpc import schemas
 
-HELD = 5000
+ALLOCATIONS = 5000
 """The number of allocations that the daemon already has."""
 ROUNDS = 7
 PAIRS = 40
 """The number of allocate-and-release pairs per client and round."""
-AT_ONCE = 16
+CONCURRENCY = 16
 """The number of clients in the concurrent workload."""
 START_S_MAX = 60.0
 """Seconds to wait for the gRPC server to accept connections."""
@@ -65,10 +65,10 @@ class _Grpc:
         return call(method.request(**fields))
 
 
-def measure(bench: Bench, held: int = HELD) -> list[Table]:
+def measure(bench: Bench, held: int = ALLOCATIONS) -> list[Table]:
     """Measures both APIs in alternation, so that the machine's load does not affect their ratio."""
     path = bench.directory / "grpc.sock"
-    with alone(bench.directory) as daemon:
+    with single_daemon(bench.directory) as daemon:
         start(daemon)
         daemon.terminate()
         add_allocations(daemon, held)
@@ -79,7 +79,7 @@ def measure(bench: Bench, held: int = HELD) -> list[Table]:
                 medians = asyncio.run(_measure(bench, str(daemon.socket), path, held))
             finally:
                 server.terminate()
-    texts = ("allocate and release", f"the same, {AT_ONCE} clients at once", f"list {held:,} allocations")
+    texts = ("allocate and release", f"the same, {CONCURRENCY} clients at once", f"list {held:,} allocations")
     rows = []
     for text, (http_s, grpc_s) in zip(texts, medians, strict=True):
         rows.append(Row(text=text, unit="s", values=[http_s, grpc_s]))
@@ -101,7 +101,7 @@ async def _measure(bench: Bench, socket: str, path: Path, held: int) -> list[tup
         return pairs
 
     async def concurrent(client: _Http | _Grpc) -> int:
-        return sum(await asyncio.gather(*(sequential(client, f"c{number}") for number in range(AT_ONCE))))
+        return sum(await asyncio.gather(*(sequential(client, f"c{number}") for number in range(CONCURRENCY))))
 
     async def listing(client: _Http | _Grpc) -> int:
         count = await client.count()

@@ -14,9 +14,9 @@ from statistics import median
 
 from ring.address import Family, Range, format_address, parse_range
 from simulations.bench.bench import Bench
-from simulations.bench.callers import SOURCE, Program, build, configuration
-from simulations.bench.cni import VERBS, Times
-from simulations.bench.daemons import PREFIX_LENGTH, RANGE, alone, start
+from simulations.bench.callers import SOURCE, Program, build, write_config
+from simulations.bench.cni import VERBS, Timings
+from simulations.bench.daemons import PREFIX_LENGTH, RANGE, single_daemon, start
 from simulations.bench.plugins import OURS, install
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.processes import Daemon
@@ -26,13 +26,13 @@ from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.daemon.history import DAY_S, FILE_NAME
 from weaveipam.daemon.history_file import HistoryFile
 
-PODS = 200_000
+ENTRIES = 200_000
 """The number of entries to write, which is more than the history can hold."""
 ADDRESSES = 250
 """The number of distinct addresses that the entries in the history cycle through."""
 ROUNDS, CALLS = 100, 100
 """The number of rounds, and the number of calls per verb, daemon and round."""
-_FIRST = parse_range(RANGE)[1].start + 1
+_FIRST_ADDRESS = parse_range(RANGE)[1].start + 1
 """The first of the addresses in the history, as an integer."""
 
 
@@ -41,30 +41,30 @@ def measure(bench: Bench) -> list[Table]:
     directory = bench.directory
     program, callers = install(directory), build(SOURCE, directory / "callers")
     (directory / "none.toml").write_text("history_days = 0\n")
-    plan = replace(alone(directory, "none").plan, config=directory / "none.toml")
-    with alone(directory, "full") as full, Daemon(plan) as disabled:
+    plan = replace(single_daemon(directory, "none").plan, config=directory / "none.toml")
+    with single_daemon(directory, "full") as full, Daemon(plan) as disabled:
         bench.progress("filling the history")
-        _fill(full, bench.rounds(PODS))
+        _fill_history(full, bench.rounds(ENTRIES))
         programs = {}
         for daemon in (full, disabled):
             start(daemon)
             ipam = {"type": OURS, "socket": str(daemon.cni_socket)}
             # The key is the daemon's name and the number of addresses in use, as in `plugins.Plugins`.
             programs[daemon.name, 0] = Program(
-                program, configuration(directory / f"cni-{daemon.name}", ipam), callers
+                program, write_config(directory / f"cni-{daemon.name}", ipam), callers
             )
-        times = Times(programs)
+        timings = Timings(programs)
         for _ in range(bench.rounds(ROUNDS)):
             for name, in_use in programs:
                 # The 1 stands for a single caller.
-                times.take((name, in_use, 1), CALLS)
-        query_s = median(_time_query(full, _FIRST + number) for number in range(bench.rounds(ROUNDS)))
+                timings.record((name, in_use, 1), CALLS)
+        query_s = median(_time_query(full, _FIRST_ADDRESS + number) for number in range(bench.rounds(ROUNDS)))
     # Each row has the median duration with a full history, as a multiple of the duration without one.
     rows = [
         Row(
             text=f"{verb}, beside no history",
             unit="x",
-            values=[times.median_s(verb, ("full", 0, 1)) / times.median_s(verb, ("none", 0, 1))],
+            values=[timings.median_s(verb, ("full", 0, 1)) / timings.median_s(verb, ("none", 0, 1))],
             bar=1.05,
         )
         for verb in VERBS
@@ -74,7 +74,7 @@ def measure(bench: Bench) -> list[Table]:
     return [Table(title="A full history", text=text, columns=[f"{HISTORY_MB:g} MB"], rows=rows)]
 
 
-def _fill(daemon: Daemon, count: int) -> None:
+def _fill_history(daemon: Daemon, count: int) -> None:
     """Writes `count` entries into a stopped daemon's history file, one second apart and ending now."""
     data, now = daemon.plan.directory / "data", int(time.time())
     data.mkdir(parents=True)
@@ -84,7 +84,7 @@ def _fill(daemon: Daemon, count: int) -> None:
 
 def ended_pod(number: int, until: int) -> HistoryEntry:
     """Returns the history entry of a pod that ran for one minute and exited at the Unix time `until`."""
-    address = _FIRST + number % ADDRESSES
+    address = _FIRST_ADDRESS + number % ADDRESSES
     assigned = Assigned("pods", Family.V4, Range(address, address + 1), PREFIX_LENGTH, None)
     labels = (("namespace", "shop"), ("pod", f"web-{number}"), ("uid", f"{number:036x}"))
     pod = Allocation(f"cni/pods/{number:064x}/eth0", "default", (assigned,), durable=False, labels=labels)

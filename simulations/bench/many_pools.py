@@ -28,7 +28,7 @@ from statistics import median
 from simulations.bench.bench import Bench
 from simulations.bench.claims import CLAIM_NAMESPACE, MANIFEST, for_each
 from simulations.bench.claims import POOLS as MACHINE_POOLS
-from simulations.bench.daemons import alone, start
+from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.cluster_api import definitions
@@ -134,7 +134,7 @@ class _Testbed:
     @contextmanager
     def _run_daemon(self, pools: int = 0) -> Iterator[Daemon]:
         """Runs a new single-node daemon with `pools` additional pools besides its default pool."""
-        plan = alone(self._bench.directory, f"n{next(self._numbers)}").plan
+        plan = single_daemon(self._bench.directory, f"n{next(self._numbers)}").plan
         extra_pools = (f"p{number}={_pool_range(number)}" for number in range(pools))
         with Daemon(replace(plan, pools=(*plan.pools, *extra_pools))) as daemon:
             start(daemon)

@@ -6,23 +6,23 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import RANGE, start_all, together
+from simulations.bench.daemons import RANGE, cluster_daemons, start_all
 from simulations.bench.pod_burst import run_burst
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.processes import Daemon
 
 DAEMONS = 10
-ON_ONE = 100
+SINGLE_NODE_PODS = 100
 """The number of pods in the burst on a single node."""
-ON_ALL = 1000
+CLUSTER_PODS = 1000
 """The number of pods in the burst across all nodes."""
 
 
 def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
     """Measures a burst on one daemon, a burst on all daemons, and a repeat after all daemons were killed."""
-    on_one, on_all = bench.rounds(ON_ONE), max(daemons_count, bench.rounds(ON_ALL))
+    on_one, on_all = bench.rounds(SINGLE_NODE_PODS), max(daemons_count, bench.rounds(CLUSTER_PODS))
     with ExitStack() as stack:
-        daemons = together(bench.directory, daemons_count, RANGE)
+        daemons = cluster_daemons(bench.directory, daemons_count, RANGE)
         for daemon in daemons:
             stack.enter_context(daemon)
         formed_s = start_all(daemons)

@@ -16,8 +16,8 @@ from contextlib import AsyncExitStack
 from statistics import median
 
 from simulations.bench.bench import Bench
-from simulations.bench.claims import lead
-from simulations.bench.daemons import alone, start
+from simulations.bench.claims import run_controllers
+from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
 from simulations.bench.services import MANIFEST
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
@@ -37,7 +37,7 @@ COUNTS = (50, 5_000)
 ROUNDS = 15
 CHANGES = 200
 """The number of Node updates per round."""
-SLOWER_MAX = 1.5
+SLOWDOWN_MAX = 1.5
 """The maximum cost of an update with many Nodes, as a multiple of the cost with few."""
 _CONTROLLERS = {"nodes", "network", "services"}
 
@@ -53,13 +53,13 @@ def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
     if missing:
         raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
     (bench.directory / "kubernetes").mkdir()
-    with ApiServer(bench.directory / "kubernetes") as server, alone(bench.directory) as daemon:
+    with ApiServer(bench.directory / "kubernetes") as server, single_daemon(bench.directory) as daemon:
         start(daemon)
         timings = asyncio.run(_measure(bench, server, str(daemon.socket), counts))
     ratios = [each / timings[0] for each in timings]
     rows = [
         Row(text="processor time", unit="s", values=timings),
-        Row(text=f"beside {counts[0]:,}", unit="x", values=ratios, bar=SLOWER_MAX),
+        Row(text=f"beside {counts[0]:,}", unit="x", values=ratios, bar=SLOWDOWN_MAX),
     ]
     text = (
         "From the informer's new state of a Node until the controllers have handled it; medians."
@@ -79,7 +79,7 @@ async def _measure(bench: Bench, server: ApiServer, socket: str, counts: Sequenc
 
     async with Client(from_kubeconfig([server.kubeconfig])) as client, AsyncExitStack() as stack:
         await apply(client, MANIFEST)
-        await lead(stack, register, client, socket, Log(lambda _: None))
+        await run_controllers(stack, register, client, socket, Log(lambda _: None))
         running = managers[0].controllers
 
         def started() -> set[str]:

@@ -79,10 +79,10 @@ def _allocate(world: World, machines: Sequence[Machine], count: int, *, durable:
     """Spreads `count` requests over the machines, and returns the allocations once all have been made."""
     allocated: list[Allocation] = []
 
-    def on_response(answered: RequestResult | None) -> None:
-        assert answered is not None
-        assert isinstance(answered.response, Allocated), answered.response
-        allocated.append(answered.response.allocation)
+    def on_response(result: RequestResult | None) -> None:
+        assert result is not None
+        assert isinstance(result.response, Allocated), result.response
+        allocated.append(result.response.allocation)
 
     rng = Random("clients")
     for number in range(count):

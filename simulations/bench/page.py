@@ -1,7 +1,7 @@
 """
 Renders benchmark results as Markdown.
 
-`section` renders one table of results in full. A `Page` describes a page of the manual, which shows only
+`render_table` renders one table of results in full. A `Page` describes a page of the manual, which shows only
 selected rows and can give them better labels. `published` defines the actual pages.
 """
 
@@ -85,7 +85,7 @@ class Page:
             if found := [key for key in excerpt.rows if key in rows]:
                 first, _ = rows[found[0]]
                 shown = [replace(rows[key][1], text=excerpt.rows[key]) for key in found]
-                parts.append(section(excerpt.display(first, shown)))
+                parts.append(render_table(excerpt.display(first, shown)))
                 parts += dict.fromkeys(f"{origins[title]}\n" for title, _ in found if title in origins)
         return "\n".join(parts)
 
@@ -100,7 +100,7 @@ class Page:
                 yield sentence.format(*values)
 
 
-def section(table: Table) -> str:
+def render_table(table: Table) -> str:
     """Returns a table as a Markdown section with its title and text, omitting empty rows and columns."""
     rows = [row for row in table.rows if any(value is not None for value in row.values)]
     filled = [
@@ -114,7 +114,7 @@ def section(table: Table) -> str:
     return f"## {table.title}\n\n{table.text}\n\n" + "".join(f"| {' | '.join(line)} |\n" for line in lines)
 
 
-def missed(table: Table) -> list[str]:
+def missed_targets(table: Table) -> list[str]:
     """Returns a line for each value that misses its target. Targets are for developers, and not published."""
     return [
         f"{table.title}: {row.text}, {_heading(column)}: {reading(value, row.unit)},"

@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import TypeAlias
 
 from simulations.bench.bench import Bench
-from simulations.bench.callers import SOURCE, Program, build, configuration
-from simulations.bench.daemons import RANGE, add_allocations, alone, start
+from simulations.bench.callers import SOURCE, Program, build, write_config
+from simulations.bench.daemons import RANGE, add_allocations, single_daemon, start
 from simulations.testbeds.hosts.conflist import DEBIAN_PLUGINS, find_plugin
 
 OURS = "weaveipam"
@@ -30,11 +30,11 @@ Plugins: TypeAlias = Mapping[tuple[str, int], Program]
 
 
 @contextmanager
-def prepare_plugins(bench: Bench, held: Sequence[int]) -> Iterator[Plugins]:
+def prepare_plugins(bench: Bench, in_use: Sequence[int]) -> Iterator[Plugins]:
     """
     Yields all plugins, ready to be called, and stops their daemons afterwards.
 
-    weaveipam and host-local are set up once for each number of addresses in use in `held`.
+    weaveipam and host-local are set up once for each number of addresses in use in `in_use`.
 
     Raises:
         PluginError: host-local is not installed.
@@ -45,25 +45,25 @@ def prepare_plugins(bench: Bench, held: Sequence[int]) -> Iterator[Plugins]:
     ours = install(directory)
     programs: dict[tuple[str, int], Program] = {}
     with ExitStack() as stack:
-        for count in held:
+        for count in in_use:
             bench.progress(f"filling with {count:,} addresses")
-            daemon = stack.enter_context(alone(directory, f"held-{count}"))
+            daemon = stack.enter_context(single_daemon(directory, f"held-{count}"))
             start(daemon)
             if count:
                 daemon.terminate()
                 add_allocations(daemon, count)
                 start(daemon)
-            config = configuration(
+            config = write_config(
                 directory / f"ours-{count}", {"type": OURS, "socket": str(daemon.cni_socket)}
             )
             programs[OURS, count] = Program(ours, config, callers)
-            config = configuration(
+            config = write_config(
                 directory / f"theirs-{count}", _prepare_host_local(directory / f"files-{count}", count)
             )
             programs[HOST_LOCAL, count] = Program(host_local, config, callers)
         socket = directory / "echo.sock"
         stack.enter_context(_run_echo_server(socket))
-        config = configuration(directory / "echo", {"type": OURS, "socket": str(socket)})
+        config = write_config(directory / "echo", {"type": OURS, "socket": str(socket)})
         programs[ECHO, 0] = Program(ours, config, callers)
         (directory / "nothing.c").write_text("int main(void) { return 0; }\n")
         programs[NOTHING, 0] = Program(build(directory / "nothing.c", directory / "nothing"), config, callers)

@@ -18,8 +18,8 @@ from typing import Any
 
 from cni.conflists import MAIN_PROGRAM, Example, NetworkKind
 from simulations.bench.bench import Bench
-from simulations.bench.callers import SOURCE, Program, build, configuration
-from simulations.bench.daemons import RANGE, alone, start
+from simulations.bench.callers import SOURCE, Program, build, write_config
+from simulations.bench.daemons import RANGE, single_daemon, start
 from simulations.bench.plugins import HOST_LOCAL, OURS, PLUGIN_DIRECTORIES, install
 from simulations.bench.results import Row, Table
 from simulations.testbeds.hosts.conflist import PluginError, find_plugin
@@ -37,7 +37,7 @@ SHARE_MAX = 0.05
 VERBS = ("ADD", "DEL")
 
 STANDARD = "standard plugins"
-PRESENT = (0, 250)
+EXISTING_PODS = (0, 250)
 """The numbers of pods that already run on the node during the measurements."""
 CHAIN_ROUNDS = 50
 PAUSE_S = 1.0
@@ -46,7 +46,7 @@ FLOOR, MANY_POOLS = "only the kernel's work", f"weaveipam with {POOLS_MAX:,} poo
 """The names of two cases: a minimal plugin (`floor.c`) as a lower bound, and a daemon with many pools."""
 ABOVE_FLOOR_MAX = 1.6
 """The maximum duration of weaveipam's ADD, as a multiple of the lower bound."""
-TIMES_MIN = 3.0
+SPEEDUP_MIN = 3.0
 """The minimum speedup of ADD over the standard plugins."""
 MTU = 1450
 
@@ -60,12 +60,12 @@ class Node:
         self.pods = 0
         """The number of pods that keep running on the node."""
 
-    def keep_pod(self) -> None:
+    def add_pod(self) -> None:
         """Adds a pod that keeps running until the end of the benchmark."""
         self._call("ADD", self._lab.add_pod())
         self.pods += 1
 
-    def try_pod(self, netns: str) -> dict[str, float]:
+    def time_pod(self, netns: str) -> dict[str, float]:
         """Adds one more pod and deletes it again. Returns the seconds that each verb took."""
         return {verb: self._call(verb, netns) for verb in VERBS}
 
@@ -99,7 +99,7 @@ def measure(bench: Bench) -> list[Table]:
         (programs / name).symlink_to(find_plugin(name, PLUGIN_DIRECTORIES))
     callers = build(SOURCE, bench.directory / "callers")
     build(SOURCE.with_name("floor.c"), programs / "floor")
-    with alone(bench.directory) as daemon, _daemon_with_many_pools(bench) as crowded:
+    with single_daemon(bench.directory) as daemon, _daemon_with_many_pools(bench) as crowded:
         start(daemon)
         start(crowded)
         bridge = _measure_bridge(bench, daemon, programs, callers)
@@ -112,7 +112,7 @@ def _daemon_with_many_pools(bench: Bench) -> Daemon:
     numbers = range(min(POOLS_MAX, bench.rounds(POOLS_MAX)))
     pools = [{"name": f"p{n}", "ranges": [f"10.{n >> 6}.{n % 64 * 4}.0/23"]} for n in numbers]
     config.write_text(json.dumps({"pool": pools}))
-    return Daemon(replace(alone(bench.directory, "crowded").plan, pools=(), config=config))
+    return Daemon(replace(single_daemon(bench.directory, "crowded").plan, pools=(), config=config))
 
 
 def _standard_conflist(directory: Path) -> dict[str, Any]:
@@ -134,33 +134,39 @@ def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path,
     timings: dict[tuple[str, str, int], list[float]] = {}
     with Lab() as lab:
         nodes = {name: Node(lab, programs, callers, document) for name, document in documents.items()}
-        for present in PRESENT:
+        for present in EXISTING_PODS:
             bench.progress(f"{present} pods on the node")
             for node in nodes.values():
                 while node.pods < present:
-                    node.keep_pod()
+                    node.add_pod()
             # Keep the namespaces until the end, because the kernel deletes them in the background, which
             # would delay other calls.
             for _ in range(bench.rounds(CHAIN_ROUNDS)):
                 for name, node in nodes.items():
                     time.sleep(PAUSE_S / len(nodes))
-                    for verb, took_s in node.try_pod(lab.add_pod()).items():
+                    for verb, took_s in node.time_pod(lab.add_pod()).items():
                         timings.setdefault((verb, name, present), []).append(took_s)
     rows = [
-        Row(text=f"{verb}, {name}", unit="s", values=[median(timings[verb, name, pods]) for pods in PRESENT])
+        Row(
+            text=f"{verb}, {name}",
+            unit="s",
+            values=[median(timings[verb, name, pods]) for pods in EXISTING_PODS],
+        )
         for verb in VERBS
         for name in (documents if verb == "ADD" else (OURS, STANDARD))
     ]
 
     def ratios(name: str, other: str) -> list[float]:
-        return [median(timings["ADD", name, pods]) / median(timings["ADD", other, pods]) for pods in PRESENT]
+        return [
+            median(timings["ADD", name, pods]) / median(timings["ADD", other, pods]) for pods in EXISTING_PODS
+        ]
 
     rows += [
         Row(
             text="ADD, standard plugins beside ours",
             unit="x",
             values=ratios(STANDARD, OURS),
-            bar=TIMES_MIN,
+            bar=SPEEDUP_MIN,
             more_is_better=True,
         ),
         Row(
@@ -176,7 +182,9 @@ def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path,
         " weaveipam has the configuration of the default install on Kubernetes."
         " The standard plugins are `ptp`, host-local and `portmap`; their times are added up."
     )
-    return Table(title="The whole chain", text=text, columns=PRESENT, across="pods on the node", rows=rows)
+    return Table(
+        title="The whole chain", text=text, columns=EXISTING_PODS, across="pods on the node", rows=rows
+    )
 
 
 def _measure_bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path) -> Table:
@@ -192,7 +200,7 @@ def _measure_bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path)
                 "dataDir": str(bench.directory / "files"),
             },
         }
-        configs = {name: configuration(bench.directory / name, ipam) for name, ipam in ipams.items()}
+        configs = {name: write_config(bench.directory / name, ipam) for name, ipam in ipams.items()}
         programs_by_load = {
             (ipam, name): Program(programs / name, config, callers, netns=pod)
             for ipam, config in configs.items()

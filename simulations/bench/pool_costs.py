@@ -30,9 +30,9 @@ from typing import Any, NamedTuple
 from ring.address import Family, Range, format_range
 from ring.changes import divide
 from simulations.bench.bench import Bench
-from simulations.bench.daemons import RANGE, alone, start, start_all, together
+from simulations.bench.daemons import RANGE, cluster_daemons, single_daemon, start, start_all
 from simulations.bench.results import Row, Table
-from simulations.bench.timing import seconds_of
+from simulations.bench.timing import time_call
 from simulations.testbeds.hosts.processes import Daemon, http_request
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.decisions.pool_change import NETWORKS_MAX, POOLS_MAX
@@ -131,7 +131,7 @@ def _create_network(daemon: Daemon, number: int) -> None:
         daemon.ask("POST", "/v1/pools", table)
 
 
-WORK: Mapping[str, Callable[[Daemon, int], None]] = {
+OPERATIONS: Mapping[str, Callable[[Daemon, int], None]] = {
     "create a pool": _create,
     "change it": _change,
     "allocate and release": _allocate,
@@ -145,7 +145,7 @@ WORK: Mapping[str, Callable[[Daemon, int], None]] = {
 def running_cluster(directory: Path, members: int) -> Iterator[list[Daemon]]:
     """Runs a cluster that has a pod pool and an aggregate, and yields its daemons once they are ready."""
     with ExitStack() as stack:
-        daemons = [stack.enter_context(daemon) for daemon in together(directory, members, RANGE)]
+        daemons = [stack.enter_context(daemon) for daemon in cluster_daemons(directory, members, RANGE)]
         start_all(daemons)
         daemons[0].ask(
             "POST",
@@ -243,15 +243,15 @@ def growth(bench: Bench, members: int) -> Table:
             for each in (new, full)
         ]
         sent = [_sent_bytes(each) for each in (new, full)]
-        costs: dict[str, tuple[list[Cost], list[Cost]]] = {text: ([], []) for text in WORK}
+        costs: dict[str, tuple[list[Cost], list[Cost]]] = {text: ([], []) for text in OPERATIONS}
         for _ in range(rounds):
-            for text, work in WORK.items():
+            for text, work in OPERATIONS.items():
                 for daemons, samples in zip((new, full), costs[text], strict=True):
                     samples.append(_measure_cost(daemons, partial(_run_batch, daemons[0], work, 0), BATCH))
             for daemons in (new, full):
                 _clean_up(daemons[0], 0)
         sent = [(_sent_bytes(each) - before) / rounds for each, before in zip((new, full), sent, strict=True)]
-    rows = [row for text in WORK for row in _rows(text, *costs[text])]
+    rows = [row for text in OPERATIONS for row in _rows(text, *costs[text])]
     # For the idle cluster, keep only the two rows about CPU time.
     rows += _rows("an idle second", idle[:1], idle[1:])[:2]
     rows += _comparison_rows("all changes of a round", "bytes gossiped", "B", *sent) if members > 1 else ()
@@ -314,7 +314,7 @@ def measure_fill(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
     for count in (0, *counts):
         file = bench.directory / f"plan{count}.yaml"
         file.write_text(_instance_yaml(count and bench.rounds(count)))
-        with alone(bench.directory, f"fill{count}") as daemon:
+        with single_daemon(bench.directory, f"fill{count}") as daemon:
             start(daemon)
             command = [sys.executable, "-m", "weaveipam", "fill", "--socket", str(daemon.socket), str(file)]
             before = _children_cpu_s()
@@ -348,7 +348,7 @@ def _longest_pause_s(
     with ThreadPoolExecutor(1) as executor:
         change = executor.submit(http_request, daemon.socket, method, f"{target}?wait=100", body, 120.0)
         while time.monotonic() < until:
-            longest_s = max(longest_s, seconds_of(allocate))
+            longest_s = max(longest_s, time_call(allocate))
             time.sleep(0.002)
             until = min(until, time.monotonic() + AFTER_S) if change.done() else until
         change.result()
@@ -358,7 +358,7 @@ def _longest_pause_s(
 def pauses(bench: Bench, counts: Sequence[int] = RANGES) -> Table:
     """Measures how long allocations from another pool are delayed while a large pool changes."""
     pauses_s: dict[str, list[float]] = {}
-    with alone(bench.directory, "pauses") as daemon:
+    with single_daemon(bench.directory, "pauses") as daemon:
         start(daemon)
         for count in map(bench.rounds, counts):
             blocks = [_block(_PLAIN, 2 * number) for number in range(count + 1)]

@@ -2,7 +2,7 @@
 Measures how the cost of ring operations grows with the size of the ring.
 
 The benchmark uses only the `Ring` data structure, without a node. A *run* is an entry of the ring: a range of
-consecutive addresses with one owner. Each function in `WORK` prepares an operation and returns it as a
+consecutive addresses with one owner. Each function in `OPERATIONS` prepares an operation and returns it as a
 callable, so that the preparation is not timed.
 """
 
@@ -19,7 +19,7 @@ from ring.merge import merge
 from ring.ring import Peer, Ring, Run, Token
 from simulations.bench.bench import Bench
 from simulations.bench.results import Row, Table
-from simulations.bench.timing import in_turn, seconds_of
+from simulations.bench.timing import run_interleaved, time_call
 
 RUNS = (1_000, 10_000, 100_000)
 """The ring sizes to measure, in runs."""
@@ -80,7 +80,7 @@ def prepare_merge(ring: Ring, runs_count: int, rng: Random) -> Callable[[], obje
     return lambda: merge(ring, delta)
 
 
-WORK = {
+OPERATIONS = {
     "a grant": prepare_grant,
     "100 look-ups": prepare_lookups,
     "the same in cold memory": prepare_cold_lookups,
@@ -97,12 +97,12 @@ def measure(bench: Bench) -> list[Table]:
     rings = {runs_count: ring_of(runs_count) for runs_count in RUNS}
 
     def timed(name: str, runs_count: int) -> float:
-        return seconds_of(WORK[name](rings[runs_count], runs_count, rng))
+        return time_call(OPERATIONS[name](rings[runs_count], runs_count, rng))
 
-    jobs = {(name, count): partial(timed, name, count) for name in WORK for count in RUNS}
-    medians = {job: median(times) for job, times in in_turn(jobs, bench.rounds(ROUNDS)).items()}
+    jobs = {(name, count): partial(timed, name, count) for name in OPERATIONS for count in RUNS}
+    medians = {job: median(times) for job, times in run_interleaved(jobs, bench.rounds(ROUNDS)).items()}
     rows: list[Row] = []
-    for name in WORK:
+    for name in OPERATIONS:
         values = [medians[name, count] for count in RUNS]
         bar = None if name == WITHOUT_TARGET else GROWTH_MAX
         growth = [value / values[0] for value in values]
@@ -111,15 +111,15 @@ def measure(bench: Bench) -> list[Table]:
     text = "The data structure alone, without a daemon and a disk; medians."
     return [
         Table(title="Changes of the ring", text=text, columns=RUNS, across="runs", rows=rows),
-        equal(bench),
+        measure_equal_merge(bench),
     ]
 
 
-def equal(bench: Bench) -> Table:
+def measure_equal_merge(bench: Bench) -> Table:
     """Times merging a ring with an equal ring that shares no objects with it."""
     pairs = {count: (ring_of(count), ring_of(count)) for count in EQUAL_RUNS}
-    jobs = {count: partial(seconds_of, partial(merge, *pair)) for count, pair in pairs.items()}
-    values = [median(times) for times in in_turn(jobs, bench.rounds(ROUNDS)).values()]
+    jobs = {count: partial(time_call, partial(merge, *pair)) for count, pair in pairs.items()}
+    values = [median(times) for times in run_interleaved(jobs, bench.rounds(ROUNDS)).values()]
     text = (
         "Daemons do not send whole rings to each other, only what differs. Weave Net's peers did, every 30"
         " seconds. Its merge, in Go, needed 47 µs with one entry, 0.28 ms with 100, 13 ms with 1,000 and 149"

@@ -66,14 +66,20 @@ _LOSSES = {"0": (0.25, 0.5), "5": (0.25, 0.5), "25": (None, 0.8)}
 """The targets in seconds for reaching 99 % of the nodes and the last node, keyed by percent packet loss."""
 
 
-def _spread_rows(prefix: str, *, barred: bool) -> Iterator[Summary]:
+def _spread_rows(prefix: str, *, has_targets: bool) -> Iterator[Summary]:
     """Yields the rows about the speed and cost of spreading a change, for each rate of packet loss."""
     for loss, (most, last) in _LOSSES.items():
         yield from _rows(
             f"{prefix}-{loss}",
             (f"half of the nodes, {loss} % loss", "half_s", median, "s", None),
-            (f"99 %, {loss} % loss (p95)", "most_s", percentile_95, "s", most if barred else None),
-            (f"the last node, {loss} % loss (p95)", "last_s", percentile_95, "s", last if barred else None),
+            (f"99 %, {loss} % loss (p95)", "most_s", percentile_95, "s", most if has_targets else None),
+            (
+                f"the last node, {loss} % loss (p95)",
+                "last_s",
+                percentile_95,
+                "s",
+                last if has_targets else None,
+            ),
         )
     for loss in _LOSSES:
         yield from _rows(
@@ -119,7 +125,7 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
             f" Each run has {STATEMENTS} changes by random nodes, one after the other"
             f" (with {LARGE:,} nodes and more, at least {STATEMENTS_LARGE})."
         ),
-        [*_spread_rows("spread", barred=True)],
+        [*_spread_rows("spread", has_targets=True)],
     ),
     "The same with memberlist's parameters": (
         (
@@ -128,7 +134,7 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
             " fingerprints."
         ),
         [
-            *_spread_rows("memberlist", barred=False),
+            *_spread_rows("memberlist", has_targets=False),
             *_rows("memberlist-idle", ("sent by each idle node", "sent_bytes_per_s", median, "B/s", None)),
         ],
     ),

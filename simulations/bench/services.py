@@ -11,8 +11,8 @@ from pathlib import Path
 from statistics import median
 
 from simulations.bench.bench import Bench
-from simulations.bench.claims import for_each, lead
-from simulations.bench.daemons import alone, start
+from simulations.bench.claims import for_each, run_controllers
+from simulations.bench.daemons import single_daemon, start
 from simulations.bench.results import Row, Table
 from simulations.testbeds.apiserver import PROGRAMS, ApiServer, find_programs
 from simulations.testbeds.installation import apply
@@ -27,9 +27,9 @@ MANIFEST = Path("deploy/services/controller-rights.yaml")
 IN_USE = (10, 2_000)
 """The numbers of existing Services. Each Service uses one of the 2,768 available node ports."""
 ROUNDS = 100
-LONGEST_S = 1.0
+LATENCY_S_MAX = 1.0
 """The most seconds that any Service may wait for its address."""
-SLOWER_MAX = 1.5
+SLOWDOWN_MAX = 1.5
 """The maximum median latency with many Services, as a multiple of the latency with few."""
 NAMESPACE = "default"
 
@@ -50,12 +50,12 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     medians = [median(times) for times in timings]
     rows = [
         Row(text="median", unit="s", values=medians),
-        Row(text="slowest", unit="s", values=[max(times) for times in timings], bar=LONGEST_S),
+        Row(text="slowest", unit="s", values=[max(times) for times in timings], bar=LATENCY_S_MAX),
         Row(
             text=f"median, beside {in_use[0]:,}",
             unit="x",
             values=[each / medians[0] for each in medians],
-            bar=SLOWER_MAX,
+            bar=SLOWDOWN_MAX,
         ),
     ]
     text = (
@@ -82,12 +82,12 @@ async def _start_cluster(bench: Bench, stack: AsyncExitStack, count: int) -> Cli
     folder = bench.directory / f"services-{count}"
     (folder / "kubernetes").mkdir(parents=True)
     server = stack.enter_context(ApiServer(folder / "kubernetes"))
-    daemon = stack.enter_context(alone(folder))
+    daemon = stack.enter_context(single_daemon(folder))
     start(daemon)
     daemon.ask("POST", "/v1/pools", {"name": "lan", "ranges": ["198.18.0.0/16"], "services": "remote"})
     client = await stack.enter_async_context(Client(from_kubeconfig([server.kubeconfig])))
     await apply(client, MANIFEST)
-    await lead(stack, controller.register, client, str(daemon.socket), Log(lambda _: None))
+    await run_controllers(stack, controller.register, client, str(daemon.socket), Log(lambda _: None))
     bench.progress(f"creating {count:,} Services")
     await for_each(range(count), lambda number: client.create(SERVICES, _service(f"old-{number}"), NAMESPACE))
     served: set[str] = set()

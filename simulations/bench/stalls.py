@@ -35,7 +35,7 @@ from weaveipam.core.state.sticky_names import name_address
 from weaveipam.daemon.store import STORE_NAME, Store
 
 NAMES, ALLOCATIONS, RANGES = 10_000, 100_000, 10_000
-BETWEEN_S = 0.01
+INTERVAL_S = 0.01
 """Seconds that each client waits between allocations."""
 AFTER_S = 1.5
 """Seconds for which the clients continue after the operation, because other daemons finish it later."""
@@ -50,15 +50,15 @@ def measure(bench: Bench) -> list[Table]:
     """Measures three clusters: one with many names, one with many pools, and one with many allocations."""
     # `published` reuses the first number of this text.
     text = (
-        f"Three daemons. A client of each allocates and releases an address every {BETWEEN_S * 1000:g} ms. "
+        f"Three daemons. A client of each allocates and releases an address every {INTERVAL_S * 1000:g} ms. "
         "*Busy* is the most processor time that a daemon used during one such request. Unlike the wait, it "
         "hardly depends on other processes."
     )
-    rows = [*with_names(bench), *with_pools(bench), *with_allocations(bench)]
+    rows = [*measure_with_names(bench), *measure_with_pools(bench), *measure_with_allocations(bench)]
     return [Table(title="Meanwhile", text=text, columns=("longest wait", "busy", "it takes"), rows=rows)]
 
 
-def with_names(bench: Bench) -> Iterator[Row]:
+def measure_with_names(bench: Bench) -> Iterator[Row]:
     """
     Yields the rows for a cluster with many names.
 
@@ -96,14 +96,14 @@ def with_names(bench: Bench) -> Iterator[Row]:
             yield replace(_measure_stall(text, others, work), bar=[LOSS_PAUSE_S_MAX, LOSS_PAUSE_S_MAX, None])
 
 
-def with_pools(bench: Bench) -> Iterator[Row]:
+def measure_with_pools(bench: Bench) -> Iterator[Row]:
     """Yields the rows for a cluster with many pools, in which each daemon owns a part of each pool."""
     bench.progress("many pools")
     with running_cluster(bench.directory / "pools", 3) as daemons, _newcomer(daemons[0]) as newcomer:
         restart_with_many_pools(daemons, min(bench.share, 1))
         get = partial(_get, daemons[0])
         pools = f"{round(len(daemons[0].ask('GET', '/v1/pools')), -2):,} pools"
-        _wait_until_calm(daemons)
+        _wait_until_idle(daemons)
         yield _measure_stall(
             f"the controller counts the addresses of {pools}", daemons, get("/v1/cluster/pools")
         )
@@ -113,7 +113,7 @@ def with_pools(bench: Bench) -> Iterator[Row]:
         yield _measure_stall(f"a member joins, with {pools}", daemons, partial(_join, newcomer))
 
 
-def with_allocations(bench: Bench) -> Iterator[Row]:
+def measure_with_allocations(bench: Bench) -> Iterator[Row]:
     """Yields the rows for a cluster in which one daemon has many allocations, and for a large new pool."""
     count = bench.rounds(ALLOCATIONS)
     bench.progress(held := f"{count:,} allocations")
@@ -202,7 +202,7 @@ def _restart_with_allocations(
         daemon.start()
     for daemon in daemons:
         daemon.wait_ready(TIMEOUT_S)
-    _wait_until_calm(daemons)
+    _wait_until_idle(daemons)
 
 
 def _pod_allocations(count: int, runs: Sequence[Run], template: Allocation) -> Iterator[Allocation]:
@@ -230,15 +230,15 @@ def _named_allocations(
             yield pod._replace(name=name, addresses=(*pod.addresses, own))
 
 
-def _wait_until_calm(daemons: Sequence[Daemon]) -> None:
+def _wait_until_idle(daemons: Sequence[Daemon]) -> None:
     """Waits until the daemons together use less CPU than `IDLE_CPU_MAX`."""
 
-    def is_calm() -> bool:
+    def is_idle() -> bool:
         before_s = sum(daemon.cpu_s for daemon in daemons)
         time.sleep(2)
         return sum(daemon.cpu_s for daemon in daemons) - before_s < 2 * IDLE_CPU_MAX
 
-    daemons[0].wait(is_calm, "calm", TIMEOUT_S)
+    daemons[0].wait(is_idle, "calm", TIMEOUT_S)
 
 
 # The clients that measure the stalls
@@ -283,7 +283,7 @@ def _run_clients(parent: Connection, daemons: Sequence[tuple[Path, int]]) -> Non
 
     def allocate_until_stopped(daemon: tuple[Path, int]) -> list[tuple[float, float]]:
         samples = []
-        while not parent.poll(BETWEEN_S):
+        while not parent.poll(INTERVAL_S):
             samples += _allocate_and_release(*daemon)
         return samples
 

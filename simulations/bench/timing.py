@@ -16,14 +16,14 @@ def percentile(values: Sequence[float], share: float) -> float:
     return ordered[ceil(share * len(ordered)) - 1]
 
 
-def seconds_of(job: Callable[[], object]) -> float:
+def time_call(job: Callable[[], object]) -> float:
     """Calls `job` once, and returns the seconds that it took."""
     began = perf_counter()
     job()
     return perf_counter() - began
 
 
-def in_turn(jobs: Mapping[K, Callable[[], float]], rounds: int) -> dict[K, list[float]]:
+def run_interleaved(jobs: Mapping[K, Callable[[], float]], rounds: int) -> dict[K, list[float]]:
     """
     Calls every job once per round, and returns each job's results under its key.
 

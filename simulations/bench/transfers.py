@@ -43,7 +43,7 @@ class Clients:
     machine: Machine
     refused: int = 0
     """The number of ADDs that failed."""
-    at_once: int = 0
+    immediate_count: int = 0
     """The number of ADDs that the daemon served immediately from its own addresses."""
     waited_s: list[float] = field(default_factory=list)
     """The latency in seconds of each ADD that had to wait for another daemon."""
@@ -52,32 +52,32 @@ class Clients:
         """Sends one ADD, and records the outcome when its response arrives."""
         began, number = self.world.now, self.world.next_request()
 
-        def on_response(answered: RequestResult | None) -> None:
-            if answered is None or not isinstance(answered.response, Allocated):
+        def on_response(result: RequestResult | None) -> None:
+            if result is None or not isinstance(result.response, Allocated):
                 self.refused += 1
-            elif answered.immediate:
-                self.at_once += 1
+            elif result.immediate:
+                self.immediate_count += 1
             else:
                 self.waited_s.append(self.world.now - began)
 
         self.machine.ask(number, Allocate(f"pod-{number}"), on_response)
 
     @property
-    def waiting(self) -> float:
+    def waiting_share(self) -> float:
         """The fraction of successful ADDs that had to wait."""
-        return len(self.waited_s) / max(1, self.at_once + len(self.waited_s))
+        return len(self.waited_s) / max(1, self.immediate_count + len(self.waited_s))
 
 
-def simulate(round_trip_s: float, rate: float, count: int, *, ahead: bool = True) -> Clients:
+def simulate(round_trip_s: float, rate: float, count: int, *, prefetch: bool = True) -> Clients:
     """
     Simulates `count` ADDs on one daemon, and returns their statistics.
 
-    If `ahead` is false, daemons request addresses only after they have run out, instead of in advance.
+    If `prefetch` is false, daemons request addresses only after they have run out, instead of in advance.
     """
     layout = Layout(pools=(parse_pool({"name": "pods", "ranges": [RANGE]}),), preset="lan")
     world = World("moving", layout, lambda _fact: None)
     world.network.quality = Quality(delay_s=round_trip_s / 2, jitter_s=round_trip_s / 20)
-    if not ahead:
+    if not prefetch:
         world.allocation = replace(world.allocation, watermark_max=0)
     for machine in world.found([f"n{number}" for number in range(1, DAEMONS + 1)]):
         machine.start()
@@ -94,15 +94,24 @@ def measure(bench: Bench) -> list[Table]:
     """Measures each request rate and round-trip time, with and without requesting addresses in advance."""
     count = bench.rounds(ADDS)
     cases = [(trip_s, rate) for rate in RATES for trip_s in ROUND_TRIPS_S]
-    ahead = [simulate(trip_s, rate, count) for trip_s, rate in cases]
-    on_demand = [simulate(trip_s, rate, count, ahead=False) for trip_s, rate in cases]
+    prefetching = [simulate(trip_s, rate, count) for trip_s, rate in cases]
+    on_demand = [simulate(trip_s, rate, count, prefetch=False) for trip_s, rate in cases]
     bar = [WAITING_MAX if rate == RATES[0] else None for _, rate in cases]
     rows = [
-        Row(text="refused", unit="", values=[clients.refused for clients in ahead], bar=0),
-        Row(text="wait for another daemon", unit="%", values=[clients.waiting for clients in ahead], bar=bar),
-        Row(text="those wait, median", unit="s", values=_wait_statistic(median, ahead)),
-        Row(text="at most", unit="s", values=_wait_statistic(max, ahead)),
-        Row(text="without asking ahead: wait", unit="%", values=[clients.waiting for clients in on_demand]),
+        Row(text="refused", unit="", values=[clients.refused for clients in prefetching], bar=0),
+        Row(
+            text="wait for another daemon",
+            unit="%",
+            values=[clients.waiting_share for clients in prefetching],
+            bar=bar,
+        ),
+        Row(text="those wait, median", unit="s", values=_wait_statistic(median, prefetching)),
+        Row(text="at most", unit="s", values=_wait_statistic(max, prefetching)),
+        Row(
+            text="without asking ahead: wait",
+            unit="%",
+            values=[clients.waiting_share for clients in on_demand],
+        ),
         Row(text="without: median", unit="s", values=_wait_statistic(median, on_demand)),
         Row(text="without: at most", unit="s", values=_wait_statistic(max, on_demand)),
     ]

@@ -15,13 +15,13 @@ from itertools import pairwise
 from simulations.report.formatting import count, duration, noun, size
 from simulations.report.markup import Markup, el, many
 from simulations.report.palette import Palette
-from simulations.report.plot import WIDTH, Area, Scale, Tick, draw, percent, scale_for, shape, value_marks
+from simulations.report.plot import WIDTH, Area, Scale, Tick, draw, grid_lines, percent, scale_for, shape
 from simulations.report.readings import at
 from simulations.simulator.outcome import Chart
 
 HEIGHT_PX = 150
 BINS_PER_DECADE = 8
-LEAST_S = 0.001
+SHORTEST_S = 0.001
 """The shortest time on the axis. Shorter times are rounded up to it."""
 NAMED_COLUMNS_MAX = 16
 """The most machines for which the columns are labelled with names."""
@@ -77,7 +77,7 @@ class LogAxis:
 
 def _bins(seconds: float) -> float:
     """Returns the position of a time on the logarithmic axis, in bins from one second."""
-    return math.log10(max(seconds, LEAST_S)) * BINS_PER_DECADE
+    return math.log10(max(seconds, SHORTEST_S)) * BINS_PER_DECADE
 
 
 def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ident: str) -> Markup:
@@ -95,7 +95,7 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
         note = el("p", "Connected daemons always had the same rings.", class_="note")
         return el("figure", el("figcaption", el("b", title)), note)
     axis = LogAxis.of(times_s)
-    ordered = sorted(max(seconds, LEAST_S) for seconds in times_s)
+    ordered = sorted(max(seconds, SHORTEST_S) for seconds in times_s)
     bars, scale = _histogram(ordered, axis)
     named = [(name, shares[name]) for name in ("p50", "p99", "max") if name in shares]
     area = Area(
@@ -106,7 +106,7 @@ def draw_convergences(times_s: Sequence[float], shares: Mapping[str, float], ide
         ticks=axis.ticks,
         stretched=many([bars, shape(_distribution(ordered, axis), "line-ecdf")]),
         upright=many(_quantile(name, seconds, axis, row) for row, (name, seconds) in enumerate(named)),
-        values=value_marks(scale),
+        values=grid_lines(scale),
         kind="spread",
     )
     legend = el(
@@ -144,10 +144,10 @@ def _distribution(ordered: Sequence[float], axis: LogAxis) -> str:
     """Returns the SVG path of the cumulative distribution, which rises from the bottom to the top."""
     path = [f"M0 {HEIGHT_PX}"]
     x = 0
-    for place, seconds in enumerate(ordered, 1):
+    for index, seconds in enumerate(ordered, 1):
         here = axis.x(seconds)
-        if place == len(ordered) or axis.x(ordered[place]) > here:
-            path.append(f"H{here}V{HEIGHT_PX * (1 - place / len(ordered)):.1f}")
+        if index == len(ordered) or axis.x(ordered[index]) > here:
+            path.append(f"H{here}V{HEIGHT_PX * (1 - index / len(ordered)):.1f}")
             x = here
     return "".join(path) + (f"H{WIDTH}" if x < WIDTH else "")
 
@@ -177,16 +177,16 @@ def _column(left: int, right: int, y: float, kind: str, tooltip: str) -> Markup:
 def draw_totals(chart: Chart, palette: Palette, ident: str) -> Markup:
     """Draws a column for each machine, showing the bytes that it sent during the whole run."""
     last = chart.samples[-1].sent_bytes if chart.samples else ()
-    totals = [at(last, place) for place in range(len(chart.machines))]
+    totals = [at(last, index) for index in range(len(chart.machines))]
     scale = scale_for(totals, HEIGHT_PX)
-    edges = [round(WIDTH * place / max(len(totals), 1)) for place in range(len(totals) + 1)]
+    edges = [round(WIDTH * index / max(len(totals), 1)) for index in range(len(totals) + 1)]
     columns = many(
         _column(left, right, scale.y(total), palette.of_machine(name), f"{name}\n{size(total)}")
         for name, total, left, right in zip(chart.machines, totals, edges, edges[1:], strict=False)
     )
     named = len(totals) <= NAMED_COLUMNS_MAX
     names = tuple(
-        Tick((place + 0.5) / len(totals), name) for place, name in enumerate(chart.machines) if named
+        Tick((index + 0.5) / len(totals), name) for index, name in enumerate(chart.machines) if named
     )
     most = max(zip(totals, chart.machines, strict=True), default=(0, ""))
     area = Area(
@@ -196,7 +196,7 @@ def draw_totals(chart: Chart, palette: Palette, ident: str) -> Markup:
         height_px=HEIGHT_PX,
         ticks=names,
         stretched=columns,
-        values=value_marks(scale),
+        values=grid_lines(scale),
         kind="spread totals",
     )
     unit = f"over the whole run; {size(sum(totals))} in total"

@@ -14,18 +14,18 @@ from simulations.report.markup import Markup, el, many
 from simulations.simulator.outcome import Outcome, Violation
 
 
-def verdict(violations: int, held: str = "all invariants held") -> Markup:
+def render_verdict(violations: int, held: str = "all invariants held") -> Markup:
     """Renders a badge with the number of violations, or with the text `held` if there are none."""
     text = noun(violations, "violation") if violations else held
     return el("span", text, class_="verdict bad" if violations else "verdict good")
 
 
-def tiles(outcome: Outcome) -> Markup:
+def render_key_figures(outcome: Outcome) -> Markup:
     """Renders the key figures of a run as tiles."""
     refusals = sum(outcome.failures_by_reason.values())
     convergence = outcome.convergence_seconds
     speed = outcome.virtual_seconds / outcome.wall_seconds if outcome.wall_seconds > 0 else 0.0
-    shown: list[tuple[str, str, str]] = [
+    figures: list[tuple[str, str, str]] = [
         ("nodes", count(outcome.nodes), ""),
         ("virtual time", duration(outcome.virtual_seconds), f"{count(outcome.events)} events"),
         ("wall time", duration(outcome.wall_seconds), f"{number(speed)} times real time" if speed else ""),
@@ -40,22 +40,22 @@ def tiles(outcome: Outcome) -> Markup:
         ("ring runs, max", count(outcome.ring_runs_max), f"{count(outcome.ring_runs_final)} at the end"),
         ("gossip", f"{size(outcome.gossip_bytes_per_node_per_second)}/s", "per node"),
     ]
-    return tiled(shown)
+    return render_tiles(figures)
 
 
-def tiled(shown: Iterable[tuple[str, str, str]]) -> Markup:
+def render_tiles(figures: Iterable[tuple[str, str, str]]) -> Markup:
     """Renders a row of tiles, each given as a name, a value and a remark that may be empty."""
     return el(
         "dl",
         many(
             el("div", el("dt", name), el("dd", value), el("dd", remark, class_="remark") if remark else None)
-            for name, value, remark in shown
+            for name, value, remark in figures
         ),
         class_="tiles",
     )
 
 
-def command(text: str) -> Markup | None:
+def render_command(text: str) -> Markup | None:
     """Renders a command with a button that copies it. Returns None if `text` is empty."""
     if not text:
         return None
@@ -67,7 +67,7 @@ def command(text: str) -> Markup | None:
     )
 
 
-def origin(outcome: Outcome) -> Markup:
+def render_origin(outcome: Outcome) -> Markup:
     """Renders a line with the commit and the trace hash that identify the run."""
     items = [("commit", outcome.commit or "unknown")]
     if outcome.trace_hash:
@@ -75,7 +75,7 @@ def origin(outcome: Outcome) -> Markup:
     return el("p", many(el("span", f"{name} ", el("code", text)) for name, text in items), class_="origin")
 
 
-def violations_table(violations: Sequence[Violation]) -> Markup | None:
+def render_violations(violations: Sequence[Violation]) -> Markup | None:
     """Renders a table of the violations in the order of their detection. Returns None if there are none."""
     if not violations:
         return None
@@ -92,12 +92,12 @@ def violations_table(violations: Sequence[Violation]) -> Markup | None:
     return el(
         "div",
         el("h3", noun(len(violations), "violation")),
-        el("div", _table(("#", "time", "checker", "what"), rows), class_="scroll"),
+        el("div", _render_table(("#", "time", "checker", "what"), rows), class_="scroll"),
         class_="violations",
     )
 
 
-def tail(lines: Sequence[str]) -> Markup | None:
+def render_last_events(lines: Sequence[str]) -> Markup | None:
     """Renders the last events before the first violation. Returns None if there are none."""
     if not lines:
         return None
@@ -109,24 +109,24 @@ def tail(lines: Sequence[str]) -> Markup | None:
     )
 
 
-def lists(outcome: Outcome) -> Markup:
+def render_faults_and_states(outcome: Outcome) -> Markup:
     """Renders the injected faults and the rejection reasons side by side, with the rare states below them."""
     columns = [
         el(
             "div",
             el("h3", "Faults injected"),
-            _pairs(sorted(outcome.faults.items()), "No faults were injected."),
+            _render_pairs(sorted(outcome.faults.items()), "No faults were injected."),
         ),
-        el("div", el("h3", "Refusals"), failures(outcome.failures_by_reason)),
+        el("div", el("h3", "Refusals"), render_counts(outcome.failures_by_reason)),
     ]
     missing = many(el("li", sentence) for sentence in outcome.unavailable)
     if missing:
         columns.append(el("div", el("h3", "Not supported on this machine"), el("ul", missing)))
-    states = el("div", el("h3", "Rare states reached"), reached(outcome.reached), class_="wide")
+    states = el("div", el("h3", "Rare states reached"), render_rare_states(outcome.reached), class_="wide")
     return many([el("div", many(columns), class_="columns"), states])
 
 
-def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) -> Markup:
+def render_rare_states(states: Mapping[str, int], runs: Mapping[str, int] | None = None) -> Markup:
     """
     Renders a list of the rare states with their counts, followed by those that were never reached.
 
@@ -155,7 +155,7 @@ def reached(states: Mapping[str, int], runs: Mapping[str, int] | None = None) ->
     return many([note, el("dl", many(items), class_="pairs states")])
 
 
-def failures(by_reason: Mapping[str, int]) -> Markup:
+def render_counts(by_reason: Mapping[str, int]) -> Markup:
     """Renders a bar chart of the counts, keyed by their labels, with the most frequent first."""
     if not any(by_reason.values()):
         return el("p", "No request was rejected.", class_="note")
@@ -176,13 +176,13 @@ def failures(by_reason: Mapping[str, int]) -> Markup:
     )
 
 
-def _pairs(pairs: Sequence[tuple[str, str]], empty_text: str) -> Markup:
+def _render_pairs(pairs: Sequence[tuple[str, str]], empty_text: str) -> Markup:
     """Renders (name, text) pairs as a definition list, or `empty_text` if there are none."""
     if not pairs:
         return el("p", empty_text, class_="note")
     return el("dl", many(el("div", el("dt", name), el("dd", text)) for name, text in pairs), class_="pairs")
 
 
-def _table(names: Sequence[str], rows: Markup) -> Markup:
+def _render_table(names: Sequence[str], rows: Markup) -> Markup:
     head = el("tr", many(el("th", name, scope="col") for name in names))
     return el("table", el("thead", head), el("tbody", rows))

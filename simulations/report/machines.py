@@ -13,10 +13,10 @@ from itertools import groupby
 
 from simulations.report.bars import bar_rows, css_class, draw_bars, height_of, is_bar
 from simulations.report.formatting import noun
-from simulations.report.markers import draw_signs, sign_key, table
+from simulations.report.markers import draw_icons, icon_legend, table
 from simulations.report.markup import NOTHING, Markup, el, many
 from simulations.report.palette import Palette
-from simulations.report.plot import WIDTH, Area, draw, shape, stairs_between, thinned
+from simulations.report.plot import WIDTH, Area, downsample_indices, draw, shape, step_area_path
 from simulations.report.scene import Scene
 from simulations.simulator.outcome import Chart
 
@@ -27,7 +27,7 @@ GROUPS_MAX = 40
 LANES_TALL_MAX = 20
 LANE_PX, LOW_LANE_PX = 18.0, 13.0
 """The height of a lane in pixels, and the reduced height for more than `LANES_TALL_MAX` machines."""
-NUMBERS_PLACES = 25
+LABEL_SLOTS = 25
 """The number of slots across the chart's width. Violations in the same slot share one label."""
 
 _ENDS_RUN = ("crash", "stop", "power-cut", "pause")
@@ -66,7 +66,7 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     context = scene.context(height)
     bars, bar_names = draw_bars(rows, scene, top)
     heights = {chart.machines[place]: lane.middle for lane in lanes for place in lane.members}
-    signs, kinds = draw_signs(scene.marks, heights, scene)
+    icons, kinds = draw_icons(scene.marks, heights, scene)
     area = Area(
         ident=f"{scene.ident}-machines",
         title="Machine timeline",
@@ -74,7 +74,7 @@ def draw_timeline(chart: Chart, scene: Scene, palette: Palette) -> Markup:
         height_px=height,
         ticks=scene.axis.ticks,
         stretched=many([context.stretched, *(_draw_lane(chart, lane, scene, palette) for lane in lanes)]),
-        upright=many([bars, context.upright, signs, _draw_violation_numbers(scene)]),
+        upright=many([bars, context.upright, icons, _draw_violation_numbers(scene)]),
         names=many([bar_names, *(_draw_name(lane) for lane in lanes)]),
         data=(("plot", "machines"), ("end", f"{scene.axis.end:g}")),
         kind="lanes",
@@ -169,12 +169,12 @@ def _draw_group(chart: Chart, lane: Lane, scene: Scene) -> Markup:
     """Draws the number of running machines in a group as an area, which fills the lane if all are running."""
     points: list[tuple[int, float]] = []
     bottom = lane.top + lane.height - 1
-    for index in thinned([sample.at for sample in chart.samples], WIDTH // 4):
+    for index in downsample_indices([sample.at for sample in chart.samples], WIDTH // 4):
         sample = chart.samples[index]
         running = sum(sample.running[place] for place in lane.members if place < len(sample.running))
         height = (lane.height - 3) * running / len(lane.members)
         points.append((scene.axis.x(sample.at), round(bottom - height, 1)))
-    path = stairs_between(points, [(x, bottom) for x, _ in points], WIDTH)
+    path = step_area_path(points, [(x, bottom) for x, _ in points], WIDTH)
     return el("path", d=path, class_="crowd") if path else NOTHING
 
 
@@ -186,7 +186,7 @@ def _draw_violation_numbers(scene: Scene) -> Markup:
     """Draws the violations' numbers above their lines, merging labels that would overlap."""
     drawn = []
     for _, in_slot in groupby(
-        scene.violations, key=lambda place: int(NUMBERS_PLACES * place[0] / scene.axis.end)
+        scene.violations, key=lambda place: int(LABEL_SLOTS * place[0] / scene.axis.end)
     ):
         group = list(in_slot)
         numbers = [number for _, numbers_at in group for number in numbers_at]
@@ -205,7 +205,7 @@ def _draw_legend(kinds: Sequence[str], *, grouped: bool, paused: bool) -> Markup
     if paused and not grouped:
         states.append(("held", "paused"))
     entries = [el("span", el("i", class_=f"state {name}"), text) for name, text in states]
-    return el("div", many(entries), sign_key(kinds), class_="key", aria_hidden="true")
+    return el("div", many(entries), icon_legend(kinds), class_="key", aria_hidden="true")
 
 
 def _describe(chart: Chart) -> str:

@@ -1,7 +1,7 @@
 """
 Draws the events of individual machines as icons in their timeline lanes, and lists all events in a table.
 
-A `Mark` is an event that the run recorded, and a *sign* is the icon that represents it.
+A `Mark` is an event that the run recorded. The CSS classes and SVG IDs of the icons are called `sign`.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from simulations.report.plot import WIDTH
 from simulations.report.scene import Scene
 from simulations.simulator.outcome import Mark
 
-PLACES = 400
+SLOTS = 400
 """The number of slots across the chart's width. Icons of the same kind, lane and slot are merged."""
-SIGN_PX = 12
+ICON_SPACING_PX = 12
 """The distance in pixels between icons of different kinds in the same slot."""
 TOOLTIP_MARKS_MAX = 6
 """The most marks that the tooltip of one icon lists."""
@@ -40,7 +40,7 @@ KINDS = {
 """The SVG path of each icon, centred on (0, 0) and keyed by the kind of mark."""
 
 
-def sign_shapes() -> Markup:
+def icon_definitions() -> Markup:
     """Returns the SVG definitions of the icons. A page must include them once, before any icon."""
     symbols = many(
         el("g", el("circle", r=7, class_="badge"), el("path", d=path), id=f"sign-{kind}")
@@ -49,7 +49,7 @@ def sign_shapes() -> Markup:
     return el("svg", el("defs", symbols), width=0, height=0, class_="defs", aria_hidden="true")
 
 
-def draw_signs(marks: Sequence[Mark], heights: Mapping[str, float], scene: Scene) -> tuple[Markup, list[str]]:
+def draw_icons(marks: Sequence[Mark], heights: Mapping[str, float], scene: Scene) -> tuple[Markup, list[str]]:
     """
     Draws the icons in the lanes. Returns their markup, and the kinds of icon that were used.
 
@@ -64,17 +64,17 @@ def draw_signs(marks: Sequence[Mark], heights: Mapping[str, float], scene: Scene
         if is_bar(mark):
             continue
         kind = mark.kind if mark.kind in KINDS else "other"
-        place = scene.axis.x(mark.at) * PLACES // WIDTH
+        slot = scene.axis.x(mark.at) * SLOTS // WIDTH
         # A mark without machines applies to every lane, and machines in one group share a lane.
         for middle in dict.fromkeys(heights[name] for name in mark.machines or heights if name in heights):
-            slots.setdefault((middle, place), {}).setdefault(kind, []).append(mark)
+            slots.setdefault((middle, slot), {}).setdefault(kind, []).append(mark)
     drawn = many(
         el(
             "use",
             href=f"#sign-{kind}",
             x=scene.axis.percent(merged[0].at),
             y=f"{middle:g}",
-            transform=f"translate({SIGN_PX * rank})" if rank else None,
+            transform=f"translate({ICON_SPACING_PX * rank})" if rank else None,
             class_=f"sign {kind}",
             data_t=_tooltip(merged),
         )
@@ -92,7 +92,7 @@ def _tooltip(marks: Sequence[Mark]) -> str:
     return "\n".join(lines)
 
 
-def sign_key(kinds: Sequence[str]) -> Markup:
+def icon_legend(kinds: Sequence[str]) -> Markup:
     """Returns a legend that shows each of these icons with its name."""
     return many(
         el(

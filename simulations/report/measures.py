@@ -17,11 +17,11 @@ from simulations.report.plot import (
     Area,
     Scale,
     draw,
+    grid_lines,
     scale_for,
     shape,
-    stairs,
-    stairs_between,
-    value_marks,
+    step_area_path,
+    step_path,
 )
 from simulations.report.readings import (
     Line,
@@ -83,7 +83,7 @@ class Measures:
         """The values of the charts that have been drawn so far."""
         self.readings.clock("full", self._samples)
 
-    def space(self) -> Markup:
+    def draw_address_usage(self) -> Markup:
         """Draws the used and free addresses of the whole cluster as stacked areas."""
         used = [sum(sample.used) for sample in self._samples]
         free = [sum(sample.free) for sample in self._samples]
@@ -98,7 +98,7 @@ class Measures:
                 text=f"{describe_series('Used', used)} {describe_series('Free', free)}",
                 lines=[Line("used", used), Line("free", free)],
                 height_px=HEIGHT_PX,
-                values=value_marks(scale),
+                values=grid_lines(scale),
                 shapes=many(
                     [_area_between(above, below, "area-free"), _area_between(below, HEIGHT_PX, "area-used")]
                 ),
@@ -106,7 +106,7 @@ class Measures:
             )
         )
 
-    def machines(self) -> Markup:
+    def draw_machine_usage(self) -> Markup:
         """Draws a small chart of each machine's used and free addresses, or one summary for many machines."""
         if len(self._chart.machines) > SMALL_MACHINES_MAX:
             return self._draw_free_summary()
@@ -119,15 +119,15 @@ class Measures:
         scale = scale_for([top], SMALL_PX)
         edges = [self._scene.axis.x(sample.at) for sample in samples]
         charts = []
-        for place in range(len(self._chart.machines)):
-            used = Line("used", [at(sample.used, place) for sample in samples])
-            free = Line("free", [at(sample.free, place) for sample in samples])
-            charts.append(self._draw_machine(place, edges, used, free, scale))
+        for index in range(len(self._chart.machines)):
+            used = Line("used", [at(sample.used, index) for sample in samples])
+            free = Line("free", [at(sample.free, index) for sample in samples])
+            charts.append(self._draw_machine(index, edges, used, free, scale))
         unit = f"addresses; each chart ranges from 0 to {count(scale.top)}"
         return el("figure", _caption("Addresses by machine", unit), el("div", many(charts), class_="smalls"))
 
-    def _draw_machine(self, place: int, edges: Sequence[int], used: Line, free: Line, scale: Scale) -> Markup:
-        name, plot = self._chart.machines[place], f"m{place}"
+    def _draw_machine(self, index: int, edges: Sequence[int], used: Line, free: Line, scale: Scale) -> Markup:
+        name, plot = self._chart.machines[index], f"m{index}"
         colour = self._palette.of_machine(name)
         self.readings.add(plot, "small", [used, free])
         below = [(x, scale.y(value)) for x, value in zip(edges, used.values, strict=True)]
@@ -163,7 +163,7 @@ class Measures:
             )
         )
 
-    def answers(self) -> Markup:
+    def draw_responses(self) -> Markup:
         """Draws allocations per second above the axis, and rejections per second below it."""
         allocated = rates([sample.given for sample in self._samples], self._samples)
         refused = rates([sample.refused for sample in self._samples], self._samples)
@@ -176,7 +176,7 @@ class Measures:
         above = self._points(allocated, up)
         below = [(x, round(zero + low - y, 1)) for x, y in self._points(refused, down)]
         base = [(x, zero) for x, _ in above]
-        lower = [(zero + low - y, text) for y, text in value_marks(down, 1)[1:]] if low else []
+        lower = [(zero + low - y, text) for y, text in grid_lines(down, 1)[1:]] if low else []
         shapes = many(
             [
                 _area_between(above, base, "area-given"),
@@ -194,13 +194,13 @@ class Measures:
                 "second.",
                 lines=[Line("allocations", allocated, "/s"), Line("refusals", refused, "/s")],
                 height_px=round(zero + low),
-                values=[*value_marks(up), *lower],
+                values=[*grid_lines(up), *lower],
                 shapes=shapes,
                 key=(("area-given", "allocations"), ("area-refused", "refusals, downwards")),
             )
         )
 
-    def opinions(self) -> Markup:
+    def draw_divergence(self) -> Markup:
         """Draws the number of different rings that the running daemons hold, which is 1 when they agree."""
         values = peaks(self._chart, self._samples, "opinions")
         scale = scale_for([*values, 2.0], LOW_PX)
@@ -216,17 +216,17 @@ class Measures:
                 f"there were at most {count(max(values, default=0))} different rings.",
                 lines=[Line("different rings", values)],
                 height_px=LOW_PX,
-                values=_integer_marks(scale),
+                values=_integer_grid_lines(scale),
                 shapes=many(
                     [
                         _area_between(points, base, "area-opinions"),
-                        shape(stairs(points, WIDTH), "line-opinions"),
+                        shape(step_path(points, WIDTH), "line-opinions"),
                     ]
                 ),
             )
         )
 
-    def runs(self) -> Markup:
+    def draw_ring_size(self) -> Markup:
         """Draws the number of contiguous ranges (runs) in the largest ring."""
         values = peaks(self._chart, self._samples, "runs")
         scale = scale_for(values, LOW_PX)
@@ -238,12 +238,12 @@ class Measures:
                 text=describe_series("Runs", values),
                 lines=[Line("runs", values)],
                 height_px=LOW_PX,
-                values=_integer_marks(scale),
-                shapes=shape(stairs(self._points(values, scale), WIDTH), "line-plain"),
+                values=_integer_grid_lines(scale),
+                shapes=shape(step_path(self._points(values, scale), WIDTH), "line-plain"),
             )
         )
 
-    def traffic(self) -> Markup:
+    def draw_traffic(self) -> Markup:
         """Draws the minimum, median and maximum bytes per second that the running nodes send."""
         spread = send_rates(self._chart, self._samples)
         return self._render(
@@ -261,12 +261,12 @@ class Measures:
         """Returns a chart with a line for the median, over a band from the minimum to the maximum."""
         scale = scale_for(spread.most, HEIGHT_PX)
         most, least = self._points(spread.most, scale), self._points(spread.least, scale)
-        middle = shape(stairs(self._points(spread.middle, scale), WIDTH), "line-plain")
+        middle = shape(step_path(self._points(spread.middle, scale), WIDTH), "line-plain")
         return Sketch(
             **labels,
             lines=spread.lines(line_unit),
             height_px=HEIGHT_PX,
-            values=value_marks(scale),
+            values=grid_lines(scale),
             shapes=many([_area_between(most, least, "area-range"), middle]),
             key=(("line-plain", "median"), ("area-range", "minimum to maximum")),
         )
@@ -309,10 +309,10 @@ def _area_between(
 ) -> Markup:
     """Draws the area between two step lines, or between a line and a baseline at `lower` pixels."""
     floor = [(x, float(lower)) for x, _ in upper] if isinstance(lower, int) else lower
-    path = stairs_between(upper, floor, WIDTH)
+    path = step_area_path(upper, floor, WIDTH)
     return el("path", d=path, class_=kind) if path else Markup()
 
 
-def _integer_marks(scale: Scale) -> list[tuple[float, str]]:
+def _integer_grid_lines(scale: Scale) -> list[tuple[float, str]]:
     """Returns the grid lines of a scale that are at whole numbers."""
-    return [(y, text) for y, text in value_marks(scale, 2) if "." not in text]
+    return [(y, text) for y, text in grid_lines(scale, 2) if "." not in text]

@@ -14,7 +14,7 @@ from importlib.resources import files
 from simulations.report import facts, palette
 from simulations.report.distributions import draw_convergences, draw_totals
 from simulations.report.machines import draw_timeline
-from simulations.report.markers import sign_shapes
+from simulations.report.markers import icon_definitions
 from simulations.report.markup import Markup, el, many
 from simulations.report.measures import Measures
 from simulations.report.palette import Palette
@@ -58,11 +58,11 @@ def render(outcomes: Sequence[Outcome]) -> str:
     )
     body = el(
         "body",
-        sign_shapes(),
+        icon_definitions(),
         el(
             "header",
             el("p", "weaveipam simulator", class_="over"),
-            el("h1", title, " ", facts.verdict(violations)),
+            el("h1", title, " ", facts.render_verdict(violations)),
         ),
         el(
             "main",
@@ -79,15 +79,15 @@ def render(outcomes: Sequence[Outcome]) -> str:
 def _sections(outcomes: Sequence[Outcome]) -> tuple[list[Markup], list[str | None]]:
     """Returns the sections of the runs that are shown, and each run's section ID or None if it has none."""
     # Runs with violations sort first, so they get a section and charts before the budgets run out.
-    order = sorted(range(len(outcomes)), key=lambda place: (outcomes[place].held, place))[:RUNS_SHOWN_MAX]
+    order = sorted(range(len(outcomes)), key=lambda index: (outcomes[index].held, index))[:RUNS_SHOWN_MAX]
     drawn: dict[int, Markup] = {}
     budget = CHARTS_BYTES_MAX
-    for place in order:
-        charts = _charts(outcomes[place], f"r{place}") if budget > 0 else None
+    for index in order:
+        charts = _charts(outcomes[index], f"r{index}") if budget > 0 else None
         budget -= len(charts or "")
-        drawn[place] = _section(outcomes[place], f"r{place}", charts, alone=len(outcomes) == 1)
-    idents = [f"r{place}" if place in drawn else None for place in range(len(outcomes))]
-    return [drawn[place] for place in sorted(drawn)], idents
+        drawn[index] = _section(outcomes[index], f"r{index}", charts, alone=len(outcomes) == 1)
+    idents = [f"r{index}" if index in drawn else None for index in range(len(outcomes))]
+    return [drawn[index] for index in sorted(drawn)], idents
 
 
 def _omitted_runs_note(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup | None:
@@ -102,13 +102,13 @@ def _section(outcome: Outcome, ident: str, charts: Markup | None, *, alone: bool
     name = f"{outcome.scenario}, seed {outcome.seed}"
     return el(
         "section",
-        None if alone else el("h2", name, " ", facts.verdict(len(outcome.violations))),
-        facts.command(outcome.replay),
-        facts.tiles(outcome),
-        facts.origin(outcome),
-        facts.violations_table(outcome.violations),
-        facts.tail(outcome.tail),
-        facts.lists(outcome),
+        None if alone else el("h2", name, " ", facts.render_verdict(len(outcome.violations))),
+        facts.render_command(outcome.replay),
+        facts.render_key_figures(outcome),
+        facts.render_origin(outcome),
+        facts.render_violations(outcome.violations),
+        facts.render_last_events(outcome.tail),
+        facts.render_faults_and_states(outcome),
         charts
         if charts is not None
         else el("p", "The charts of this run were left out, to keep the page small.", class_="note"),
@@ -138,13 +138,13 @@ def _charts(outcome: Outcome, ident: str) -> Markup:
         el("h3", "Ownership of the ring"),
         draw_rings(chart, scene, colours),
         el("h3", "Addresses and responses"),
-        measures.space(),
-        measures.machines(),
-        measures.answers(),
+        measures.draw_address_usage(),
+        measures.draw_machine_usage(),
+        measures.draw_responses(),
         el("h3", "Convergence and traffic"),
-        measures.opinions(),
-        measures.runs(),
-        measures.traffic(),
+        measures.draw_divergence(),
+        measures.draw_ring_size(),
+        measures.draw_traffic(),
         el("div", distributions, class_="pair"),
     ]
     return many([*parts, _readings(measures.readings.document())])

@@ -25,13 +25,13 @@ COLOURS = tuple(
 )
 """The colours as `#rrggbb`. They are shared with the daemon's web UI, and suit light and dark themes."""
 
-LIFE_MARK = "'"
+IDENTITY_SEPARATOR = "'"
 """The separator between a machine's name and the number of its identity, as in `n1'2`."""
 
 
 def machine_of(owner: str) -> str:
     """Returns the name of the machine to which an owner identity belongs."""
-    return owner.partition(LIFE_MARK)[0]
+    return owner.partition(IDENTITY_SEPARATOR)[0]
 
 
 class Palette:
@@ -39,7 +39,7 @@ class Palette:
 
     def __init__(self, machines: Sequence[str], owners: Sequence[str] = ()) -> None:
         names = dict.fromkeys([*machines, *map(machine_of, owners)])
-        self._places = {name: place % len(COLOURS) for place, name in enumerate(names)}
+        self._places = {name: index % len(COLOURS) for index, name in enumerate(names)}
 
     def of_machine(self, name: str) -> str:
         """Returns the CSS class of a machine's colour."""
@@ -70,4 +70,4 @@ def rgb(colour: str) -> tuple[int, int, int]:
 
 def rules() -> Markup:
     """Returns the CSS rules that define the colour classes."""
-    return Markup("".join(f".c{place}{{--c:{colour}}}" for place, colour in enumerate(COLOURS)))
+    return Markup("".join(f".c{index}{{--c:{colour}}}" for index, colour in enumerate(COLOURS)))

@@ -30,7 +30,7 @@ _STEPS_S = (
 """The possible distances between the ticks of a time axis, in seconds."""
 _TICKS_MAX = 12
 
-LEAST = 1e-9
+EPSILON = 1e-9
 """The largest value that counts as 0 when a scale is chosen."""
 
 EDGE = 0.96
@@ -68,7 +68,7 @@ class TimeAxis:
     def ticks(self) -> tuple[Tick, ...]:
         """The ticks of the axis, at round times that divide it into at most twelve steps."""
         step = next((step for step in _STEPS_S if 1 <= self.end / step <= _TICKS_MAX), self.end / _TICKS_MAX)
-        places = (place * step for place in range(int(self.end / step) + 1))
+        places = (index * step for index in range(int(self.end / step) + 1))
         return tuple(Tick(seconds / self.end, _tick_label(seconds, step)) for seconds in places)
 
 
@@ -88,13 +88,13 @@ class Scale:
 def scale_for(values: Iterable[float], height_px: float) -> Scale:
     """Returns a scale that starts at 0 and includes all these values."""
     top = max(values, default=0.0)
-    return Scale(_round_up(top * 1.02) if top > LEAST else 1.0, height_px)
+    return Scale(_round_up(top * 1.02) if top > EPSILON else 1.0, height_px)
 
 
 def round_values(scale: Scale, ticks: int = 3) -> list[float]:
     """Returns about `ticks` round values between 0 and the top of the scale."""
     step = _round_up(scale.top / ticks)
-    return [place * step for place in range(math.floor(scale.top / step + 1e-9) + 1)]
+    return [index * step for index in range(math.floor(scale.top / step + 1e-9) + 1)]
 
 
 def percent(share: float) -> str:
@@ -175,7 +175,7 @@ def draw(area: Area) -> Markup:
 
 def _ticks(ticks: Sequence[Tick], height: int) -> Markup:
     drawn: list[Child] = []
-    for place, tick in enumerate(ticks):
+    for index, tick in enumerate(ticks):
         x = percent(tick.share)
         if tick.share == 0:
             side = "start"
@@ -183,7 +183,7 @@ def _ticks(ticks: Sequence[Tick], height: int) -> Markup:
             side = "end"
         else:
             side = "middle"
-        odd = " odd" if place % 2 else ""
+        odd = " odd" if index % 2 else ""
         drawn += [
             el("line", x1=x, x2=x, y2=height, class_="rule" + odd),
             el("text", tick.text, x=x, y=height + 13, class_=side + odd),
@@ -191,12 +191,12 @@ def _ticks(ticks: Sequence[Tick], height: int) -> Markup:
     return many(drawn)
 
 
-def value_marks(scale: Scale, ticks: int = 3, *, unit: str = "") -> list[tuple[float, str]]:
+def grid_lines(scale: Scale, ticks: int = 3, *, unit: str = "") -> list[tuple[float, str]]:
     """Returns the grid lines for a scale, in the form that `Area.values` expects."""
-    return [(scale.y(value), short(value) + unit) for value in round_values(scale, ticks)]
+    return [(scale.y(value), format_compact(value) + unit) for value in round_values(scale, ticks)]
 
 
-def short(value: float) -> str:
+def format_compact(value: float) -> str:
     """Formats a value compactly, such as 12k for 12,000."""
     for factor, letter in ((1e12, "T"), (1e9, "G"), (1e6, "M"), (1e3, "k")):
         if value >= factor:
@@ -204,7 +204,7 @@ def short(value: float) -> str:
     return number(value)
 
 
-def stairs(points: Sequence[tuple[int, float]], end: int) -> str:
+def step_path(points: Sequence[tuple[int, float]], end: int) -> str:
     """
     Returns the SVG path of a step line, in which each value holds until the next point.
 
@@ -225,7 +225,7 @@ def stairs(points: Sequence[tuple[int, float]], end: int) -> str:
     return "".join(path) + f"H{end}"
 
 
-def stairs_between(upper: Sequence[tuple[int, float]], lower: Sequence[tuple[int, float]], end: int) -> str:
+def step_area_path(upper: Sequence[tuple[int, float]], lower: Sequence[tuple[int, float]], end: int) -> str:
     """Returns a closed SVG path between two step lines that have the same x coordinates."""
     if not upper:
         return ""
@@ -233,7 +233,7 @@ def stairs_between(upper: Sequence[tuple[int, float]], lower: Sequence[tuple[int
     back = [f"V{_px(lower[-1][1])}"]
     for (x, y), (_, before) in zip(reversed(lower), [*reversed(lower[:-1]), lower[0]], strict=True):
         back.append(f"H{x}" + (f"V{_px(before)}" if before != y else ""))
-    return stairs(upper, end) + "".join(back) + "Z"
+    return step_path(upper, end) + "".join(back) + "Z"
 
 
 def shape(path: str, classes: str, **attributes: str | int | None) -> Markup:
@@ -241,14 +241,14 @@ def shape(path: str, classes: str, **attributes: str | int | None) -> Markup:
     return el("path", d=path, class_=classes, vector_effect="non-scaling-stroke", **attributes)
 
 
-def thinned(times: Sequence[float], most: int) -> list[int]:
+def downsample_indices(times: Sequence[float], most: int) -> list[int]:
     """Downsamples ascending times, and returns the indices of at most `most` + 1 evenly spaced ones."""
     if len(times) <= most:
         return list(range(len(times)))
     first, span = times[0], times[-1] - times[0]
     # Rounding can put the last target time after the end of the list.
     last = len(times) - 1
-    return sorted({min(bisect_left(times, first + span * place / most), last) for place in range(most + 1)})
+    return sorted({min(bisect_left(times, first + span * index / most), last) for index in range(most + 1)})
 
 
 def _px(value: float) -> str:

@@ -9,7 +9,7 @@ from statistics import median
 from typing import Any, NamedTuple
 
 from simulations.report.formatting import count
-from simulations.report.plot import thinned
+from simulations.report.plot import downsample_indices
 from simulations.simulator.outcome import Chart, Sample
 
 
@@ -72,7 +72,10 @@ class Readings:
 
 def downsample(chart: Chart, most: int) -> list[Sample]:
     """Returns at most `most` of the run's samples, evenly spaced in time."""
-    return [chart.samples[index] for index in thinned([sample.at for sample in chart.samples], most - 1)]
+    return [
+        chart.samples[index]
+        for index in downsample_indices([sample.at for sample in chart.samples], most - 1)
+    ]
 
 
 def peaks(chart: Chart, samples: Sequence[Sample], of: str) -> list[float]:
@@ -83,10 +86,10 @@ def peaks(chart: Chart, samples: Sequence[Sample], of: str) -> list[float]:
     downsampling.
     """
     most: list[float] = []
-    place = -1
+    index = -1
     for sample in chart.samples:
-        if place + 1 < len(samples) and sample is samples[place + 1]:
-            place += 1
+        if index + 1 < len(samples) and sample is samples[index + 1]:
+            index += 1
             most.append(0.0)
         if most:
             most[-1] = max(most[-1], float(getattr(sample, of)))
@@ -117,9 +120,9 @@ def send_rates(chart: Chart, samples: Sequence[Sample]) -> Spread:
         passed = after.at - before.at
         rows.append(
             [
-                max(at(after.sent_bytes, place) - at(before.sent_bytes, place), 0) / passed
-                for place in range(len(chart.machines))
-                if passed > 0 and at(before.running, place) and at(after.running, place)
+                max(at(after.sent_bytes, index) - at(before.sent_bytes, index), 0) / passed
+                for index in range(len(chart.machines))
+                if passed > 0 and at(before.running, index) and at(after.running, index)
             ]
         )
     rows += rows[-1:] or [[]]
@@ -131,9 +134,9 @@ def of_running(sample: Sample, values: Sequence[int]) -> list[int]:
     return [value for value, runs in zip(values, sample.running, strict=False) if runs]
 
 
-def at(values: Sequence[int], place: int) -> int:
-    """Returns the value of the machine with the index `place`, or 0 if the machine did not exist yet."""
-    return values[place] if place < len(values) else 0
+def at(values: Sequence[int], index: int) -> int:
+    """Returns the value of the machine with the index `index`, or 0 if the machine did not exist yet."""
+    return values[index] if index < len(values) else 0
 
 
 def describe_series(label: str, values: Sequence[float]) -> str:

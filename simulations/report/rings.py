@@ -16,7 +16,7 @@ from itertools import groupby
 from simulations.report.formatting import noun
 from simulations.report.markup import Markup, el, many
 from simulations.report.palette import Palette, machine_of
-from simulations.report.plot import WIDTH, Area, TimeAxis, draw, percent, shape, thinned
+from simulations.report.plot import WIDTH, Area, TimeAxis, downsample_indices, draw, percent, shape
 from simulations.report.scene import Scene
 from simulations.simulator.outcome import BAND_CELLS, Chart
 
@@ -35,7 +35,7 @@ RINGS_TALL_MAX = 4
 NO_OWNER = -1
 """The owner index of a cell that has no owner."""
 IPV4 = 4
-GUTTER_LETTERS = 14
+GUTTER_CHARACTERS = 14
 """The most characters of an address label in the left margin."""
 
 
@@ -72,7 +72,9 @@ class Rectangle:
 
 def columns_of(chart: Chart, ring: str, axis: TimeAxis, most: int = COLUMNS_MAX) -> list[Column]:
     """Returns at most `most` + 1 columns for a ring, each of which lasts from one sample to the next."""
-    picked = [chart.samples[index] for index in thinned([sample.at for sample in chart.samples], most)]
+    picked = [
+        chart.samples[index] for index in downsample_indices([sample.at for sample in chart.samples], most)
+    ]
     edges = [axis.x(sample.at) for sample in picked] + [WIDTH]
     return [
         Column(left, right, sample.bands[ring])
@@ -135,7 +137,7 @@ def draw_rings(chart: Chart, scene: Scene, palette: Palette) -> Markup:
     ):
         most //= 2
         found = {ring: rectangles(columns_of(chart, ring, scene.axis, most)) for ring in found}
-    machines = {name: place for place, name in enumerate(chart.machines)}
+    machines = {name: index for index, name in enumerate(chart.machines)}
     seen = sorted(
         {owner for by_owner in found.values() for owner in by_owner},
         key=lambda owner: (machines.get(machine_of(chart.owners[owner]), len(machines)), owner),
@@ -147,8 +149,8 @@ def draw_rings(chart: Chart, scene: Scene, palette: Palette) -> Markup:
         aria_hidden="true",
     )
     charts = (
-        _draw_ring(chart, ring, place, by_owner, scene, palette)
-        for place, (ring, by_owner) in enumerate(found.items())
+        _draw_ring(chart, ring, index, by_owner, scene, palette)
+        for index, (ring, by_owner) in enumerate(found.items())
     )
     return many([key, *charts])
 
@@ -159,7 +161,7 @@ def _legend_entry(chart: Chart, owner: int, palette: Palette) -> Markup:
 
 
 def _draw_ring(
-    chart: Chart, ring: str, place: int, found: dict[int, list[Rectangle]], scene: Scene, palette: Palette
+    chart: Chart, ring: str, index: int, found: dict[int, list[Rectangle]], scene: Scene, palette: Palette
 ) -> Markup:
     height = HEIGHT_PX if len(chart.rings) <= RINGS_TALL_MAX else HEIGHT_PX // 2
     paths = many(
@@ -185,7 +187,7 @@ def _draw_ring(
     span = _Span.of(chart.rings[ring])
     body = draw(
         Area(
-            ident=f"{scene.ident}-ring{place}",
+            ident=f"{scene.ident}-ring{index}",
             title=f"Owners of the ring {ring} over time",
             text=_describe(chart, ring),
             height_px=height,
@@ -291,7 +293,7 @@ class _Span:
         for first, size in self.parts:
             if offset < size:
                 text = self._text(first + offset)
-                return text if len(text) <= GUTTER_LETTERS else f"…{text[1 - GUTTER_LETTERS :]}"
+                return text if len(text) <= GUTTER_CHARACTERS else f"…{text[1 - GUTTER_CHARACTERS :]}"
             offset -= size
         raise IndexError(offset)
 
@@ -308,4 +310,4 @@ class _Span:
         if not self.parts:
             return []
         offsets = [self.size * quarter // 4 for quarter in range(4)] + [self.size - 1]
-        return [(height * place / 4, self._address(offset)) for place, offset in enumerate(offsets)]
+        return [(height * index / 4, self._address(offset)) for index, offset in enumerate(offsets)]

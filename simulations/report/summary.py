@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 
 from simulations.report.distributions import draw_convergences
-from simulations.report.facts import failures, reached, tiled, verdict
+from simulations.report.facts import render_counts, render_rare_states, render_tiles, render_verdict
 from simulations.report.formatting import count, duration, noun, size
 from simulations.report.markup import Markup, el, many
 from simulations.simulator.outcome import Outcome, percentiles
@@ -27,29 +27,29 @@ def draw_summary(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> M
     """
     return el(
         "section",
-        _sums(outcomes),
-        _lists(outcomes),
-        _agreement(outcomes),
+        _render_totals(outcomes),
+        _render_faults_and_states(outcomes),
+        _draw_convergence(outcomes),
         el("h3", "Runs"),
         el(
             "p",
             "Select a run to see its details below. Click a column header to sort.",
             class_="note scripted",
         ),
-        _table(outcomes, idents),
+        _render_table(outcomes, idents),
         class_="summary",
         aria_label="All runs",
     )
 
 
-def _sums(outcomes: Sequence[Outcome]) -> Markup:
+def _render_totals(outcomes: Sequence[Outcome]) -> Markup:
     """Renders the totals of all runs as tiles."""
     bad = sum(not outcome.held for outcome in outcomes)
     allocations = sum(outcome.allocations for outcome in outcomes)
     refusals = sum(sum(outcome.failures_by_reason.values()) for outcome in outcomes)
     virtual = sum(outcome.virtual_seconds for outcome in outcomes)
     worst = max((outcome.convergence_seconds.get("max", 0.0) for outcome in outcomes), default=0.0)
-    return tiled(
+    return render_tiles(
         [
             ("runs", count(len(outcomes)), f"{count(bad)} with violations"),
             ("virtual time", duration(virtual), f"{count(sum(o.events for o in outcomes))} events"),
@@ -61,7 +61,7 @@ def _sums(outcomes: Sequence[Outcome]) -> Markup:
     )
 
 
-def _lists(outcomes: Sequence[Outcome]) -> Markup:
+def _render_faults_and_states(outcomes: Sequence[Outcome]) -> Markup:
     """Renders the violations, faults, rejections and rare states, summed over all runs."""
     states: Counter[str] = Counter()
     in_runs: Counter[str] = Counter()
@@ -78,16 +78,16 @@ def _lists(outcomes: Sequence[Outcome]) -> Markup:
         faults.update(outcome.faults.keys())
         missing.update(outcome.unavailable)
     columns = [
-        el("div", el("h3", "Violations by checker"), failures(broken)) if broken else None,
-        el("div", el("h3", "Faults, by number of runs"), failures(faults)) if faults else None,
-        el("div", el("h3", "Refusals"), failures(reasons)),
-        _missing(missing) if missing else None,
+        el("div", el("h3", "Violations by checker"), render_counts(broken)) if broken else None,
+        el("div", el("h3", "Faults, by number of runs"), render_counts(faults)) if faults else None,
+        el("div", el("h3", "Refusals"), render_counts(reasons)),
+        _render_limitations(missing) if missing else None,
     ]
-    wide = el("div", el("h3", "Rare states reached"), reached(states, in_runs), class_="wide")
+    wide = el("div", el("h3", "Rare states reached"), render_rare_states(states, in_runs), class_="wide")
     return many([el("div", many(columns), class_="columns"), wide])
 
 
-def _missing(sentences: Counter[str]) -> Markup:
+def _render_limitations(sentences: Counter[str]) -> Markup:
     """Renders the limitations of the machine, each with the number of runs that it affected."""
     items = many(
         el("li", f"{text} ({noun(occurrences, 'run')})") for text, occurrences in sorted(sentences.items())
@@ -95,13 +95,13 @@ def _missing(sentences: Counter[str]) -> Markup:
     return el("div", el("h3", "Not supported on this machine"), el("ul", items))
 
 
-def _agreement(outcomes: Sequence[Outcome]) -> Markup | None:
+def _draw_convergence(outcomes: Sequence[Outcome]) -> Markup | None:
     """Draws the convergence times of all runs that have chart data, or returns None if there are none."""
     times_s = [seconds for outcome in outcomes if outcome.chart for seconds in outcome.chart.convergences]
     return draw_convergences(times_s, percentiles(times_s), "all-agree") if times_s else None
 
 
-def _table(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup:
+def _render_table(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup:
     head = many(
         el(
             "th",
@@ -111,7 +111,7 @@ def _table(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup:
         )
         for name in _COLUMNS
     )
-    rows = many(_row(outcome, ident) for outcome, ident in zip(outcomes, idents, strict=True))
+    rows = many(_render_row(outcome, ident) for outcome, ident in zip(outcomes, idents, strict=True))
     return el(
         "div",
         el("table", el("thead", el("tr", head)), el("tbody", rows), class_="sortable runs"),
@@ -123,7 +123,7 @@ def _table(outcomes: Sequence[Outcome], idents: Sequence[str | None]) -> Markup:
 _TEXT_COLUMNS = ("scenario", "verdict")
 
 
-def _row(outcome: Outcome, ident: str | None) -> Markup:
+def _render_row(outcome: Outcome, ident: str | None) -> Markup:
     seed = (
         el("a", outcome.seed, href=f"#{ident}") if ident else el("span", outcome.seed, title=outcome.replay)
     )
@@ -132,21 +132,21 @@ def _row(outcome: Outcome, ident: str | None) -> Markup:
     wall, gossip = outcome.wall_seconds, outcome.gossip_bytes_per_node_per_second
     return el(
         "tr",
-        _number(seed, outcome.seed),
+        _number_cell(seed, outcome.seed),
         el("td", outcome.scenario),
-        el("td", verdict(len(outcome.violations), "held"), data_v=len(outcome.violations)),
-        _number(count(outcome.nodes), outcome.nodes),
-        _number(count(outcome.allocations), outcome.allocations),
-        _number(count(refusals), refusals),
-        _number("" if p99 is None else duration(p99), -1 if p99 is None else p99),
-        _number(count(outcome.ring_runs_max), outcome.ring_runs_max),
-        _number(f"{size(gossip)}/s", gossip),
-        _number(duration(wall), wall),
+        el("td", render_verdict(len(outcome.violations), "held"), data_v=len(outcome.violations)),
+        _number_cell(count(outcome.nodes), outcome.nodes),
+        _number_cell(count(outcome.allocations), outcome.allocations),
+        _number_cell(count(refusals), refusals),
+        _number_cell("" if p99 is None else duration(p99), -1 if p99 is None else p99),
+        _number_cell(count(outcome.ring_runs_max), outcome.ring_runs_max),
+        _number_cell(f"{size(gossip)}/s", gossip),
+        _number_cell(duration(wall), wall),
         class_=None if outcome.held else "broken",
     )
 
 
-def _number(shown: Markup | str, value: float) -> Markup:
+def _number_cell(shown: Markup | str, value: float) -> Markup:
     """Renders a numeric table cell, whose `data-v` attribute is the value by which it is sorted."""
     return el("td", shown, class_="num", data_v=str(value))
 

@@ -14,7 +14,7 @@ from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 
-CHANGED = 0.1
+CHANGING_SHARE = 0.1
 """The fraction of the nodes on each side that publish an ownership change during the partition."""
 EQUAL_WITHIN_S = 120.0
 """The most virtual seconds to wait for the nodes to converge."""
@@ -30,7 +30,7 @@ def split(fleet: Fleet, rng: Random, seconds: float) -> Readings:
     fleet.network.cut(sides[0], sides[1])
     fleet.network.cut(sides[1], sides[0])
     for side in sides:
-        for name in rng.sample(side, ceil(CHANGED * len(side))):
+        for name in rng.sample(side, ceil(CHANGING_SHARE * len(side))):
             fleet.timeline.after(rng.uniform(0.0, seconds), _publish_change, fleet, fleet.hosts[name])
     fleet.run(seconds)
     fleet.run(1.0)  # let the last changes spread within their side
@@ -95,15 +95,19 @@ def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
     served_s: list[float] = []
     refused: list[float] = []
 
-    def on_response(answered: object) -> None:
-        allocated = isinstance(getattr(answered, "response", None), Allocated)
+    def on_response(result: object) -> None:
+        allocated = isinstance(getattr(result, "response", None), Allocated)
         (served_s if allocated else refused).append(fleet.now - began)
 
     for number, host in enumerate(new_hosts, start=1):
         host.start()
         host.ask(number, Allocate("pod"), on_response)
     fleet.run_until(lambda: len(served_s) + len(refused) == len(new_hosts), SERVED_WITHIN_S)
-    served, served_runs, grants = fleet.network.total.since(before), reference.runs_count, _grants(fleet)
+    served, served_runs, grants = (
+        fleet.network.total.since(before),
+        reference.runs_count,
+        _count_grants(fleet),
+    )
     fleet.run(seconds)
     quiet = fleet.network.total.since(before)
     nodes, count = len(fleet.hosts), len(new_hosts)
@@ -118,11 +122,11 @@ def mass_join(fleet: Fleet, _rng: Random, seconds: float) -> Readings:
         "datagrams_per_node": served.datagrams / nodes,
         "runs": float(served_runs),
         "runs_after_quiet": float(reference.runs_count),
-        "grants_per_node_in_quiet": (_grants(fleet) - grants) / count,
+        "grants_per_node_in_quiet": (_count_grants(fleet) - grants) / count,
         "sent_bytes_per_node_in_quiet": (quiet.all_bytes - served.all_bytes) / nodes,
     }
 
 
-def _grants(fleet: Fleet) -> int:
+def _count_grants(fleet: Fleet) -> int:
     """Returns the number of transfers between nodes so far, whether requested or unsolicited."""
     return sum(host.reports["space-granted"] + host.reports["space-drifted"] for host in fleet.hosts.values())

@@ -24,7 +24,7 @@ from weaveipam.core.protocol.effects import Channel, Send
 from weaveipam.core.protocol.values import Endpoint
 from weaveipam.daemon.transport import Transport
 
-HERE = Endpoint("127.2.0.1", PORT)
+DAEMON_ENDPOINT = Endpoint("127.2.0.1", PORT)
 """The real daemon's endpoint."""
 TICK_S = 0.005
 """Wall-clock seconds between two advances of virtual time."""
@@ -61,7 +61,7 @@ class _Bridge:
                 transport = await Transport.open(endpoint, partial(self._on_packet, host))
                 stack.push_async_callback(transport.close)
                 self._transports[endpoint] = transport
-            self._fleet.network.outside[HERE] = self._send
+            self._fleet.network.outside[DAEMON_ENDPOINT] = self._send
             self._ahead_s = self._fleet.now - self._loop.time()
             running = asyncio.ensure_future(self._run())
             try:
@@ -73,7 +73,7 @@ class _Bridge:
         """Resends the most recent datagram to the daemon for `seconds`, and returns the number of copies."""
         assert self.packet is not None
         count, until = 0, self._loop.time() + seconds
-        effect = Send(HERE, self.packet, Channel.DATAGRAM)
+        effect = Send(DAEMON_ENDPOINT, self.packet, Channel.DATAGRAM)
         transport = next(iter(self._transports.values()))
         while self._loop.time() < until:
             for _ in range(BURST_PER_TICK):
@@ -133,7 +133,7 @@ async def _daemon(fleet: Fleet, seconds: float, settle_s: float, burst_s: float)
 
 def _plan(fleet: Fleet, directory: Path) -> DaemonPlan:
     join = tuple(str(host.settings.endpoint) for host in fleet.running()[:3])
-    place = Place(str(HERE), str(HERE), None)
+    place = Place(str(DAEMON_ENDPOINT), str(DAEMON_ENDPOINT), None)
     return DaemonPlan(name="measured", directory=directory, place=place, join=join, preset=PRESET)
 
 

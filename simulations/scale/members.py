@@ -19,17 +19,17 @@ DEATH_WITHIN_S = 120.0
 """The most virtual seconds to wait until a crash is detected."""
 RETURN_WITHIN_S = 120.0
 """The most virtual seconds to wait until restarted nodes are seen as alive."""
-SLOWED = 0.3
+SLOW_NODE_SHARE = 0.3
 """The fraction of the nodes that are slow in the `slowed` measurement."""
-SLOWED_INPUTS = 0.1
+DELAYED_PACKET_SHARE = 0.1
 """The fraction of a slow node's incoming packets that are delayed."""
-SLOWED_S = (0.5, 5.0)
+DELAY_RANGE_S = (0.5, 5.0)
 """The minimum and maximum delay of such a packet, in seconds. Delays are uniformly distributed."""
-MASS = 0.9
+MASS_FAILURE_SHARE = 0.9
 """The fraction of the nodes that lose power together in a mass failure."""
-OFF_S = 5.0
+DOWNTIME_S = 5.0
 """Seconds for which the nodes stay down in a mass restart."""
-STARTS_S = 1.0
+START_SPREAD_S = 1.0
 """Seconds over which the starts of a mass restart are spread."""
 
 
@@ -133,8 +133,8 @@ def slowed(fleet: Fleet, rng: Random, seconds: float) -> Readings:
     """Counts false failure detections while some nodes receive some of their packets late."""
     deaths = _DeathTracker(fleet)
     hosts = list(fleet.hosts.values())
-    for host in rng.sample(hosts, ceil(SLOWED * len(hosts))):
-        host.delayed = lambda: rng.uniform(*SLOWED_S) if rng.random() < SLOWED_INPUTS else 0.0
+    for host in rng.sample(hosts, ceil(SLOW_NODE_SHARE * len(hosts))):
+        host.delayed = lambda: rng.uniform(*DELAY_RANGE_S) if rng.random() < DELAYED_PACKET_SHARE else 0.0
     return _false_deaths(fleet, deaths, seconds)
 
 
@@ -156,14 +156,14 @@ def _false_deaths(fleet: Fleet, deaths: _DeathTracker, seconds: float) -> Readin
 def mass_restart(fleet: Fleet, rng: Random) -> Readings:
     """Power-cycles 90 % of the nodes, and measures the time until every node sees all others again."""
     hosts = list(fleet.hosts.values())
-    chosen = rng.sample(hosts, ceil(MASS * len(hosts)))
+    chosen = rng.sample(hosts, ceil(MASS_FAILURE_SHARE * len(hosts)))
     for host in chosen:
         host.lose_power()
-    fleet.run(OFF_S)
+    fleet.run(DOWNTIME_S)
     before, began = fleet.network.total.copy(), fleet.now
     for host in chosen:
-        fleet.timeline.after(rng.uniform(0.0, STARTS_S), host.start)
-    fleet.run(STARTS_S)
+        fleet.timeline.after(rng.uniform(0.0, START_SPREAD_S), host.start)
+    fleet.run(START_SPREAD_S)
     unchecked = iter(hosts)
     lagging = next(unchecked, None)
 

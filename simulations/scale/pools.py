@@ -21,14 +21,14 @@ def new_pool(fleet: Fleet, rng: Random) -> Readings:
     """Creates a /12 pool, and measures the time until every node owns free addresses in it."""
     hosts, began = fleet.running(), fleet.now
     pool = parse_pool({"name": "new", "ranges": ["172.16.0.0/12"]})
-    grants = _grants(fleet)
-    rng.choice(hosts).ask(1, ChangePool(pool.name, None, pool), lambda _answered: None)
-    serves_s = fleet.now - began if fleet.run_until(once_all(hosts, _serves), WITHIN_S, 0.05) else None
+    grants = _count_grants(fleet)
+    rng.choice(hosts).ask(1, ChangePool(pool.name, None, pool), lambda _result: None)
+    serves_s = fleet.now - began if fleet.run_until(once_all(hosts, _can_allocate), WITHIN_S, 0.05) else None
     fleet.run(AFTER_S)
-    return {"serves_s": serves_s, "grants": float(_grants(fleet) - grants)}
+    return {"serves_s": serves_s, "grants": float(_count_grants(fleet) - grants)}
 
 
-def _serves(host: Host) -> bool:
+def _can_allocate(host: Host) -> bool:
     """Returns whether a node owns a free address in the new pool."""
     report = host.show(GetReport()) if host.idle else None
     return isinstance(report, MemberReport) and any(
@@ -36,6 +36,6 @@ def _serves(host: Host) -> bool:
     )
 
 
-def _grants(fleet: Fleet) -> int:
+def _count_grants(fleet: Fleet) -> int:
     """Returns the number of requested address transfers between nodes so far."""
     return sum(host.reports["space-granted"] for host in fleet.hosts.values())

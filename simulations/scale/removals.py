@@ -8,7 +8,7 @@ from random import Random
 
 from simulations.scale.dissemination import Readings
 from simulations.scale.fleet import Fleet, Host
-from simulations.scale.members import DEATH_WITHIN_S, MASS
+from simulations.scale.members import DEATH_WITHIN_S, MASS_FAILURE_SHARE
 from simulations.scale.traffic import Traffic
 from simulations.simulator.machine import RequestResult
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress, RemovePeers
@@ -36,9 +36,9 @@ class _Command:
         self._request_count += 1
         self._host.ask(self._request_count, self._request, self._on_response)
 
-    def _on_response(self, answered: RequestResult | None) -> None:
-        assert answered is not None
-        view = answered.response
+    def _on_response(self, result: RequestResult | None) -> None:
+        assert result is not None
+        view = result.response
         assert isinstance(view, DecisionProgress), view
         self.done = {peer.name for peer in view.removed}.issuperset(self._request.names)
         if not self.done:
@@ -56,7 +56,7 @@ def reclaim(fleet: Fleet, rng: Random) -> Readings:
 
 def reclaim_most(fleet: Fleet, rng: Random) -> Readings:
     """Crashes 90 % of the nodes and measures their removal, while many nodes still consider them alive."""
-    victims = _power_off(fleet, rng, ceil(MASS * len(fleet.hosts)))
+    victims = _power_off(fleet, rng, ceil(MASS_FAILURE_SHARE * len(fleet.hosts)))
     fleet.run(PAUSE_S)
     return _measure_removal(fleet, rng, victims)
 

@@ -20,7 +20,7 @@ from cni.conflists import STANDARD_PLUGINS
 from cni.traces import RESULTS
 from simulations.testbeds.hosts.place import Place
 from simulations.testbeds.hosts.processes import Daemon, DaemonPlan
-from simulations.testbeds.kubernetes.dockerfile import copied
+from simulations.testbeds.kubernetes.dockerfile import copied_paths
 
 ROOT = Path(__file__).resolve().parents[2]
 DEPLOY = ROOT / "deploy"
@@ -262,8 +262,8 @@ def test_image_is_built_from_what_is_there() -> None:
     """Each source in the Dockerfile exists, and is not excluded from the build."""
     admitted = re.findall(r"^!(.*)$", (DEPLOY / "Dockerfile.dockerignore").read_text(), re.MULTILINE)
 
-    assert [source for source in copied(DOCKERFILE) if not (ROOT / source).exists()] == []
-    assert sorted(copied(DOCKERFILE)) == sorted(admitted)
+    assert [source for source in copied_paths(DOCKERFILE) if not (ROOT / source).exists()] == []
+    assert sorted(copied_paths(DOCKERFILE)) == sorted(admitted)
 
 
 def test_image_has_the_whole_project() -> None:
@@ -272,7 +272,7 @@ def test_image_has_the_whole_project() -> None:
     wheel = project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"]
 
     assert {*wheel, project["project"]["readme"], *project["project"]["license-files"]} <= set(
-        copied(DOCKERFILE)
+        copied_paths(DOCKERFILE)
     )
 
 

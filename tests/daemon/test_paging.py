@@ -21,7 +21,7 @@ def test_each_pool_is_in_each_answer_once(tmp_path: Path) -> None:
     names = [f"p{number:03}" for number in range(2 * POOLS)]
     pools = tuple(f"{name}=10.{number // 256}.{number % 256}.0/24" for number, name in enumerate(names))
     with ExitStack() as stack:
-        plans = (replace(each.plan, pools=pools) for each in daemons.together(tmp_path, 3, ""))
+        plans = (replace(each.plan, pools=pools) for each in daemons.cluster_daemons(tmp_path, 3, ""))
         first, _, off = members = [stack.enter_context(Daemon(plan)) for plan in plans]
         daemons.start_all(members)
         off.kill()
@@ -40,7 +40,7 @@ def test_each_pool_is_in_each_answer_once(tmp_path: Path) -> None:
 
 def test_a_long_list_has_all_allocations_with_their_ends(tmp_path: Path) -> None:
     """A long list contains all allocations with their expiry times, sorted by key."""
-    with daemons.alone(tmp_path) as daemon:
+    with daemons.single_daemon(tmp_path) as daemon:
         daemons.start(daemon)
         daemon.terminate()
         daemons.add_allocations(daemon, ALLOCATIONS)

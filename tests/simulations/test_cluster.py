@@ -11,8 +11,8 @@ from simulations.testbeds.hosts.relay import Relay
 def test_an_address_held_by_two_is_a_duplicate() -> None:
     """A duplicate is reported with the second container, and the one that already has the address."""
     ledger = ResponseLog()
-    ledger.given("one", ["10.0.0.1"])
-    ledger.given("two", ["10.0.0.2", "10.0.0.1"])
+    ledger.record_allocation("one", ["10.0.0.1"])
+    ledger.record_allocation("two", ["10.0.0.2", "10.0.0.1"])
 
     assert ledger.duplicates == ["10.0.0.1 was allocated to two, but one has it"]
 
@@ -20,9 +20,9 @@ def test_an_address_held_by_two_is_a_duplicate() -> None:
 def test_an_address_that_was_returned_may_be_given_again() -> None:
     """When a container returns its addresses, others may get them."""
     ledger = ResponseLog()
-    ledger.given("one", ["10.0.0.1"])
-    ledger.returned("one")
-    ledger.given("two", ["10.0.0.1"])
+    ledger.record_allocation("one", ["10.0.0.1"])
+    ledger.record_release("one")
+    ledger.record_allocation("two", ["10.0.0.1"])
 
     assert (ledger.duplicates, ledger.held(), ledger.assigned_count) == ([], {"two": ("10.0.0.1",)}, 2)
 
@@ -30,8 +30,8 @@ def test_an_address_that_was_returned_may_be_given_again() -> None:
 def test_the_same_answer_again_is_no_duplicate() -> None:
     """A repeated ADD with the same response counts once."""
     ledger = ResponseLog()
-    ledger.given("one", ["10.0.0.1"])
-    ledger.given("one", ["10.0.0.1"])
+    ledger.record_allocation("one", ["10.0.0.1"])
+    ledger.record_allocation("one", ["10.0.0.1"])
 
     assert (ledger.duplicates, ledger.assigned_count) == ([], 1)
 
@@ -39,8 +39,8 @@ def test_the_same_answer_again_is_no_duplicate() -> None:
 def test_another_answer_for_the_same_container_is_reported() -> None:
     """A repeated ADD must not get another address."""
     ledger = ResponseLog()
-    ledger.given("one", ["10.0.0.1"])
-    ledger.given("one", ["10.0.0.2"])
+    ledger.record_allocation("one", ["10.0.0.1"])
+    ledger.record_allocation("one", ["10.0.0.2"])
 
     assert len(ledger.duplicates) == 1
 
@@ -48,7 +48,7 @@ def test_another_answer_for_the_same_container_is_reported() -> None:
 def test_returning_an_unknown_container_is_harmless() -> None:
     """A DEL of an unknown container changes nothing."""
     ledger = ResponseLog()
-    ledger.returned("none")
+    ledger.record_release("none")
 
     assert ledger.held() == {}
 

@@ -47,7 +47,7 @@ PORT = 80
 """The port of every test Service."""
 OTHER_PORT = 22
 """A port that belongs to no Service, but on which every node listens at all its addresses."""
-PATIENCE_S = 90.0
+WAIT_TIMEOUT_S = 90.0
 """The timeout for every wait, in seconds."""
 _SERVICE_NAMESPACE = "default"
 _CONNECT_TIMEOUT_S = 0.1
@@ -218,7 +218,7 @@ class AnnouncingCluster(Closable):
             self.daemons[name].start()
             self.routes[name].start()
         for name in names:
-            self.daemons[name].wait_ready(PATIENCE_S)
+            self.daemons[name].wait_ready(WAIT_TIMEOUT_S)
 
     def kill(self, name: str) -> None:
         """Simulates a power failure by disconnecting a node and killing its processes."""
@@ -279,7 +279,7 @@ class AnnouncingCluster(Closable):
         Raises:
             TimeoutError: time ran out. The message includes `what` and the logs of the routes processes.
         """
-        deadline = time.monotonic() + PATIENCE_S
+        deadline = time.monotonic() + WAIT_TIMEOUT_S
         while not (found := condition()):
             if time.monotonic() > deadline:
                 logs = [f"{name}:\n{routes.log.read_text()[-1500:]}" for name, routes in self.routes.items()]

@@ -39,7 +39,7 @@ class ResponseLog:
     """The ID of the container that holds each address, keyed by address."""
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
-    def given(self, container: str, addresses: Sequence[str]) -> None:
+    def record_allocation(self, container: str, addresses: Sequence[str]) -> None:
         """Records the addresses assigned to a container. Call it as soon as the response arrives."""
         with self._lock:
             for address in addresses:
@@ -52,7 +52,7 @@ class ResponseLog:
                 self.duplicates.append(f"{container} had {self._held[container]}, but received {addresses}")
             self._held[container] = tuple(addresses)
 
-    def returned(self, container: str) -> None:
+    def record_release(self, container: str) -> None:
         """Forgets a container. Call it before the DEL, because the address can be reused immediately."""
         with self._lock:
             for address in self._held.pop(container, ()):
@@ -83,7 +83,7 @@ class HostRuntime:
         """
         result = self.call("ADD", container)
         addresses = addresses_of(result)
-        self._responses.given(container, addresses)
+        self._responses.record_allocation(container, addresses)
         self._results[container] = result
         return addresses
 
@@ -103,7 +103,7 @@ class HostRuntime:
         Raises:
             PluginError: the plugin reported an error.
         """
-        self._responses.returned(container)
+        self._responses.record_release(container)
         self.call("DEL", container)
         self._results.pop(container, None)
 

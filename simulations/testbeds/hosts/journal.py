@@ -57,7 +57,7 @@ class Journal:
         with self.lock:
             return next(self._requests)
 
-    def state(self, make_fact: Callable[[float], Fact]) -> None:
+    def record(self, make_fact: Callable[[float], Fact]) -> None:
         """Records a fact and runs the checkers on it. The callable builds the fact from the current time."""
         with self.lock:
             fact = make_fact(self.now)

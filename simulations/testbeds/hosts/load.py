@@ -34,13 +34,13 @@ from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
 WORKERS = 24
 """The maximum number of concurrent calls. A scheduled ADD is skipped while all workers are busy."""
 
-REPEATED = 0.05
+REPEAT_SHARE = 0.05
 """The fraction of ADDs that are repeated, as if the runtime had missed the response."""
 
-PLUGGED_MAX = 6
+CONNECTED_PODS_MAX = 6
 """The maximum number of pods that get a real namespace and a bridge port, which makes their calls slow."""
 
-DELETIONS_MAX = 3
+DELETE_ATTEMPTS_MAX = 3
 """
 The maximum number of attempts to delete a pod.
 
@@ -76,21 +76,19 @@ class _Demand:
 class Clients:
     """The container runtimes of all hosts. Their threads run from construction until `close`."""
 
-    def __init__(
-        self, hosts: dict[str, Host], journal: Journal, chance: Random, lab: Lab | None = None
-    ) -> None:
+    def __init__(self, hosts: dict[str, Host], journal: Journal, rng: Random, lab: Lab | None = None) -> None:
         """
         Starts the threads, initially without any load.
 
         Args:
             hosts: The hosts, keyed by name. The caller may add more later.
             journal: The journal that records every call.
-            chance: The random number generator that chooses the host and time of each call.
+            rng: The random number generator that chooses the host and time of each call.
             lab: The network in which to create pod namespaces. If it is None, pods only get addresses.
         """
         self._hosts = hosts
         self._journal = journal
-        self._rng = chance
+        self._rng = rng
         self._lab = lab
         self._demand = _Demand()
         self._next_add_at = 0.0
@@ -99,7 +97,7 @@ class Clients:
         self._deletions: list[tuple[float, str]] = []
         """A heap of scheduled deletions, as (time, container ID) pairs."""
         self._numbers = count(1)
-        self._plugged_count = 0
+        self._connected_count = 0
         self._busy_count = 0
         self._closing = False
         self._changed = threading.Condition(journal.lock)
@@ -135,7 +133,7 @@ class Clients:
         """Simulates a power failure, which kills the host's processes and pods."""
         host.lose_power()
         with self._changed:
-            self._journal.state(partial(Emptied, machine=host.name))
+            self._journal.record(partial(Emptied, machine=host.name))
             for pod in self.pods_of(host):
                 self._forget_lost_pod(host, pod)
 
@@ -147,7 +145,7 @@ class Clients:
             for pod in self.pods_of(host):
                 if pod.container not in known:
                     number = self._record_request(host, pod, give=False)
-                    self._journal.state(partial(Vanished, request=number))
+                    self._journal.record(partial(Vanished, request=number))
                     self._forget_lost_pod(host, pod)
             host.lost = [pod for pod in pods if pod.container not in self._pods]
 
@@ -246,10 +244,10 @@ class Clients:
 
         The pod is deleted after `hold_s` seconds. If `hold_s` is None, it stays until `release`.
         """
-        pod, power_failures = self._make_pod(may_plug=hold_s is not None), host.power_failure_count
+        pod, power_failures = self._make_pod(may_connect=hold_s is not None), host.power_failure_count
         if not self._run_add(host, pod, power_failures):
             return False
-        if pod.namespace is None and self._rng.random() < REPEATED:
+        if pod.namespace is None and self._rng.random() < REPEAT_SHARE:
             self._run_add(host, pod, power_failures)
         with self._changed:
             is_alive = host.power_failure_count == power_failures
@@ -262,26 +260,31 @@ class Clients:
             self._run_del(host, pod)
         return is_alive
 
-    def _make_pod(self, *, may_plug: bool) -> Pod:
+    def _make_pod(self, *, may_connect: bool) -> Pod:
         container = f"pod{next(self._numbers)}"
         with self._changed:
-            if self._lab is None or not may_plug or self._plugged_count >= PLUGGED_MAX or self._closing:
+            if (
+                self._lab is None
+                or not may_connect
+                or self._connected_count >= CONNECTED_PODS_MAX
+                or self._closing
+            ):
                 return Pod(container, None)
-            self._plugged_count += 1
+            self._connected_count += 1
         return Pod(container, self._lab.add_pod())
 
-    def _unplug(self, pod: Pod) -> None:
+    def _remove_namespace(self, pod: Pod) -> None:
         """Removes a pod's network namespace, if it has one."""
         if pod.namespace is not None and self._lab is not None:
             with self._changed:
-                self._plugged_count -= 1
+                self._connected_count -= 1
             self._lab.remove_pod(pod.namespace)
             pod.namespace = None
 
     def _forget_lost_pod(self, host: Host, pod: Pod) -> None:
         """Forgets a pod that died without a DEL, and queues it for deletion after the next power-on."""
         del self._pods[pod.container]
-        self._unplug(pod)
+        self._remove_namespace(pod)
         host.lost.append(pod)
 
     def _run_add(self, host: Host, pod: Pod, power_failures: int) -> bool:
@@ -302,9 +305,9 @@ class Clients:
         with self._changed:
             is_alive = host.power_failure_count == power_failures
             if is_alive:
-                self._journal.state(partial(Given, request=number, addresses=addresses, immediate=False))
+                self._journal.record(partial(Given, request=number, addresses=addresses, immediate=False))
             else:  # the host lost power during the call, so the pod is gone
-                self._journal.state(partial(Vanished, request=number))
+                self._journal.record(partial(Vanished, request=number))
         if not is_alive:
             self._run_del(host, pod)
         return is_alive
@@ -315,13 +318,13 @@ class Clients:
         with self._changed:
             self._journal.failures[str(reason or "no-answer")] += 1
             if reason is None:
-                self._journal.state(partial(Vanished, request=number))
+                self._journal.record(partial(Vanished, request=number))
             else:
-                self._journal.state(partial(Refused, request=number, reason=str(reason), detail=detail))
+                self._journal.record(partial(Refused, request=number, reason=str(reason), detail=detail))
         if reason is None:  # the ADD may have allocated something, so a runtime must send a DEL
             self._run_del(host, pod)
         else:
-            self._unplug(pod)
+            self._remove_namespace(pod)
 
     def _delete(self, container: str) -> None:
         with self._changed:
@@ -334,19 +337,19 @@ class Clients:
     def _run_del(self, host: Host, pod: Pod, *, checked: bool = False) -> None:
         """Runs DEL for a pod. If `checked` is true, first asks whether the allocation still exists."""
         confirmed = self._run_check(host, pod) if checked else None
-        for _ in range(DELETIONS_MAX):
+        for _ in range(DELETE_ATTEMPTS_MAX):
             number = self._record_request(host, pod, give=False)
             try:
                 host.delete(pod)
             except PluginError:  # the plugin was killed by a power failure, so retry
-                self._journal.state(partial(Vanished, request=number))
+                self._journal.record(partial(Vanished, request=number))
                 continue
             if confirmed is None:
-                self._journal.state(partial(Vanished, request=number))
+                self._journal.record(partial(Vanished, request=number))
             else:
-                self._journal.state(partial(Taken, request=number, addresses=confirmed))
+                self._journal.record(partial(Taken, request=number, addresses=confirmed))
             break
-        self._unplug(pod)
+        self._remove_namespace(pod)
 
     def _run_check(self, host: Host, pod: Pod) -> Addresses | None:
         """
@@ -365,7 +368,7 @@ class Clients:
     def _record_request(self, host: Host, pod: Pod, *, give: bool) -> int:
         """Records the start of an ADD (if `give` is true) or a DEL, and returns its request number."""
         number, key = self._journal.next_request(), host.key(pod)
-        self._journal.state(
+        self._journal.record(
             partial(Asked, request=number, machine=host.name, life=host.life, key=key, give=give)
         )
         return number

@@ -274,7 +274,7 @@ class HostStage:
         for name in names:
             life = self._hosts[name].life
             self._take_down([name], "stop", "told to leave", self._leave)
-            self.journal.state(partial(Departed, machine=name, life=life))
+            self.journal.record(partial(Departed, machine=name, life=life))
 
     def start(self, *names: str) -> None:
         """Restarts the given daemons if they are down, unless they have left the cluster."""
@@ -303,7 +303,7 @@ class HostStage:
         An unfinished removal continues in that daemon.
         """
         self.journal.mark("phase", (at, *names), f"{at} is asked to remove {' '.join(names)}")
-        self.journal.state(partial(Condemned, lives=tuple(self._hosts[name].life for name in names)))
+        self.journal.record(partial(Condemned, lives=tuple(self._hosts[name].life for name in names)))
         deadline = time.monotonic() + wait_s
         survivors: list[str] | None = None
         while True:
@@ -393,7 +393,7 @@ class HostStage:
         )
         self._hosts[name].restore(self._snapshot_path(name))
         self._rolled_back = True
-        self.journal.state(partial(Forgot, machine=name, older=True, apart=apart))
+        self.journal.record(partial(Forgot, machine=name, older=True, apart=apart))
         self._start((name,))
 
     def clone(self, name: str) -> str:
@@ -519,7 +519,7 @@ class HostStage:
                 self.journal.report_violation(
                     "node", f"the daemon of {name} exited unexpectedly; its last log line was: {last_line}"
                 )
-                self.journal.state(partial(Down, machine=name))
+                self.journal.record(partial(Down, machine=name))
                 host.expected = False
         return self.watcher.observe(self._connectivity(), settled=settled)
 
@@ -556,7 +556,7 @@ class HostStage:
         for name in running:
             self.journal.end("pause", (name,))
             action(self._hosts[name])
-            self.journal.state(partial(Down, machine=name))
+            self.journal.record(partial(Down, machine=name))
         self.watcher.note_connectivity(self._connectivity())
 
     def _stop(self, host: Host) -> None:

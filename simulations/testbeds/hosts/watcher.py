@@ -52,7 +52,7 @@ class Watcher:
         self._differ_since: float | None = None
         self._reach: Reach = {}
         """The connectivity that has held without interruption since the last recorded observation."""
-        journal.state(partial(Began, pools=tuple(pools)))
+        journal.record(partial(Began, pools=tuple(pools)))
 
     @property
     def rings_differ(self) -> bool:
@@ -75,7 +75,7 @@ class Watcher:
             self._hosts[name].life = view.life
         if is_consistent:
             connected = {name: others & views.keys() for name, others in self._reach.items()}
-            self._journal.state(partial(Observed, views=views, settled=settled, reach=connected))
+            self._journal.record(partial(Observed, views=views, settled=settled, reach=connected))
             self._reach = reach
         self._compare(views, reach)
         self._sample(views)

@@ -20,7 +20,7 @@ def write(
     names: Sequence[str],
     settings: Mapping[str, object],
     digests: Mapping[Path, str],
-    left_out: Collection[Path] = (),
+    omitted: Collection[Path] = (),
 ) -> None:
     """
     Writes an archive that contains one image for this machine's architecture.
@@ -30,7 +30,7 @@ def write(
         names: The image's names, each including the registry and tag.
         settings: The image's container configuration, with fields such as `Env` and `Cmd`.
         digests: The SHA-256 digest of each layer, keyed by the layer's file, starting with the base layer.
-        left_out: The layers to omit from the archive, because the importing node already has them.
+        omitted: The layers to omit from the archive, because the importing node already has them.
     """
     machine = platform.machine()
     configuration = {
@@ -55,7 +55,7 @@ def write(
     with tarfile.open(archive, "w") as image:
         layers.add_text(image, "oci-layout", b'{"imageLayoutVersion": "1.0.0"}')
         for path, digest in digests.items():
-            if path not in left_out:
+            if path not in omitted:
                 image.add(path, f"blobs/sha256/{digest}")
         for content in (config, text):
             layers.add_text(image, f"blobs/sha256/{hashlib.sha256(content).hexdigest()}", content)

@@ -17,7 +17,7 @@ from pathlib import Path
 from simulations.testbeds.kubernetes.node_namespaces import CLONE_NEWNS, CLONE_NEWUTS, unshare
 from simulations.testbeds.kubernetes.programs import RUNTIME_PROGRAMS, program
 
-OWN_DIRECTORIES = ("/var/lib", "/var/log", "/opt", "/run")
+PRIVATE_DIRECTORIES = ("/var/lib", "/var/log", "/opt", "/run")
 """
 The directories that are private to each node. The rest is shared with the machine, with an overlay on /etc.
 """
@@ -79,7 +79,7 @@ def _mount_directories(directory: Path) -> None:
         path.mkdir(exist_ok=True)
     _mount("-t", "overlay", "-o", f"lowerdir=/etc,upperdir={changes},workdir={work}", "overlay", "/etc")
     _write_etc()
-    for name in OWN_DIRECTORIES:
+    for name in PRIVATE_DIRECTORIES:
         private = directory / "disk" / name.lstrip("/")
         private.mkdir(parents=True, exist_ok=True)
         _mount("--bind", private, name)

@@ -69,7 +69,7 @@ class Authority:
         )
         return certificate, key
 
-    def admit(self, user: str, subject: str) -> Path:
+    def create_user(self, user: str, subject: str) -> Path:
         """Writes a kubeconfig for a new user with a subject like `/CN=admin`, and returns its path."""
         certificate, key = self.sign(user, subject)
         path = self._layout.kubeconfig(user)

@@ -71,12 +71,14 @@ def wait_no_leaks(cluster: Cluster, timeout_s: float = LEAK_S) -> list[str]:
 
     def check() -> list[str]:
         pods = observe.pods(cluster)
-        return findings.without_pod(pods, observe.views(cluster, ())) + observe.unreachable_pools(cluster)
+        return findings.leaked_addresses(pods, observe.views(cluster, ())) + observe.unreachable_pools(
+            cluster
+        )
 
     return _wait(check, timeout_s)
 
 
-def wait_quiet(cluster: Cluster, timeout_s: float = SETTLE_S) -> list[str]:
+def wait_no_findings(cluster: Cluster, timeout_s: float = SETTLE_S) -> list[str]:
     """Waits until `check --all` reports nothing, and returns the findings that remain on timeout."""
     return _wait(lambda: silent_outages.problems(cluster), timeout_s)
 
@@ -99,7 +101,7 @@ def _find_duplicates(cluster: Cluster) -> list[str]:
     found = {}
     for node in cluster.nodes:
         with suppress(OSError):  # the node's daemon is not running
-            found[node.name] = observe.allocated(node)
+            found[node.name] = observe.pod_allocations(node)
     return findings.duplicate_allocations(found)
 
 

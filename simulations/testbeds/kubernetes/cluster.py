@@ -146,8 +146,8 @@ class Cluster:
         self.layout.store_variant(variant)
         authority = Authority(self.layout)
         authority.create()
-        authority.admit("admin", "/O=system:masters/CN=admin")
-        authority.admit("proxy", "/CN=system:kube-proxy")
+        authority.create_user("admin", "/O=system:masters/CN=admin")
+        authority.create_user("proxy", "/CN=system:kube-proxy")
         self.network.build()
         scripts.write(self.layout, self.network)
 
@@ -167,7 +167,7 @@ class Cluster:
             first.stop_containerd()
 
         def boot(node: Node) -> None:
-            node.take_images(first)
+            node.link_images(first)
             node.boot()
 
         with ThreadPoolExecutor(max_workers=os.cpu_count()) as pool:

@@ -33,9 +33,9 @@ from simulations.testbeds.kubernetes.programs import find, program
 
 ROOT = Path(simulations.__path__[0]).parent
 DOCKERFILE = ROOT / "deploy" / "Dockerfile"
-KEPT = ROOT / ".cache" / "image"
+CACHE = ROOT / ".cache" / "image"
 """The cache directory, which holds the archive, the base image and the layers of earlier builds."""
-ARCHIVE = KEPT / "weaveipam.tar"
+ARCHIVE = CACHE / "weaveipam.tar"
 
 _PROGRAMS = ("debootstrap", "slirp4netns")
 """The binaries that a build requires. Their Debian packages have the same names."""
@@ -75,7 +75,7 @@ def why_not_built() -> str | None:
     return None
 
 
-def copied(dockerfile: Path) -> list[str]:
+def copied_paths(dockerfile: Path) -> list[str]:
     """Returns the files and directories that a Dockerfile copies from the checkout."""
     lines = re.findall(r"^COPY (?!--from=)(.*) \S+$", dockerfile.read_text(), re.MULTILINE)
     return " ".join(lines).split()
@@ -131,7 +131,7 @@ def build(say: Callable[[str], None]) -> None:
     (release,) = re.findall(r"^ARG BASE=debian:(\w+)-slim$", DOCKERFILE.read_text(), re.MULTILINE)
     # The `localhost` prefix ensures that the name never resolves to an external registry.
     base = f"localhost/debian:{release}-slim"
-    with engine(KEPT / "docker", online=True) as docker:
+    with engine(CACHE / "docker", online=True) as docker:
         if not docker.docker(f"images --quiet {base}"):
             say(f"Creating {base} with debootstrap")
             debian.bootstrap(release, docker.directory / "base")
@@ -177,7 +177,7 @@ def _connected(namespace: Path) -> Iterator[None]:
 def _sources() -> Iterator[Path]:
     """Yields the files from which the image is built."""
     yield DOCKERFILE
-    for name in copied(DOCKERFILE):
+    for name in copied_paths(DOCKERFILE):
         for path in (ROOT / name, *(ROOT / name).rglob("*")):
             if path.is_file() and path.parent.name not in {"__pycache__", "bin"}:
                 yield path

@@ -95,7 +95,7 @@ def duplicate_allocations(allocated: Mapping[str, Iterable[str]]) -> list[str]:
     ]
 
 
-def without_pod(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
+def leaked_addresses(pods: Iterable[Pod], nodes: Mapping[str, NodeView]) -> list[str]:
     """Reports allocated addresses that no pod on the node has. A terminating pod still has its address."""
     held = {(pod.node, pod.address) for pod in pods}
     return [

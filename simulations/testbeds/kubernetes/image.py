@@ -20,7 +20,7 @@ from weaveipam import __version__
 NAME = f"docker.io/library/weaveipam:{__version__}"
 """The default image name, which matches the manifests in `deploy/`."""
 
-KEPT = Path(f"/var/tmp/weaveipam-image-{os.geteuid()}")  # noqa: S108 - later builds must find it
+CACHE = Path(f"/var/tmp/weaveipam-image-{os.geteuid()}")  # noqa: S108 - later builds must find it
 """The directory in which the current user's layers are cached."""
 
 _CACHE_TTL_S = 86400.0
@@ -49,7 +49,7 @@ class Image:
             OSError: a file of the installation cannot be read, or a layer cannot be written.
         """
         self.name = name
-        KEPT.mkdir(parents=True, exist_ok=True)
+        CACHE.mkdir(parents=True, exist_ok=True)
         key = image_contents.machine_key()
         self._machine = _cached_layer(f"machine-{key}") or _write_layer(f"machine-{key}", _fill_machine)
         os.utime(self._machine)
@@ -57,37 +57,37 @@ class Image:
         previous = _cached_layer(f"sources-{key}")
         compiled = {} if previous is None else image_contents.compiled_modules(previous)
         self._sources = _write_layer(f"sources-{key}", lambda layer: _fill_sources(layer, compiled))
-        for path in KEPT.iterdir():
+        for path in CACHE.iterdir():
             if time.time() - path.stat().st_mtime > _CACHE_TTL_S:
                 path.unlink(missing_ok=True)
 
     def save(self, archive: Path) -> None:
         """Writes an archive of the whole image, for `ctr images import`."""
-        self._pack(archive, left_out=[])
+        self._pack(archive, omitted=[])
 
     def save_update(self, archive: Path) -> None:
         """Writes an archive without the large base layer, for nodes that have it from an earlier image."""
-        self._pack(archive, left_out=[self._machine])
+        self._pack(archive, omitted=[self._machine])
 
-    def _pack(self, archive: Path, left_out: Collection[Path]) -> None:
+    def _pack(self, archive: Path, omitted: Collection[Path]) -> None:
         digests = {path: _digest(path) for path in (self._machine, self._sources)}
-        archives.write(archive, [self.name], _SETTINGS, digests, left_out)
+        archives.write(archive, [self.name], _SETTINGS, digests, omitted)
 
 
 def _cached_layer(name: str) -> Path | None:
     """Returns the newest cached layer with the given name, or None if there is none."""
-    found = sorted(KEPT.glob(f"{name}-*.tar"), key=lambda path: path.stat().st_mtime)
+    found = sorted(CACHE.glob(f"{name}-*.tar"), key=lambda path: path.stat().st_mtime)
     return found[-1] if found else None
 
 
 def _write_layer(name: str, fill: Callable[[Layer], None]) -> Path:
     """Writes a layer to the cache, and returns its path. The file name ends with the layer's digest."""
-    new = KEPT / f"{name}.{os.getpid()}"
+    new = CACHE / f"{name}.{os.getpid()}"
     layer = Layer(new)
     try:
         fill(layer)
         layer.close()
-        return new.rename(KEPT / f"{name}-{layers.digest(new)}.tar")
+        return new.rename(CACHE / f"{name}-{layers.digest(new)}.tar")
     finally:
         new.unlink(missing_ok=True)
 

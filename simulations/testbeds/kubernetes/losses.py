@@ -16,7 +16,7 @@ from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.node import Node
 from simulations.testbeds.kubernetes.observe import address_of, objects, pods
 from simulations.testbeds.kubernetes.steps import (
-    PATIENCE_S,
+    WAIT_TIMEOUT_S,
     FaultError,
     Say,
     are_bound,
@@ -46,7 +46,7 @@ def scale_down(cluster: Cluster, rng: Random, say: Say) -> None:
     # Check before the drain, which also cordons the nodes and would mask the effect of the taint.
     if (electors := electors_of(survivor)) != {survivor.name}:
         raise FaultError(f"{TAINTED_S:.0f} s after the taint, the electors are {', '.join(sorted(electors))}")
-    kubectl(cluster, "drain", *names, "--ignore-daemonsets", f"--timeout={PATIENCE_S:.0f}s")
+    kubectl(cluster, "drain", *names, "--ignore-daemonsets", f"--timeout={WAIT_TIMEOUT_S:.0f}s")
     _replace(cluster, victims, say)
 
 

@@ -92,7 +92,7 @@ class Node:
         """Stops containerd gracefully, so that its files are in a consistent state."""
         self._records.end([CONTAINERD])
 
-    def take_images(self, other: Node) -> None:
+    def link_images(self, other: Node) -> None:
         """Hard-links another node's images into this new node. The other's containerd must be stopped."""
         source, target = (node.directory / "disk" / "var" / "lib" / "containerd" for node in (other, self))
         target.parent.mkdir(parents=True)
@@ -105,7 +105,7 @@ class Node:
         """Starts the kubelet, without waiting for it to register the node."""
         user = self.name
         if not self._layout.kubeconfig(user).exists():
-            Authority(self._layout).admit(user, f"/O=system:nodes/CN=system:node:{user}")
+            Authority(self._layout).create_user(user, f"/O=system:nodes/CN=system:node:{user}")
         ipv6_suffix = f",{node_address_6(self.number)}" if self._layout.variant.is_dual_stack else ""
         self._launch(
             KUBELET,

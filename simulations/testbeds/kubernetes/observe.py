@@ -126,7 +126,7 @@ def ask(node: Node, path: str, method: str = "GET", body: Mapping[str, Any] | No
         raise OSError(f"the daemon of {node.name}: {error}") from None
 
 
-def allocated(node: Node) -> dict[str, str]:
+def pod_allocations(node: Node) -> dict[str, str]:
     """Maps each pod address that a node's daemon has allocated to its key. Raises `OSError` like `ask`."""
     return {
         address["address"]: item["key"]
@@ -142,7 +142,7 @@ def _view(node: Node, addresses: Sequence[str]) -> NodeView:
     return NodeView(
         node=node.name,
         address=str(node.address),
-        allocated=allocated(node),
+        allocated=pod_allocations(node),
         runs=runs,
         lent=lent,
         next_hops=_next_hops(node, addresses),

@@ -21,9 +21,9 @@ from typing import Any
 from simulations.testbeds.kubernetes import workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.node import Node
-from simulations.testbeds.kubernetes.observe import address_of, allocated, ask, objects
+from simulations.testbeds.kubernetes.observe import address_of, ask, objects, pod_allocations
 from simulations.testbeds.kubernetes.steps import (
-    PATIENCE_S,
+    WAIT_TIMEOUT_S,
     FaultError,
     Say,
     apply_pool,
@@ -128,7 +128,7 @@ def move_sticky_pod(cluster: Cluster, rng: Random, say: Say) -> None:
             after = start(other, say)
             kubectl(cluster, "taint", "node", down.name, f"{OUT_OF_SERVICE}-")
         # The restarted node still has the allocation on disk, until its kubelet notices that the pod is gone.
-        until(f"{down.name} has released {before}", lambda: before not in allocated(down), say)
+        until(f"{down.name} has released {before}", lambda: before not in pod_allocations(down), say)
     if before != after:
         raise FaultError(f"the sticky pod had {before} on {down.name}, and has {after} on {other.name}")
 
@@ -205,7 +205,7 @@ def _sticky_pod(cluster: Cluster, rng: Random) -> Iterator[Callable[[Node, Say],
 
 def _drain(cluster: Cluster, node: Node, say: Say) -> None:
     """Drains a node, and waits until it has transferred all of its free addresses."""
-    kubectl(cluster, "drain", node.name, "--ignore-daemonsets", f"--timeout={PATIENCE_S:.0f}s")
+    kubectl(cluster, "drain", node.name, "--ignore-daemonsets", f"--timeout={WAIT_TIMEOUT_S:.0f}s")
 
     def has_no_free_addresses() -> bool:
         return all(pool["owned"] == pool["used"] for pool in ask(node, "/v1/pools"))

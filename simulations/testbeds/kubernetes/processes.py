@@ -25,13 +25,13 @@ ENVIRONMENT = {
     "LANG": "C.UTF-8",
 }
 """
-The environment of a cluster's processes, in addition to the variables in `PASSED_ON`.
+The environment of a cluster's processes, in addition to the variables in `INHERITED_VARIABLES`.
 
 These values keep the kubelet from finding the machine's registry credentials, which it would look for in the
 home directory and at the cloud's metadata service.
 """
 
-PASSED_ON = ("PATH", "PYTHONPATH", ASSETS)
+INHERITED_VARIABLES = ("PATH", "PYTHONPATH", ASSETS)
 """The environment variables that a cluster's processes inherit."""
 
 
@@ -88,7 +88,7 @@ def spawn(command: list[str], log: Path) -> int:
     The process inherits the namespaces of the calling thread.
     """
     log.parent.mkdir(parents=True, exist_ok=True)
-    environment = ENVIRONMENT | {name: os.environ[name] for name in PASSED_ON if name in os.environ}
+    environment = ENVIRONMENT | {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
     with log.open("ab") as output:
         process = subprocess.Popen(
             command,
@@ -98,11 +98,11 @@ def spawn(command: list[str], log: Path) -> int:
             env=environment,
             start_new_session=True,
         )
-    process.returncode = 0  # so that `subprocess` does not warn, and leaves reaping to `wait_ended`
+    process.returncode = 0  # so that `subprocess` does not warn, and leaves reaping to `wait_for_exit`
     return process.pid
 
 
-def wait_ended(pid: int, timeout_s: float) -> bool:
+def wait_for_exit(pid: int, timeout_s: float) -> bool:
     """Waits for a process to exit, and returns whether it did so before the timeout."""
     try:
         descriptor = open_process(pid)
@@ -151,7 +151,7 @@ class Records:
             with suppress(ProcessLookupError):
                 os.kill(pid, number)
         for name, pid in running.items():
-            if not wait_ended(pid, wait_s):
+            if not wait_for_exit(pid, wait_s):
                 os.kill(pid, signal.SIGKILL)
-                wait_ended(pid, wait_s)
+                wait_for_exit(pid, wait_s)
             (self._directory / name).unlink(missing_ok=True)

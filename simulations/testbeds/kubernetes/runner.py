@@ -36,7 +36,7 @@ class Plan:
     proxy_mode: str = "iptables"
 
 
-def draw(plan: Plan) -> list[str]:
+def choose_faults(plan: Plan) -> list[str]:
     """Returns the run's faults in order. Every fault that has enough nodes occurs before any is repeated."""
     rng = Random(f"{plan.seed} order")
     order: list[str] = []
@@ -71,7 +71,7 @@ def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> lis
     pods_count = PODS_PER_NODE * plan.nodes
     workload.start(cluster, pods_count)
     problems = _label_problems("after the start", checks.wait_healthy(cluster, pods_count))
-    for name in draw(plan):
+    for name in choose_faults(plan):
         if problems:
             return problems
         say(f"all checks passed: {pods_count} pods reach each other and their Service")
@@ -83,7 +83,9 @@ def _run_faults(cluster: Cluster, plan: Plan, say: Callable[[str], None]) -> lis
         problems = _label_problems(f"after the fault {name}", checks.wait_healthy(cluster, pods_count))
     if not problems:
         say("all checks passed; searching for leaked addresses")
-        problems = _label_problems("at the end", checks.wait_no_leaks(cluster) or checks.wait_quiet(cluster))
+        problems = _label_problems(
+            "at the end", checks.wait_no_leaks(cluster) or checks.wait_no_findings(cluster)
+        )
     return problems
 
 

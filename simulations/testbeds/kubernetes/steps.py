@@ -16,7 +16,7 @@ T = TypeVar("T")
 Say = Callable[[str], None]
 """A callback that receives progress messages."""
 
-PATIENCE_S = 3 * GRACE_S
+WAIT_TIMEOUT_S = 3 * GRACE_S
 """
 The timeout for every wait, in seconds.
 
@@ -42,7 +42,7 @@ def until(what: str, condition: Callable[[], T], say: Say) -> T:
     `what` describes the expected state for the progress message, and for the `FaultError` on timeout.
     """
     began, why = time.monotonic(), ""
-    while time.monotonic() < began + PATIENCE_S:
+    while time.monotonic() < began + WAIT_TIMEOUT_S:
         try:
             if result := condition():
                 say(f"{what}, after {time.monotonic() - began:.1f} s")
@@ -51,7 +51,7 @@ def until(what: str, condition: Callable[[], T], say: Say) -> T:
         except OSError as error:  # a component is not responding yet
             why = f" ({error})"
         time.sleep(0.5)
-    raise FaultError(f"not true after {PATIENCE_S:.0f} s: {what}{why}")
+    raise FaultError(f"not true after {WAIT_TIMEOUT_S:.0f} s: {what}{why}")
 
 
 def pool_object(cluster: Cluster, name: str) -> dict[str, Any]:

@@ -88,7 +88,7 @@ class Database:
 
     def add(self, table: str, **fields: Any) -> Record:
         """Validates and stores a new record, and returns it."""
-        return self.store(table, self.checked(table, fields))
+        return self.store(table, self.validate(table, fields))
 
     def all(self, table: str) -> list[Record]:
         """Returns all records in a table, ordered by ID."""
@@ -102,7 +102,7 @@ class Database:
         self.tables[table][stored["id"]] = stored
         return stored
 
-    def checked(self, table: str, fields: Record) -> Record:
+    def validate(self, table: str, fields: Record) -> Record:
         """Validates a record, and returns it as it would be stored. Raises `RefusalError` if invalid."""
         record = {**_DEFAULTS, **fields}
         for field in ("description", "comments"):
@@ -157,7 +157,7 @@ class Database:
                     400, {"address": [f"{_address_text(record)} is inside range {_address_text(other)}."]}
                 )
 
-    def changed(self, table: str, number: int, fields: Record) -> Record:
+    def merge_fields(self, table: str, number: int, fields: Record) -> Record:
         """Returns an unvalidated copy of a record with updated fields. Custom fields are merged."""
         record = self.tables[table][number]
         custom = {**record.get("custom_fields", {}), **fields.get("custom_fields", {})}
@@ -188,7 +188,7 @@ class Database:
             if all(any(filters[name](record, value) for value in values) for name, values in known.items()):
                 yield record
 
-    def shown(self, record: Record) -> Record:
+    def serialize(self, record: Record) -> Record:
         """Returns a record in the form in which the API serializes it."""
         vrf, tenant = self.tables[VRFS].get(record["vrf"]), self.tables[TENANTS].get(record["tenant"])
         return {

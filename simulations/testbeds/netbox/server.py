@@ -38,7 +38,7 @@ class Fault:
     method: str = ""
     """The HTTP method to match. An empty string matches all methods."""
     times: int = 1
-    carried_out: bool = False
+    is_executed: bool = False
     """Whether the request is executed before it fails, so that only its response is lost."""
 
 
@@ -127,7 +127,7 @@ class NetBoxServer:
                 response: web.StreamResponse = await handler(request)
                 return response
             fault.times -= 1
-            if fault.carried_out:
+            if fault.is_executed:
                 await handler(request)
         except RefusalError as refusal:
             return web.json_response(refusal.body, status=refusal.status)
@@ -159,14 +159,14 @@ class NetBoxServer:
 
     def _respond(self, record: Record, status: int = 200) -> web.Response:
         headers = {"ETag": _etag(record)} if self.has_etags else {}
-        return web.json_response(self.database.shown(record), status=status, headers=headers)
+        return web.json_response(self.database.serialize(record), status=status, headers=headers)
 
     async def _list(self, request: web.Request) -> web.Response:
         records = list(self._matching(request))
         offset = int(request.query.get("offset", 0))
         stop = offset + self._limit(request)
         next_url = f"{self.public_url or self.url}{request.rel_url.update_query(offset=stop)}"
-        results = [self.database.shown(record) for record in records[offset:stop]]
+        results = [self.database.serialize(record) for record in records[offset:stop]]
         page = {"count": len(records), "next": next_url if stop < len(records) else None, "results": results}
         return web.json_response(page)
 
@@ -185,8 +185,8 @@ class NetBoxServer:
         table, record = request.match_info["table"], self._find_record(request)
         if self.has_etags and request.headers.get("If-Match", "*") not in {"*", _etag(record)}:
             raise RefusalError(412, "Precondition failed.")
-        changed = self.database.changed(table, record["id"], await request.json())
-        return self._respond(self.database.store(table, self.database.checked(table, changed)))
+        changed = self.database.merge_fields(table, record["id"], await request.json())
+        return self._respond(self.database.store(table, self.database.validate(table, changed)))
 
     async def _create_child_prefix(self, request: web.Request) -> web.Response:
         parent, fields = self._find_record(request), await request.json()
@@ -210,7 +210,7 @@ class NetBoxServer:
         for each in await request.json():
             number = each["id"]
             if number in stored and self.constraint(stored[number]):
-                changed.append(self.database.changed(table, number, each))
+                changed.append(self.database.merge_fields(table, number, each))
             else:
                 errors.append({"id": number, "errors": {"id": [f"Object with ID {number} does not exist"]}})
         if errors and self.rejects_missing_ids:
@@ -219,8 +219,8 @@ class NetBoxServer:
 
     def _store_all(self, table: str, records: list[Record], status: int) -> web.Response:
         """Stores either all records or, if one is invalid, none of them."""
-        checked = [self.database.checked(table, record) for record in records]
-        shown = [self.database.shown(self.database.store(table, record)) for record in checked]
+        checked = [self.database.validate(table, record) for record in records]
+        shown = [self.database.serialize(self.database.store(table, record)) for record in checked]
         return web.json_response(shown, status=status)
 
     async def _delete_many(self, request: web.Request) -> web.Response:

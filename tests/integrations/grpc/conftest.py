@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from simulations.bench.daemons import alone, start
+from simulations.bench.daemons import single_daemon, start
 from simulations.testbeds.hosts.processes import Daemon
 
 
 @pytest.fixture(scope="module")
 def daemon() -> Iterator[Daemon]:
     """One daemon for all tests of a module."""
-    with tempfile.TemporaryDirectory() as directory, alone(Path(directory)) as started:
+    with tempfile.TemporaryDirectory() as directory, single_daemon(Path(directory)) as started:
         start(started)
         yield started

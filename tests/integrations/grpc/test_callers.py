@@ -8,7 +8,7 @@ from pathlib import Path
 import grpc
 import pytest
 
-from simulations.bench.daemons import alone, start
+from simulations.bench.daemons import single_daemon, start
 from simulations.testbeds.ports import free_port
 from support.grpc_calls import Caller, refusal, serving
 from weaveipam.core.protocol.values import Endpoint
@@ -28,7 +28,7 @@ async def test_only_pods_of_the_namespace_may_call() -> None:
         async with grpc.aio.insecure_channel(str(port), options) as channel:
             return (await refusal(Caller(channel, schemas.nephio())("GetClaim")))[0]
 
-    with tempfile.TemporaryDirectory() as directory, alone(Path(directory)) as daemon:
+    with tempfile.TemporaryDirectory() as directory, single_daemon(Path(directory)) as daemon:
         start(daemon)
         async with serving(daemon, insecure_nephio=port, nephio_namespaces=("nephio",)):
             assert await answer() == "UNAUTHENTICATED"

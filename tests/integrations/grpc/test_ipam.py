@@ -17,7 +17,7 @@ from typing import Any
 
 import pytest
 
-from simulations.bench.daemons import add_allocations, alone, start
+from simulations.bench.daemons import add_allocations, single_daemon, start
 from simulations.testbeds.hosts.cluster import Cluster, plan_cluster
 from simulations.testbeds.hosts.processes import Daemon, HttpError
 from simulations.testbeds.hosts.relay import Relay
@@ -64,7 +64,7 @@ def lonely() -> Iterator[Daemon]:
     """A daemon that has not started."""
     with (
         tempfile.TemporaryDirectory() as directory,
-        Daemon(replace(alone(Path(directory)).plan, preset="test")) as daemon,
+        Daemon(replace(single_daemon(Path(directory)).plan, preset="test")) as daemon,
     ):
         yield daemon
 

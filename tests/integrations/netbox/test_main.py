@@ -141,7 +141,7 @@ async def test_a_pool_grows_ahead_of_need(daemons: list[Daemon], server: NetBoxS
 async def test_a_crash_neither_leaks_nor_doubles(server: NetBoxServer, build: Build) -> None:
     """After a crash, the next process adds the block whose response was lost, and takes no other."""
     server.database.add(PREFIXES, prefix="10.3.0.0/16")
-    server.faults.append(Fault(502, "POST", carried_out=True))
+    server.faults.append(Fault(502, "POST", is_executed=True))
     source = "pool=crash,prefix=10.3.0.0/16"
     assert "status 502" in (await build(source=source).once())[0]
 
@@ -397,7 +397,7 @@ async def test_only_the_backlog_grows(daemons: list[Daemon], server: NetBoxServe
         async with aiohttp.request("GET", f"http://127.0.0.1:{port}/healthz") as response:
             assert "Token expired" in (await response.json())["problems"]["mirror"][0]
 
-        server.faults += [Fault(409, "POST"), Fault(500, "POST", carried_out=True), Fault(429)]
+        server.faults += [Fault(409, "POST"), Fault(500, "POST", is_executed=True), Fault(429)]
         server.expired.clear()
         await until(lambda: not sync.problems["mirror"])
         task.cancel()
@@ -522,7 +522,7 @@ async def test_an_uncommitted_address_of_another_client_is_excluded(
 
 
 @pytest.mark.parametrize(
-    ("number", "method", "carried_out", "restarts"),
+    ("number", "method", "is_executed", "restarts"),
     [
         (60, "POST", True, True),
         (61, "POST", True, False),
@@ -537,7 +537,7 @@ async def test_an_interrupted_write_leaves_no_staged_record(
     *,
     number: int,
     method: str,
-    carried_out: bool,
+    is_executed: bool,
     restarts: bool,
 ) -> None:
     """The next round completes an interrupted write, in the same process or in a new one."""
@@ -546,7 +546,7 @@ async def test_an_interrupted_write_leaves_no_staged_record(
     await build(source=f"pool={name},prefix=10.{number}.0.0/16,manual=true,subnet=none").once()
     allocate(daemons[0], name, name, address=f"10.{number}.0.1")
     offered = watch_offers(server, daemons[0], parent, name)
-    server.faults.append(Fault(502, method, carried_out=carried_out))
+    server.faults.append(Fault(502, method, is_executed=is_executed))
     sync = build(mirror=name)
     assert ("status 502" in (await sync.once())[0], len(described(server))) == (True, 1)
 

@@ -89,7 +89,7 @@ async def test_allocators_never_take_the_same_address(server: NetBoxServer, buil
 
 async def test_a_lost_answer_takes_no_second_address(server: NetBoxServer, build: Build) -> None:
     """After a lost response, the next attempt finds the address that NetBox has made active."""
-    server.faults.append(Fault(502, "PATCH", carried_out=True))
+    server.faults.append(Fault(502, "PATCH", is_executed=True))
     wanted = AddressRequest(service="shop/web", families=(V4,))
     with pytest.raises(ManagerUnavailableError):
         await build().allocate(wanted)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from simulations.bench.callers import SOURCE, CallError, Program, build, configuration
+from simulations.bench.callers import SOURCE, CallError, Program, build, write_config
 
 pytest.importorskip("ziglang", reason="the C compiler of PyPI's ziglang is not installed")
 
@@ -23,10 +23,10 @@ def test_each_call_is_made_and_timed(tmp_path: Path) -> None:
     )
     script.write_text(script.read_text() + '[ "$CNI_COMMAND" = ADD ]\n')
     script.chmod(0o755)
-    config = configuration(tmp_path / "config", {"type": "x"})
+    config = write_config(tmp_path / "config", {"type": "x"})
     program = Program(script, config, build(SOURCE, tmp_path / "callers"))
 
-    spell = program.call("ADD", 5, 12, at_once=4)
+    spell = program.call("ADD", 5, 12, concurrency=4)
 
     assert len(spell.seconds) == 12
     assert 0 < max(spell.seconds) <= spell.wall_s

@@ -24,4 +24,4 @@ def test_all_programs_are_called_under_every_load(tmp_path: Path) -> None:
 
     rows = {row.text: row.values for row in single.rows}
     assert all(None not in values for text, values in rows.items() if "ADD, " in text)
-    assert [table.columns for table in many] == [cni.AT_ONCE]
+    assert [table.columns for table in many] == [cni.CONCURRENCY_LEVELS]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from simulations.bench.compare import slower
+from simulations.bench.compare import find_regressions
 from simulations.bench.results import BenchmarkRun, Results
 
 
@@ -20,14 +20,14 @@ def test_what_is_worse_is_told_worst_first(tmp_path: Path, run_of: Callable[...,
     """A comparison lists longer times and lower rates, worst first, and omits equal or better values."""
     fast, slow = (results_of(tmp_path / f"{add_s}", run_of(add_s)) for add_s in (0.001, 0.003))
 
-    changes = slower(fast, slow)
+    changes = find_regressions(fast, slow)
 
     assert [(change.where, round(change.factor, 1)) for change in changes] == [
         ("cni: One caller: ADD, 0", 3.0),
         ("cni: One caller: ADDs, 0", 3.0),
     ]
     assert (changes[0].old, changes[0].new) == ("1 ms", "3 ms")
-    assert slower(slow, fast) == []
+    assert find_regressions(slow, fast) == []
 
 
 def test_a_slower_machine_is_no_slower_program(tmp_path: Path, run_of: Callable[..., BenchmarkRun]) -> None:
@@ -35,4 +35,4 @@ def test_a_slower_machine_is_no_slower_program(tmp_path: Path, run_of: Callable[
     old = results_of(tmp_path / "old", run_of(0.001, pace_s=0.01))
     new = results_of(tmp_path / "new", run_of(0.003, pace_s=0.03))
 
-    assert [change.where for change in slower(old, new)] == []
+    assert [change.where for change in find_regressions(old, new)] == []

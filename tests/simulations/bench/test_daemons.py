@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from simulations.bench.daemons import add_allocations, alone, call, start
+from simulations.bench.daemons import add_allocations, call, single_daemon, start
 
 
 @pytest.mark.nightly
 def test_a_daemon_believes_what_it_was_given(tmp_path: Path) -> None:
     """A daemon starts with allocations that were written to its store, and allocates more."""
-    with alone(tmp_path) as daemon:
+    with single_daemon(tmp_path) as daemon:
         start(daemon)
         daemon.terminate()
         add_allocations(daemon, 300)

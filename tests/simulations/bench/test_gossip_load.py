@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from ring.address import parse_range
-from simulations.bench.daemons import RANGE, start_all, together
+from simulations.bench.daemons import RANGE, cluster_daemons, start_all
 from simulations.bench.gossip_load import FakeMember
 
 
 @pytest.mark.nightly
 def test_gossip_is_believed(tmp_path: Path) -> None:
     """The daemon learns from gossip who owns the second half of the range, and still owns the first."""
-    daemon, other = together(tmp_path, 2, RANGE)
+    daemon, other = cluster_daemons(tmp_path, 2, RANGE)
     with daemon, other:
         start_all((daemon, other))
         other.kill()

@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-from simulations.bench.page import Cell, Excerpt, Page, missed, section
+from simulations.bench.page import Cell, Excerpt, Page, missed_targets, render_table
 from simulations.bench.results import BenchmarkRun, Row, Table
 
 
 def test_bars_are_not_on_the_page(taken: BenchmarkRun) -> None:
-    """The table shows only values, and `missed` names the values that miss their bar."""
+    """The table shows only values, and `missed_targets` names the values that miss their bar."""
     (table,) = taken.tables
 
-    assert "| beside host-local | 5x | 50x |" in section(table).splitlines()
-    assert missed(table) == ["One caller: beside host-local, 1,000: 50x, bar 100x"]
+    assert "| beside host-local | 5x | 50x |" in render_table(table).splitlines()
+    assert missed_targets(table) == ["One caller: beside host-local, 1,000: 50x, bar 100x"]
 
 
 def test_empty_rows_and_columns_are_left_out() -> None:
@@ -23,7 +23,7 @@ def test_empty_rows_and_columns_are_left_out() -> None:
     ]
     table = Table(title="T", text="How.", columns=[10, 100, 1000], across="nodes", rows=rows)
 
-    assert section(table).splitlines()[4:] == [
+    assert render_table(table).splitlines()[4:] == [
         "| nodes | 10 | 1,000 |",
         "| --- | ---: | ---: |",
         "| time | 0 s | 3 s |",

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from simulations.bench.daemons import start_all, together
+from simulations.bench.daemons import cluster_daemons, start_all
 from simulations.bench.pod_burst import run_burst
 
 
 @pytest.mark.nightly
 def test_who_is_refused_is_counted(tmp_path: Path) -> None:
     """With three addresses for five pods, two are refused, and the others have a time."""
-    (daemon,) = together(tmp_path, 1, "10.0.0.1-10.0.0.3")
+    (daemon,) = cluster_daemons(tmp_path, 1, "10.0.0.1-10.0.0.3")
     with daemon:
         start_all([daemon])
 

@@ -6,7 +6,7 @@ from math import inf
 
 import pytest
 
-from simulations.bench.page import missed
+from simulations.bench.page import missed_targets
 from simulations.bench.results import FleetRun
 from simulations.bench.scale_tables import TABLES, Summary, percentile_95, scale_tables
 from simulations.scale.dissemination import STATEMENTS
@@ -37,7 +37,9 @@ def test_tables_have_what_was_measured() -> None:
     (table,) = scale_tables(runs)
 
     assert (table.columns, table.rows[0].values) == ([10, 1000], [2.0, 11.0])
-    assert missed(table) == ["A new pool: until each node can serve it alone (max), 1,000: 11 s, bar 10 s"]
+    assert missed_targets(table) == [
+        "A new pool: until each node can serve it alone (max), 1,000: 11 s, bar 10 s"
+    ]
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.bench.timing import in_turn, seconds_of
+from simulations.bench.timing import run_interleaved, time_call
 
 
 def test_jobs_take_turns() -> None:
@@ -13,8 +13,8 @@ def test_jobs_take_turns() -> None:
         called.append(name)
         return float(len(called))
 
-    taken = in_turn({"a": lambda: job("a"), "b": lambda: job("b")}, 3)
+    taken = run_interleaved({"a": lambda: job("a"), "b": lambda: job("b")}, 3)
 
     assert called == ["a", "b"] * 3
     assert taken == {"a": [1.0, 3.0, 5.0], "b": [2.0, 4.0, 6.0]}
-    assert seconds_of(lambda: None) >= 0
+    assert time_call(lambda: None) >= 0

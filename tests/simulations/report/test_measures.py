@@ -13,7 +13,14 @@ from simulations.report.palette import Palette
 from simulations.report.scene import Scene
 from simulations.simulator.outcome import Chart, Outcome
 
-CHARTS = ("space", "machines", "answers", "opinions", "runs", "traffic")
+CHARTS = (
+    "draw_address_usage",
+    "draw_machine_usage",
+    "draw_responses",
+    "draw_divergence",
+    "draw_ring_size",
+    "draw_traffic",
+)
 
 
 def measures_of(run: Outcome, chart: Chart) -> Measures:
@@ -44,8 +51,8 @@ def test_readings_are_the_samples(run: Outcome) -> None:
     """Readings have the sum of used addresses, and the allocations in each second."""
     assert run.chart is not None
     measures = measures_of(run, run.chart)
-    measures.space()
-    measures.answers()
+    measures.draw_address_usage()
+    measures.draw_responses()
     plots = measures.readings.document()["plots"]
     assert plots["space"]["lines"][0][2] == [sum(sample.used) for sample in run.chart.samples]
     given = [sample.given for sample in run.chart.samples]
@@ -57,7 +64,7 @@ def test_many_machines_have_one_chart_of_their_spread(make_outcome: Callable[...
     run = make_outcome(nodes=100, seconds=20)
     assert run.chart is not None
     measures = measures_of(run, run.chart)
-    measures.machines()
+    measures.draw_machine_usage()
     assert list(measures.readings.document()["plots"]) == ["free"]
 
 
@@ -69,7 +76,7 @@ def test_long_runs_are_thinned(make_outcome: Callable[..., Outcome]) -> None:
     peak = replace(many[1234], opinions=9)
     chart = replace(run.chart, samples=(*many[:1234], peak, *many[1235:]))
     measures = measures_of(run, chart)
-    measures.opinions()
+    measures.draw_divergence()
     document = measures.readings.document()
     assert len(document["clocks"]["full"]) <= POINTS_MAX
     assert max(document["plots"]["opinions"]["lines"][0][2]) == 9
@@ -88,8 +95,8 @@ def test_refusals_go_downwards(run: Outcome) -> None:
     assert run.chart is not None
     calm = tuple(replace(sample, refused=0) for sample in run.chart.samples)
     shape = '<path d="M'
-    troubled = measures_of(run, run.chart).answers()
-    quiet = measures_of(run, replace(run.chart, samples=calm)).answers()
+    troubled = measures_of(run, run.chart).draw_responses()
+    quiet = measures_of(run, replace(run.chart, samples=calm)).draw_responses()
     assert 'class="area-refused"' in troubled
     assert 'class="area-refused"' not in quiet
     assert quiet.count(shape) == troubled.count(shape) - 1

@@ -13,13 +13,13 @@ from simulations.report.plot import (
     WIDTH,
     Area,
     TimeAxis,
+    downsample_indices,
     draw,
+    format_compact,
     round_values,
     scale_for,
-    short,
-    stairs,
-    stairs_between,
-    thinned,
+    step_area_path,
+    step_path,
 )
 
 
@@ -55,15 +55,15 @@ def test_a_scale_has_room_for_all(values: list[float]) -> None:
 
 def test_stairs_turn_only_where_the_value_changes() -> None:
     """In a step line, equal consecutive values share one segment, and the last value extends to the end."""
-    assert stairs([(0, 10.0), (5, 10.0), (9, 2.5), (12, 2.5)], 20) == "M0 10H9V2.5H20"
-    assert stairs([], 20) == ""
-    assert stairs_between([(0, 1.0), (5, 2.0)], [(0, 9.0), (5, 8.0)], 20) == "M0 1H5V2H20V8H5V9H0Z"
+    assert step_path([(0, 10.0), (5, 10.0), (9, 2.5), (12, 2.5)], 20) == "M0 10H9V2.5H20"
+    assert step_path([], 20) == ""
+    assert step_area_path([(0, 1.0), (5, 2.0)], [(0, 9.0), (5, 8.0)], 20) == "M0 1H5V2H20V8H5V9H0Z"
 
 
 @given(st.lists(st.floats(0, 1e6), unique=True).map(sorted), st.integers(1, 50))
 def test_thinning_keeps_the_first_and_the_last(times: list[float], most: int) -> None:
     """Thinning keeps the order and the limit. It keeps all values if there are few enough."""
-    kept = thinned(times, most)
+    kept = downsample_indices(times, most)
     assert len(kept) <= max(most + 1, 1)
     assert kept == sorted(set(kept))
     if len(times) <= most:
@@ -74,7 +74,13 @@ def test_thinning_keeps_the_first_and_the_last(times: list[float], most: int) ->
 
 def test_values_in_the_gutter_are_short() -> None:
     """Values from a thousand on have a unit letter."""
-    assert [short(0), short(250), short(12_000), short(1.5e6), short(2e9)] == [
+    assert [
+        format_compact(0),
+        format_compact(250),
+        format_compact(12_000),
+        format_compact(1.5e6),
+        format_compact(2e9),
+    ] == [
         "0",
         "250",
         "12k",

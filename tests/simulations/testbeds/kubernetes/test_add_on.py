@@ -213,7 +213,7 @@ def test_the_other_pod_network_is_untouched(user: User) -> None:
 
         for node in nodes:
             call_macvlan(user, node, "DEL")
-            assert {} == observe.allocated(node)
+            assert {} == observe.pod_allocations(node)
         clean, _, delete = sections()["Uninstall"]
         user.run(clean + delete)
 

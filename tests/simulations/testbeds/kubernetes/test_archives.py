@@ -16,7 +16,7 @@ def test_a_layer_that_is_left_out_is_still_named(tmp_path: Path) -> None:
     for path in (lower, upper):
         path.write_text(path.name)
 
-    write(tmp_path / "image.tar", ["a:1"], {}, {lower: digest(lower), upper: digest(upper)}, left_out=[lower])
+    write(tmp_path / "image.tar", ["a:1"], {}, {lower: digest(lower), upper: digest(upper)}, omitted=[lower])
 
     with tarfile.open(tmp_path / "image.tar") as archive:
         files = {entry.name: archive.extractfile(entry) for entry in archive}

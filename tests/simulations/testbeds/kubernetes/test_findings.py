@@ -11,7 +11,7 @@ from simulations.testbeds.kubernetes.findings import (
     Pod,
     Run,
     duplicate_allocations,
-    without_pod,
+    leaked_addresses,
     wrong_addresses,
     wrong_routes,
 )
@@ -48,7 +48,7 @@ NODES = {
 
 def test_a_sound_network_has_nothing_wrong() -> None:
     """If daemons know their pods' addresses, and routes lead to the right nodes, there is no finding."""
-    assert [] == wrong_addresses(PODS, NODES) + without_pod(PODS, NODES) + wrong_routes(PODS, NODES)
+    assert [] == wrong_addresses(PODS, NODES) + leaked_addresses(PODS, NODES) + wrong_routes(PODS, NODES)
 
 
 def test_an_address_that_two_pods_have_is_found() -> None:
@@ -88,9 +88,9 @@ def test_an_address_that_its_daemon_does_not_know_is_found() -> None:
 
 def test_an_allocation_without_a_pod_is_found() -> None:
     """An allocation without a pod is reported with the address, the node and the key."""
-    assert ["10.0.0.129 is allocated on node-2 to cni/pods/b/eth0, and no pod there has it"] == without_pod(
-        [ONE], NODES
-    )
+    assert [
+        "10.0.0.129 is allocated on node-2 to cni/pods/b/eth0, and no pod there has it"
+    ] == leaked_addresses([ONE], NODES)
 
 
 def test_a_route_to_the_wrong_node_is_found() -> None:

@@ -101,7 +101,7 @@ def belongings(user: User) -> dict[str, object]:
             "kubectl -n kube-system get configmap weaveipam-cluster -o jsonpath={.data.cluster}"
         ),
         "pods": user.pods(),
-        "allocations": [observe.allocated(node) for node in user.nodes],
+        "allocations": [observe.pod_allocations(node) for node in user.nodes],
     }
 
 
@@ -115,7 +115,7 @@ def new_pod_starts(user: User, node: str) -> None:
     workload.apply(user.cluster, [workload.idle_pod("new", node)])
     user.run("kubectl wait --for=condition=Ready pod/new --timeout=4m; kubectl delete pod/new")
     (runs_on,) = (each for each in user.nodes if each.name == node)
-    until(lambda: len(observe.allocated(runs_on)) == 1)
+    until(lambda: len(observe.pod_allocations(runs_on)) == 1)
 
 
 def test_a_release_is_installed_changed_and_removed(user: User) -> None:
@@ -279,7 +279,7 @@ def new_pods_are_reachable(user: User) -> None:
     for name in servers:
         user.run(f"for ip in {' '.join(addresses)}; do kubectl exec {name} -- ping -c1 -W5 $ip; done")
     user.run(f"kubectl delete pod {' '.join(servers)}")
-    until(lambda: all(len(observe.allocated(node)) == 1 for node in user.nodes))
+    until(lambda: all(len(observe.pod_allocations(node)) == 1 for node in user.nodes))
 
 
 def test_the_previous_release_is_upgraded_and_rolled_back(user: User) -> None:

@@ -135,7 +135,7 @@ def restart_proxy(user: User, node: Node) -> None:
 
 def reboot(user: User, node: Node) -> None:
     """Reboots and uncordons a node. The old network starts first, and rewrites its conflist."""
-    before, keys = user.pods()[node.name], observe.allocated(node).values()
+    before, keys = user.pods()[node.name], observe.pod_allocations(node).values()
     node.halt()
     node.boot()
     start_old_network(node)

@@ -6,7 +6,7 @@ import os
 import signal
 from pathlib import Path
 
-from simulations.testbeds.kubernetes.processes import Records, identify, spawn, wait_ended
+from simulations.testbeds.kubernetes.processes import Records, identify, spawn, wait_for_exit
 
 SLEEP = ["sleep", "60"]
 
@@ -35,14 +35,14 @@ def test_another_process_with_the_same_id_is_left_alone(tmp_path: Path) -> None:
 
     assert identify(pid) is not None
     os.kill(pid, signal.SIGKILL)
-    assert wait_ended(pid, 10)
+    assert wait_for_exit(pid, 10)
 
 
 def test_programs_look_for_no_credentials(tmp_path: Path) -> None:
     """A started program gets only a few environment variables, and none with secrets."""
     log = tmp_path / "log"
 
-    assert wait_ended(spawn(["env"], log), 10)
+    assert wait_for_exit(spawn(["env"], log), 10)
 
     lines = log.read_text().splitlines()
     assert "AWS_EC2_METADATA_DISABLED=true" in lines

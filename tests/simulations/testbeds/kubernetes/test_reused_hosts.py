@@ -13,7 +13,7 @@ import pytest
 from simulations.testbeds.kubernetes import install, workload
 from simulations.testbeds.kubernetes.cluster import Cluster
 from simulations.testbeds.kubernetes.node import KUBELET, PROXY, Node
-from simulations.testbeds.kubernetes.observe import allocated, ask, objects, pods
+from simulations.testbeds.kubernetes.observe import ask, objects, pod_allocations, pods
 from simulations.testbeds.kubernetes.steps import kubectl, until
 
 MANIFESTS = Path(__file__).resolve().parents[4] / "deploy" / "kubernetes"
@@ -51,7 +51,7 @@ def create_pods(cluster: Cluster, node: Node) -> None:
 def wait_pods(cluster: Cluster, node: Node) -> None:
     """Waits until the node's pods run, with addresses that its daemon has allocated."""
     until(f"pods run on {node.name}", lambda: len(addresses_on(cluster, node)) == PODS_PER_NODE, print)
-    assert addresses_on(cluster, node) <= allocated(node).keys()
+    assert addresses_on(cluster, node) <= pod_allocations(node).keys()
 
 
 def kill_containers(node: Node, *filters: str) -> None:
@@ -140,7 +140,7 @@ def join_clone(cluster: Cluster, original: Node) -> Node:
 def audit_addresses(asked: Node, other: Node) -> None:
     """Kubernetes and the daemons agree, until the allocation of a running pod is released."""
     assert [] == ask(asked, "/v1/cluster/audit")
-    address, key = allocated(other).popitem()
+    address, key = pod_allocations(other).popitem()
     ask(other, f"/v1/allocations/{quote(key, safe='')}", "DELETE")
     (finding,) = ask(asked, "/v1/cluster/audit")
     assert ("unallocated-ip", [other.name]) == (finding["kind"], finding["nodes"])
@@ -149,13 +149,13 @@ def audit_addresses(asked: Node, other: Node) -> None:
 
 def restart_without_api_server(cluster: Cluster, node: Node) -> None:
     """The kubelet restarts the daemon's container, and the daemon allocates from its state."""
-    before = allocated(node)
+    before = pod_allocations(node)
     cluster.control.stop_api_server()
     logs = logs_of(node)
     kill_containers(node, 'labels."io.kubernetes.container.name"==weaveipam')
     until("the container has restarted", lambda: logs_of(node) - logs, print)
     until("the daemon allocates", lambda: ask(node, "/v1/allocations", "POST", {"key": "cut-off"}), print)
-    assert before == allocated(node)
+    assert before == pod_allocations(node)
 
 
 @pytest.mark.nightly

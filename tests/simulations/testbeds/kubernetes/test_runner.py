@@ -19,7 +19,7 @@ from simulations.testbeds.kubernetes.faults import FAULTS
 from simulations.testbeds.kubernetes.losses import scale_down
 from simulations.testbeds.kubernetes.outages import OUTAGES
 from simulations.testbeds.kubernetes.programs import KUBERNETES_PROGRAMS, program
-from simulations.testbeds.kubernetes.runner import Plan, draw
+from simulations.testbeds.kubernetes.runner import Plan, choose_faults
 from simulations.testbeds.kubernetes.steps import electors_of
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -28,20 +28,20 @@ PLAN = Plan(seed=1, nodes=3, faults=tuple(FAULTS), count=len(FAULTS), manifests=
 
 def test_every_kind_of_fault_comes_before_any_comes_again() -> None:
     """If there are as many faults as kinds, each kind occurs once. The seed decides the order."""
-    assert sorted(FAULTS) == sorted(draw(PLAN))
-    assert draw(PLAN) == draw(PLAN)
-    assert any(draw(PLAN) != draw(replace(PLAN, seed=seed)) for seed in range(2, 5))
+    assert sorted(FAULTS) == sorted(choose_faults(PLAN))
+    assert choose_faults(PLAN) == choose_faults(PLAN)
+    assert any(choose_faults(PLAN) != choose_faults(replace(PLAN, seed=seed)) for seed in range(2, 5))
 
 
 def test_two_nodes_have_no_outages() -> None:
     """A two-node cluster gets no outage faults, because it has no majority while one node is off."""
-    assert FAULTS.keys() - OUTAGES.keys() == set(draw(replace(PLAN, nodes=2)))
+    assert FAULTS.keys() - OUTAGES.keys() == set(choose_faults(replace(PLAN, nodes=2)))
 
 
 def test_there_may_be_no_faults() -> None:
     """A run can have no faults. It then only starts and checks a cluster."""
-    assert [] == draw(replace(PLAN, faults=()))
-    assert [] == draw(replace(PLAN, count=0))
+    assert [] == choose_faults(replace(PLAN, faults=()))
+    assert [] == choose_faults(replace(PLAN, count=0))
 
 
 def run(faults: str, **environ: str) -> str:

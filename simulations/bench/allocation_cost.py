@@ -151,8 +151,8 @@ def measure(bench: Bench) -> list[Table]:
         ),
     ]
     text = (
-        "The logic of the daemon, without sockets and disk; medians."
-        f" With {MANY_RANGES:,} ranges, other daemons own the addresses between them."
-        " Weave Net's allocator, in Go, needed 2 µs with one range and 5 ms with 1,000, on another machine."
+        "Median time in the daemon's state machine, without sockets or disk. In the case with"
+        f" {MANY_RANGES:,} ranges, other daemons own the addresses between them. For comparison, Weave Net's"
+        " allocator, written in Go, took 2 µs with one range and 5 ms with 1,000, on another machine."
     )
     return [Table(title="One allocation", text=text, columns=[*cases], rows=rows)]

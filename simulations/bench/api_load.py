@@ -104,7 +104,7 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
-        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     defaults = Sizes()
     sizes = sizes or Sizes(
         bench.rounds(defaults.nodes), bench.rounds(defaults.pods), bench.rounds(defaults.daemons)
@@ -145,15 +145,14 @@ def measure(bench: Bench, sizes: Sizes | None = None) -> list[Table]:
     ]
     # `published` reuses the first four numbers of this text by position.
     text = (
-        f"An API server has {sizes.nodes:,} Nodes and {sizes.pods:,} pods. {sizes.daemons:,} nodes run those"
-        " parts of a daemon that use it, with the rights of the manifests. All counts are from the server's"
-        f" metrics, for one daemon. The idle time is {sizes.idle_s:g} s. In a rolling update each daemon"
-        " restarts, and the endpoint of each node changes twice. The last three columns have"
-        f" {BALANCERS} LoadBalancer Services and {OTHER_SERVICES} others. In the churn, each of the others"
-        " changes once, and so does its EndpointSlice."
-        " A server that starts refuses all requests until it has read the roles."
-        " Except in a restart, objects, bytes and events include the server's own work,"
-        " divided by the daemons."
+        f"Load per daemon, from the metrics of an API server with {sizes.nodes:,} Nodes and {sizes.pods:,}"
+        f" pods. {sizes.daemons:,} nodes run the daemon's Kubernetes clients, with the RBAC permissions of"
+        f" the manifests. Idle load is averaged over {sizes.idle_s:g} s. In a rolling update, each daemon"
+        " restarts, and each node's endpoint changes twice. In the last three columns, there are"
+        f" {BALANCERS} LoadBalancer Services and {OTHER_SERVICES} other Services. During the churn, each of"
+        " those other Services and its EndpointSlice change once. A starting API server rejects all"
+        " requests until it has loaded the RBAC roles. Except for the restart, objects, bytes and events"
+        " include a share of the API server's own work."
     )
     return [Table(title="For each node", text=text, columns=[*loads], rows=rows)]
 

@@ -48,8 +48,9 @@ def measure(bench: Bench) -> list[Table]:
         Row(text="repeated restore", unit="s", values=repeat_s, bar=DURATION_S_MAX),
     ]
     text = (
-        f"{count:,} durable allocations, in three equal groups across the pool. One command restores each "
-        "group on its own daemon, which first needs the addresses from another one."
+        f"The backup has {count:,} durable allocations, in three equal groups across the pool. A single"
+        " command restores each group on its own daemon, which must first obtain the addresses from another"
+        " daemon."
     )
     return [Table(title="Backup and restore", text=text, columns=CLUSTER_SIZES, rows=rows, across="daemons")]
 

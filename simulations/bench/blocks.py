@@ -86,9 +86,9 @@ def measure(bench: Bench) -> list[Table]:
         Row(text="routes", unit="", values=[routes for _, routes in runs]),
     ]
     text = (
-        f"{NODES} nodes share {POOL} in virtual time. Pods live for {LIFETIME_S:g} s on average, and every"
-        f" {SHIFT_S:g} s other nodes are busy. These are averages over the last two thirds of {seconds:,} s,"
-        f" without and with `block_size = {BLOCK_SIZE}`."
+        f"{NODES} nodes share {POOL} in virtual time. Pods live for {LIFETIME_S:g} s on average, and the"
+        f" load shifts between the nodes every {SHIFT_S:g} s. The values are averages over the last two"
+        f" thirds of {seconds:,} s, without and with `block_size = {BLOCK_SIZE}`."
     )
     columns = [f"{used:.0%} used{blocks}" for used in UTILIZATIONS for blocks in ("", ", blocks")]
     return [Table(title="Ranges of a busy pool", text=text, columns=columns, rows=rows)]

@@ -73,7 +73,7 @@ class Program:
             if result.returncode != 0:
                 responses.seek(0)
                 output = responses.read().decode(errors="replace")[-OUTPUT_CHARACTERS:]
-                raise CallError(f"{self.path.name} {verb} failed; the end of its answers: {output}")
+                raise CallError(f"{self.path.name} {verb} failed; its output ends with: {output}")
         wall_ns, *each_ns = map(int, result.stdout.split())
         return CallSeries(tuple(duration_ns / 1e9 for duration_ns in each_ns), wall_ns / 1e9)
 

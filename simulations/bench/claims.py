@@ -60,7 +60,7 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
-        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     folder = bench.directory / "kubernetes"
     folder.mkdir()
     with ApiServer(folder) as server, single_daemon(bench.directory) as daemon:
@@ -76,8 +76,9 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
         ),
     ]
     text = (
-        f"{COUNT} IPAddressClaims are created at once, until all of them have an address; medians."
-        " There is a pool for each column. The API server uses the same processors."
+        f"Each round creates {COUNT} IPAddressClaims concurrently, and lasts until all of them have an"
+        " address. The values are medians. Each column has its own pool. The API server shares the CPUs"
+        " with the controller."
     )
     return [Table(title="Claims", text=text, columns=[*in_use], rows=rows, across="addresses in use")]
 
@@ -97,7 +98,7 @@ async def _measure(bench: Bench, kubeconfig: Path, socket: str, in_use: Sequence
         log = Log(lambda report: bench.progress(f"{report.event} {dict(report.fields)}"))
         await run_controllers(stack, controller.register, client, socket, log)
         await _time_round(client, 64, 1)  # wait until the controller is ready
-        bench.progress("claiming")
+        bench.progress("creating claims")
         durations: list[list[float]] = [[] for _ in in_use]
         for _ in range(bench.rounds(ROUNDS)):
             for pool, times in enumerate(durations, 64):

@@ -41,16 +41,16 @@ def _measurement_names() -> Collection[str]:
 
 
 @examples(
-    "bench                                   measures all parts; takes about an hour",
-    "bench --only cni,ring                   measures these parts again",
-    "bench --only ''                         only writes the page",
-    "bench --share 0.1 --out /tmp/b.md       measures roughly, and writes to another file",
+    "bench                                   # run all benchmarks (about an hour)",
+    "bench --only cni,ring                   # run only these benchmarks",
+    "bench --only ''                         # only regenerate the report",
+    "bench --share 0.1 --out /tmp/b.md       # get a rough result in another file",
 )
 @click.command()
 @click.option(
     "--only",
     metavar="NAME,...",
-    callback=names_option("part", lambda: [*_benchmark_names(), *PART_ALIASES]),
+    callback=names_option("benchmark", lambda: [*_benchmark_names(), *PART_ALIASES]),
     help="Run only these benchmarks. Default: all.",
 )
 @click.option(
@@ -117,15 +117,15 @@ def bench_compare(*, old: Path, new: Path) -> None:
     for change in changes:
         print(f"{change.factor:6.2f} times  {change.where}: {change.old} -> {change.new}")
     if not changes:
-        print("nothing became slower")
+        print("no regressions found")
     sys.exit(int(bool(changes)))
 
 
 @examples(
-    "scale                                   makes all missing runs; takes hours",
-    "scale --nodes 10,100                    takes some minutes",
-    "scale --only idle,crash --again         repeats these, in all sizes",
-    "scale --nodes '' --out scale.md         only writes the page",
+    "scale                                   # perform all missing runs (hours)",
+    "scale --nodes 10,100                    # use only small clusters (minutes)",
+    "scale --only idle,crash --again         # repeat these measurements at all sizes",
+    "scale --nodes '' --out scale.md         # only regenerate the report",
 )
 @click.command()
 @click.option("--nodes", metavar="N,...", help="Cluster sizes. Default: 10,100,1000,5000.")
@@ -181,7 +181,7 @@ def scale(*, nodes: str | None, only: list[str] | None, again: bool, json_file: 
 def _parse_sizes(text: str) -> list[int]:
     parts = [part for part in text.split(",") if part]
     if not all(part.isdigit() and int(part) > 1 for part in parts):
-        raise click.BadParameter(f"--nodes {text!r} is not a list of numbers over 1, as in 10,100")
+        raise click.BadParameter(f"--nodes {text!r} is not a list of numbers greater than 1, such as 10,100")
     return sorted({int(part) for part in parts})
 
 
@@ -210,14 +210,14 @@ def _print_tables(tables: Iterable[Table]) -> None:
     for table in tables:
         print(render_table(table), flush=True)
         for line in missed_targets(table):
-            _print_progress(f"misses its bar: {line}")
+            _print_progress(f"target missed: {line}")
 
 
 def _load_results(path: Path, kind: type[Entry]) -> Results[Entry]:
     try:
         return Results(path, kind)
     except (OSError, ValueError, LookupError, TypeError) as error:
-        raise CommandError(f"{path} is not a file of results: {error}") from None
+        raise CommandError(f"{path} is not a results file: {error}") from None
 
 
 def _print_progress(line: str) -> None:

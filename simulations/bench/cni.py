@@ -112,9 +112,9 @@ def _one_caller_table(timings: Timings, columns: Sequence[int], host_local_versi
     return Table(
         title="One caller",
         text=(
-            "Time from the start of the program to its exit, by the number of addresses in use; medians."
-            f" For comparison: {host_local_version}; our program with an echo server in place of the daemon;"
-            " and a static program that does nothing."
+            "Median time from the start of the plugin to its exit, by the number of addresses in use."
+            f" weaveipam is compared with {host_local_version}, with its own plugin connected to an echo"
+            " server instead of the daemon, and with a static binary that does nothing."
         ),
         columns=columns,
         across="addresses in use",
@@ -179,7 +179,7 @@ def _many_callers_table(timings: Timings, in_use: int) -> Table:
     bar = [4.0 if callers == TARGET_CONCURRENCY else None for callers in CONCURRENCY_LEVELS]
     return Table(
         title=f"Many callers, {in_use:,} addresses in use" if in_use else "Many callers",
-        text="Calls in a second, and the 99th percentile of their time, while so many programs run.",
+        text="Throughput and 99th percentile latency, by the number of concurrent callers.",
         columns=CONCURRENCY_LEVELS,
         across="callers at once",
         rows=[

@@ -87,9 +87,9 @@ def _requests_table(served: Sequence[ServingCost], cold_s: float) -> Table:
         ),
     ]
     text = (
-        "Allocations and releases inside the daemon's process. Each client waits for its answer."
-        " Requests that arrive together share a commit. Before each CNI call another program starts, which"
-        " empties the processor's caches: the last row shows the effect."
+        "Allocations and releases inside the daemon's process. Each client waits for its response, and"
+        " requests that arrive together share a commit. In practice, a plugin process starts before each"
+        " CNI request and evicts the CPU caches. The last row shows that effect."
     )
     return Table(
         title="Requests without a socket", text=text, columns=CONCURRENCY_LEVELS, across="clients", rows=rows
@@ -111,7 +111,7 @@ def _sockets_table(bench: Bench, without_s: float) -> Table:
         }
         medians = {name: median(each) for name, each in run_interleaved(jobs, bench.rounds(ROUNDS)).items()}
     row = Row(text="an allocation and its release", unit="s", values=[without_s, *medians.values()])
-    text = "One client, which opens a connection for each request."
+    text = "Median time for one client that opens a new connection for each request."
     return Table(title="The CNI socket and HTTP", text=text, columns=["none", *medians], rows=[row])
 
 
@@ -214,8 +214,8 @@ def _merges_table() -> Table:
         Row(text="longest stall of the event loop", unit="s", values=longest),
     ]
     text = (
-        "A daemon joins a cluster and learns all members and owners, with one range for each member;"
-        " processor time. It learns as much when a partition ends."
+        "CPU time that a joining daemon needs to learn all members and owners, with one range per member. A"
+        " daemon receives a similar amount of state when a network partition heals."
     )
     return Table(title="The state of a cluster", text=text, columns=NODES, across="members", rows=rows)
 
@@ -246,4 +246,4 @@ def _join(count: int) -> None:
         ),
         MERGED_WITHIN_S,
     )
-    assert has_converged, "the newcomer did not hear of all"
+    assert has_converged, "the new node did not learn all members and owners"

@@ -134,7 +134,7 @@ def call(daemon: Daemon, verb: str, container: str) -> float:
     took = time.perf_counter() - began
     _, status, _ = HEAD.unpack_from(reply)
     if status != 0:
-        raise DaemonError(f"{daemon.name} refused {verb} {container}: {reply[HEAD.size :].decode()}")
+        raise DaemonError(f"{daemon.name} rejected {verb} {container}: {reply[HEAD.size :].decode()}")
     return took
 
 

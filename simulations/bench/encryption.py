@@ -44,7 +44,7 @@ def expect_rejection(receiver: Seal) -> Callable[[bytes], None]:
             receiver.open(packet)
         except PeerError:
             return
-        raise AssertionError("it was opened")
+        raise AssertionError("the receiver accepted a forged packet")
 
     return attempt
 
@@ -76,5 +76,5 @@ def measure(bench: Bench) -> list[Table]:
         )
         for index, work in enumerate(OPERATIONS)
     ]
-    text = f"A datagram of {len(CONTENT):,} bytes; medians. The refused one has one wrong bit."
+    text = f"Median time per datagram of {len(CONTENT):,} bytes. The rejected datagram has one flipped bit."
     return [Table(title="One datagram", text=text, columns=[*KEY_RINGS], rows=rows)]

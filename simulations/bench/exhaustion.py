@@ -49,7 +49,7 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
         Row(text="all", unit="s", values=[each.served_s(count) for each in bursts.values()]),
     ]
     text = (
-        f"{count:,} pods start on {daemons_count} real daemons, whose pool has {count:,} addresses."
-        " Up to 100 wait at the same time, and none asks twice."
+        f"{count:,} pods start on {daemons_count} real daemons, whose pool has {count:,} addresses. Up to"
+        " 100 requests are in progress concurrently, and none is retried."
     )
     return [Table(title="The last address", text=text, columns=[*bursts], rows=rows)]

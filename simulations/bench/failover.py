@@ -65,28 +65,25 @@ ANNOUNCE_S, IDLE_S = 65.0, 30.0
 
 # `published` reuses the first three numbers of this text by position.
 FAILOVER_DESCRIPTION = (
-    "The node with the addresses is cut off and killed, until a client on the segment connects again."
-    f" It tries every 0.15 s. Hosts are network namespaces, with the default timings; {ROUNDS} rounds,"
-    f" and {FAST_ROUNDS} with `fast_failover`. Of IPv4 and IPv6, the later one counts."
-    " keepalived runs on the same hosts at the same time, with its default timings."
-    " PureLB and MetalLB were not measured. PureLB's manual says that the next node is chosen when a lease"
-    " of 10 s has expired. MetalLB's says that failover takes a few seconds, and asks for a bug report above"
-    " about 10 s."
+    "Time from a simulated power failure of the announcing node until a client on the segment can connect"
+    f" again over both IP families. The client retries every 0.15 s. There are {ROUNDS} rounds, and"
+    f" {FAST_ROUNDS} with `fast_failover`. Hosts are network namespaces. keepalived runs on the same hosts"
+    " at the same time, and both programs use their default timings. PureLB and MetalLB were not measured."
+    " PureLB's manual says that the next node is chosen when a 10 s lease has expired. MetalLB's manual"
+    " says that failover takes a few seconds, and asks for a bug report if it takes more than about 10 s."
 )
 DISRUPTIONS_DESCRIPTION = (
-    f"For each family, a client keeps {OPEN} connections open and in use, and makes a new one about every"
-    " 20 ms. A rule of each node translates the addresses, in place of kube-proxy."
-    f" On the busy node, the processes are stopped for {DOWN_S:g} s. In the upgrade they end, and start again"
-    " as much later; meanwhile the pod is not ready."
-    " In the drain, the node is cordoned, the endpoint moves and keepalived ends."
-    f" In a gap, the switch passes no packets of the node for {BRIEF_OUTAGE_S:g} s, three times."
-    f" Another node is cut off in this way for {DOWN_S:g} s."
+    f"For each IP family, a client keeps using {OPEN} long-lived connections, and opens a new one about"
+    " every 20 ms. A DNAT rule on each node stands in for kube-proxy. *Busy* freezes the announcing node's"
+    f" processes for {DOWN_S:g} s. *Upgraded* stops them and restarts them after {DOWN_S:g} s, during which"
+    " the daemon's pod is not ready. *In a gap* makes the switch drop the node's packets three times, for"
+    f" {BRIEF_OUTAGE_S:g} s each. *Beside a node that is cut off* isolates another node for {DOWN_S:g} s."
+    " *Drained* moves the endpoint, stops keepalived and cordons the node."
 )
 IDLE_DESCRIPTION = (
-    f"The mean of the nodes over {IDLE_S:g} s. Each Service has one address, and endpoints on all nodes."
-    " All packets include gossip, pings, and the lists of multicast groups that Linux sends when IPv6"
-    " addresses are renewed. The processor time is that of the daemon, of `weaveipam routes`, and of the"
-    " programs that it starts."
+    f"Averages per node over {IDLE_S:g} s. Each Service has one address, and endpoints on all nodes. The"
+    " packet count includes gossip, pings, and the multicast listener reports that Linux sends when IPv6"
+    " addresses are renewed. The CPU time covers the daemon, `weaveipam routes` and their child processes."
 )
 
 
@@ -122,7 +119,7 @@ def measure(bench: Bench, counts: Sequence[int] = NODES) -> list[Table]:
         OSError: keepalived or the Kubernetes binaries are missing, or network namespaces are unavailable.
     """
     if missing := {*PROGRAMS} - find_programs(os.environ).keys():
-        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     if shutil.which(PROGRAM) is None:
         raise FileNotFoundError("keepalived is missing: apt-get install keepalived")
     if why := why_unavailable():
@@ -257,7 +254,7 @@ def _drain(testbed: _Testbed, _down_s: float) -> None:
     with testbed.cluster.cordoned(ACTIVE_NODE):
         testbed.cluster.wait(
             lambda: all(testbed.cluster.holders(text) == [STANDBY_NODE] for text in WEAVEIPAM_IPS),
-            "they have moved",
+            "the addresses have moved",
         )
 
 
@@ -272,7 +269,7 @@ def _measure_disruptions(bench: Bench, testbed: _Testbed) -> Table:
     }
     cluster, rows = testbed.cluster, []
     for name, disrupt in disruptions.items():
-        bench.progress(f"a node is {name}")
+        bench.progress(f"disruption: {name}")
         testbed.settle()
         with (
             cluster.callers(WEAVEIPAM_IPS) as weaveipam_clients,

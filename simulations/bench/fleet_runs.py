@@ -111,7 +111,7 @@ def _run_forked(measurement: Measurement, fleet: Fleet, seed: int) -> Readings:
         readings: Readings = reader.recv()
     except EOFError:
         raise FailedError(
-            f"{measurement.name} with {fleet.shape.nodes} nodes, seed {seed}, ended early"
+            f"{measurement.name} with {fleet.shape.nodes} nodes, seed {seed}, exited without a result"
         ) from None
     finally:
         process.join()

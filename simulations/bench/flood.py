@@ -104,7 +104,7 @@ def measure(bench: Bench) -> list[Table]:
         ),
     ]
     text = (
-        "One process on this machine sends datagrams as fast as it can, while pods get addresses; medians."
-        " The column `sent elsewhere` shows what the flood itself costs the machine."
+        "Median latency of ADD while one process on this machine sends datagrams as fast as it can. The"
+        " column `sent elsewhere` shows how much the sender alone slows the machine down."
     )
     return [Table(title="ADD during a flood", text=text, columns=[*floods], rows=rows)]

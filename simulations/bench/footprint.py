@@ -63,7 +63,7 @@ def idle(bench: Bench, sizes: Sequence[int] = MEMBERS) -> Table:
         Row(text=text, unit=unit, values=[_reading(runs.get(count), name) for count in simulated])
         for text, unit, name in READINGS
     ]
-    text = "One real daemon. The other members are simulated, and send it real packets."
+    text = "One real daemon, which receives real packets from the other, simulated members."
     return Table(title="An idle daemon", text=text, columns=sizes, across="members", rows=rows)
 
 
@@ -103,9 +103,9 @@ def starts(bench: Bench, counts: Sequence[int] = ALLOCATIONS) -> Table:
     ]
     # `published` reuses the first number of this text.
     text = (
-        "A real daemon that is alone in its cluster, from the start of its process; medians. The times"
-        " include [six seconds](config.md#after-a-restart) in which such a daemon listens for others, and"
-        f" its answers to a probe every {POLL_S * 1000:g} ms."
+        "Median time from the start of the process until the daemon of a single-node cluster can allocate."
+        " It includes [six seconds](config.md#after-a-restart) in which such a daemon listens for other"
+        f" members, and the work of responding to a readiness probe every {POLL_S * 1000:g} ms."
     )
     return Table(title="A daemon starts", text=text, columns=[*samples], rows=rows)
 
@@ -126,8 +126,6 @@ def files(bench: Bench) -> Table:
     subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
     (wheel,) = out_dir.glob("*.whl")
     sizes = [wheel.stat().st_size, install(bench.directory).stat().st_size]
-    text = (
-        "The wheel has the CNI program for two architectures. It does not contain the packages that it needs."
-    )
+    text = "The wheel contains the CNI plugin for two architectures, but not its dependencies."
     columns = ["the wheel", "the CNI program"]
     return Table(title="Files", text=text, columns=columns, rows=[Row(text="size", unit="B", values=sizes)])

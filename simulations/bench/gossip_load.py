@@ -111,7 +111,7 @@ def measure(bench: Bench) -> list[Table]:
         Row(text="beside a quiet one", unit="x", values=[each / p99_s[0] for each in p99_s], bar=GROWTH_MAX),
     ]
     text = (
-        "One caller, from the start of the program to its exit. Each datagram changes the owner of an"
-        " address, which the daemon checks, stores and passes on."
+        "Time from the start of the CNI plugin to its exit, with one caller. Each datagram changes the"
+        " owner of a range, and the daemon validates, stores and forwards that change."
     )
     return [Table(title="ADD beside gossip", text=text, columns=[*seconds], rows=rows)]

@@ -85,8 +85,9 @@ def measure(bench: Bench, held: int = ALLOCATIONS) -> list[Table]:
         rows.append(Row(text=text, unit="s", values=[http_s, grpc_s]))
         rows.append(Row(text=f"{text}, beside HTTP", unit="x", values=[1.0, grpc_s / http_s]))
     description = (
-        "A client in Python with open connections, on unix sockets; medians. With several clients, the time"
-        " is that of all, divided by their allocations. `weaveipam grpc` passes each call on over HTTP."
+        "Median latency for a Python client with persistent connections over Unix sockets. With several"
+        " clients, the total time is divided by the number of allocations. `weaveipam grpc` forwards each"
+        " call to the daemon over HTTP."
     )
     return [Table(title="Calls", text=description, columns=["HTTP", "gRPC"], rows=rows)]
 

@@ -70,7 +70,10 @@ def measure(bench: Bench) -> list[Table]:
         for verb in VERBS
     ]
     rows.append(Row(text="who had an address", unit="s", values=[query_s], bar=0.1))
-    text = f"Pods have used {ADDRESSES} addresses in turn. Calls of the CNI program, and over HTTP; medians."
+    text = (
+        f"The history contains pods that have reused {ADDRESSES} addresses. ADD and DEL run the CNI plugin,"
+        " and the query uses the HTTP API. The values are medians."
+    )
     return [Table(title="A full history", text=text, columns=[f"{HISTORY_MB:g} MB"], rows=rows)]
 
 

@@ -90,7 +90,7 @@ def _run_with_server(bench: Bench, benchmark: Callable[[_Testbed], Awaitable[Tab
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
-        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     (bench.directory / "kubernetes").mkdir()
     with ApiServer(bench.directory / "kubernetes") as server:
         return [asyncio.run(_measure(bench, server.kubeconfig, benchmark))]
@@ -154,7 +154,7 @@ class _Testbed:
         try:
             while '"leading"' not in (text := log.read_text()):
                 if process.poll() is not None:
-                    raise ChildProcessError(f"the controller has ended:\n{text}")
+                    raise ChildProcessError(f"the controller has exited:\n{text}")
                 time.sleep(0.01)
             yield _Leader(process.pid, daemon)
         finally:
@@ -196,9 +196,10 @@ class _Testbed:
             Row(text="processor time of the daemon until then", unit="s", values=[daemon_s, None]),
         ]
         text = (
-            f"A controller of `deploy/management` gets the Lease. There are {count:,} network instances with"
-            f" one claim each, and {sizes.leader_pools:,} InClusterIPPools. Two new claims wait, for the last"
-            " instance and for the last pool. Processor times include the start of the process."
+            "A controller that is configured as in `deploy/management` acquires the Lease. There are"
+            f" {count:,} network instances with one claim each, and {sizes.leader_pools:,} InClusterIPPools."
+            " Two new claims are pending, for the last instance and for the last pool. CPU times include"
+            " the startup of the process."
         )
         columns = ["its daemon is empty", "its daemon has old data"]
         return Table(title="A new leader", text=text, columns=columns, rows=rows)
@@ -375,7 +376,8 @@ def _growth_table(
             Row(text=f"{process}, beside the first", unit="x", values=[1, many_s / few_s], bar=GROWTH_MAX),
         ]
     text = (
-        f"{kind} is created. All that a process does counts, until {PAUSE_S:g} s after the object is ready."
-        f" Medians of the first and of the last {ROUNDS} objects, so they leave out periodic work."
+        f"{kind} is created. Each process's CPU time is counted until {PAUSE_S:g} s after the object is"
+        f" ready. The values are medians of the first and the last {ROUNDS} objects, so they exclude"
+        " periodic work."
     )
     return Table(title=f"One more {noun}", text=text, columns=[1, count], rows=rows, across=f"{noun}s")

@@ -57,8 +57,8 @@ def measure(bench: Bench, daemons_count: int = DAEMONS) -> list[Table]:
     columns = [f"{on_one:,} on one", f"{on_all:,} over all", "these, after kill -9 of all daemons"]
     # `published` reuses the two numbers of this text by position.
     text = (
-        f"Pods start on {daemons_count} real daemons. Up to 100 wait at the same time."
-        " All daemons start at the same moment, and share the processors of this machine."
+        f"Pods start on {daemons_count} real daemons, with up to 100 concurrent requests. All daemons start"
+        " at the same time, and share the CPUs of one machine."
     )
     return [Table(title="Pods at once", text=text, columns=columns, rows=rows)]
 

@@ -51,7 +51,7 @@ def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
-        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     (bench.directory / "kubernetes").mkdir()
     with ApiServer(bench.directory / "kubernetes") as server, single_daemon(bench.directory) as daemon:
         start(daemon)
@@ -62,8 +62,8 @@ def measure(bench: Bench, counts: Sequence[int] = COUNTS) -> list[Table]:
         Row(text=f"beside {counts[0]:,}", unit="x", values=ratios, bar=SLOWDOWN_MAX),
     ]
     text = (
-        "From the informer's new state of a Node until the controllers have handled it; medians."
-        " The benchmark puts the Nodes into the informer, so the network and JSON are not included."
+        "Median CPU time from the informer receiving a Node update until the controllers have handled it."
+        " The updates are injected into the informer, so the network and JSON decoding are not included."
     )
     return [Table(title="One change", text=text, columns=[*counts], rows=rows, across="Nodes")]
 

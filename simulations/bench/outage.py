@@ -40,9 +40,9 @@ def measure(bench: Bench) -> list[Table]:
         Row(text="all daemons ready", unit="s", values=[ready_s for _, ready_s in outcomes]),
     ]
     text = (
-        f"{DAEMONS} simulated hosts lose their power right after the last allocation, and start again."
-        " Their disks lose a part of what was not synced. Allocations of pods are not synced, because pods"
-        " end with their host. In virtual time."
+        f"{DAEMONS} simulated hosts lose power right after the last allocation, and then restart. Their"
+        " disks lose some of the unsynced writes. Pod allocations are not synced, because pods do not"
+        " survive a power failure either. Times are virtual."
     )
     return [Table(title="All hosts lose their power", text=text, columns=["durable", "pods'"], rows=rows)]
 

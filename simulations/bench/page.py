@@ -118,7 +118,7 @@ def missed_targets(table: Table) -> list[str]:
     """Returns a line for each value that misses its target. Targets are for developers, and not published."""
     return [
         f"{table.title}: {row.text}, {_heading(column)}: {reading(value, row.unit)},"
-        f" bar {reading(bar, row.unit)}"
+        f" target {reading(bar, row.unit)}"
         for row in table.rows
         for column, value, bar, is_missed in zip(
             table.columns, row.values, row.bars(), row.missed(), strict=True

@@ -46,7 +46,7 @@ def prepare_plugins(bench: Bench, in_use: Sequence[int]) -> Iterator[Plugins]:
     programs: dict[tuple[str, int], Program] = {}
     with ExitStack() as stack:
         for count in in_use:
-            bench.progress(f"filling with {count:,} addresses")
+            bench.progress(f"preparing plugins with {count:,} addresses in use")
             daemon = stack.enter_context(single_daemon(directory, f"held-{count}"))
             start(daemon)
             if count:
@@ -86,7 +86,7 @@ def version(program: Path) -> str:
     """
     result = subprocess.run([program], stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
     words = result.stderr.partition("\n")[0].split()
-    return words[-1] if words and words[-1] != "unknown" else f"of {program.parent}"
+    return words[-1] if words and words[-1] != "unknown" else f"from {program.parent}"
 
 
 def _prepare_host_local(directory: Path, count: int) -> Mapping[str, object]:

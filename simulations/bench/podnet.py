@@ -178,9 +178,9 @@ def _measure_chains(bench: Bench, daemons: Mapping[str, Daemon], programs: Path,
         Row(text="ADD, many pools beside one", unit="x", values=ratios(MANY_POOLS, OURS), bar=1.1),
     ]
     text = (
-        "Once a second, a new pod without host ports gets an interface, an IPv4 address and routes; medians."
-        " weaveipam has the configuration of the default install on Kubernetes."
-        " The standard plugins are `ptp`, host-local and `portmap`; their times are added up."
+        "Median time to set up or tear down a pod's interface, IPv4 address and routes, at one pod per"
+        " second and without host ports. weaveipam uses the configuration of the default Kubernetes"
+        " install. The time of the standard plugins is the sum of `ptp`, host-local and `portmap`."
     )
     return Table(
         title="The whole chain", text=text, columns=EXISTING_PODS, across="pods on the node", rows=rows
@@ -224,7 +224,7 @@ def _measure_bridge(bench: Bench, daemon: Daemon, programs: Path, callers: Path)
             Row(text="that is", unit="%", values=shares, bar=bar),
         ]
     text = (
-        "The standard plugin `bridge` connects a pod, and asks an IPAM program for its address; medians."
-        " `alone` is the same IPAM program without the plugin."
+        "Median time for the standard `bridge` plugin to connect a pod, including its call of the IPAM"
+        " plugin. The `IPAM alone` rows call the same IPAM plugin directly."
     )
     return Table(title="A pod is connected", text=text, columns=[*ipams], rows=rows)

@@ -259,10 +259,10 @@ def growth(bench: Bench, members: int) -> Table:
         Row(text="a start of all daemons, until they can allocate", unit="s", values=[None, restart_s])
     )
     text = (
-        f"A new cluster beside one with nearly {POOLS_MAX:,} pools and {NETWORKS_MAX:,} networks. A third of"
-        " these pools is in one aggregate. One client sends requests over HTTP. The figures are sums over all"
-        " daemons, and medians of the rounds. Written bytes include the log and the answers."
-        f" The idle time begins {SETTLE_S} s after a restart of the full cluster."
+        f"A new cluster is compared with one that has nearly {POOLS_MAX:,} pools and {NETWORKS_MAX:,}"
+        " networks. A third of those pools belong to one aggregate. One client sends requests over HTTP."
+        " The values are summed over all daemons, and are medians of the rounds. Bytes written include logs"
+        f" and responses. The idle measurement begins {SETTLE_S} s after a restart of the full cluster."
     )
     title = "One daemon" if members == 1 else f"{members} daemons"
     return Table(title=title, text=text, columns=["new", "full"], rows=rows)
@@ -332,7 +332,7 @@ def measure_fill(bench: Bench, counts: Sequence[int] = PREFIXES) -> Table:
         rows.append(Row(text=f"{process}, without the cost of an empty instance", unit="s", values=net))
         ratios = [value / per_prefix[0] for value in per_prefix]
         rows.append(Row(text=f"{process}, beside {counts[0]}", unit="x", values=ratios, bar=GROWTH_MAX))
-    text = "Processor time. Half of the prefixes are static, and the others are claimed by their length."
+    text = "CPU time. Half of the prefixes are static, and the others are claims for a prefix length."
     return Table(title="fill", text=text, columns=counts, across="prefixes", rows=rows)
 
 
@@ -378,5 +378,5 @@ def pauses(bench: Bench, counts: Sequence[int] = RANGES) -> Table:
             for text, request in steps.items():
                 pauses_s.setdefault(text, []).append(_longest_pause_s(daemon, *request))
     rows = [Row(text=text, unit="s", values=values, bar=PAUSE_S_MAX) for text, values in pauses_s.items()]
-    text = "The longest time that a client waits for an address of another pool meanwhile. One daemon."
+    text = "The maximum latency of an allocation from another pool during the change, on one daemon."
     return Table(title="A large change", text=text, columns=counts, across="ranges", rows=rows)

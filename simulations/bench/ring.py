@@ -108,7 +108,7 @@ def measure(bench: Bench) -> list[Table]:
         growth = [value / values[0] for value in values]
         rows.append(Row(text=name, unit="s", values=values))
         rows.append(Row(text=f"{name}, beside the smallest ring", unit="x", values=growth, bar=bar))
-    text = "The data structure alone, without a daemon and a disk; medians."
+    text = "Median time in the data structure alone, without a daemon or disk."
     return [
         Table(title="Changes of the ring", text=text, columns=RUNS, across="runs", rows=rows),
         measure_equal_merge(bench),
@@ -121,9 +121,9 @@ def measure_equal_merge(bench: Bench) -> Table:
     jobs = {count: partial(time_call, partial(merge, *pair)) for count, pair in pairs.items()}
     values = [median(times) for times in run_interleaved(jobs, bench.rounds(ROUNDS)).values()]
     text = (
-        "Daemons do not send whole rings to each other, only what differs. Weave Net's peers did, every 30"
-        " seconds. Its merge, in Go, needed 47 µs with one entry, 0.28 ms with 100, 13 ms with 1,000 and 149"
-        " ms with 3,000, on another machine."
+        "Daemons exchange only the differences between their rings, whereas Weave Net's peers sent the"
+        " whole ring every 30 seconds. Its merge, written in Go, took 47 µs with one entry, 0.28 ms with"
+        " 100, 13 ms with 1,000 and 149 ms with 3,000, on another machine."
     )
     row = Row(text="a merge of all runs", unit="s", values=values)
     return Table(title="The whole ring again", text=text, columns=EQUAL_RUNS, across="runs", rows=[row])

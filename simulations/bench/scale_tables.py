@@ -121,17 +121,16 @@ _DEATHS: Sequence[tuple[str, str, Fold, str, float | None]] = (
 TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
     "A change of ownership": (
         (
-            "The time until nodes have a change of ownership on disk."
-            f" Each run has {STATEMENTS} changes by random nodes, one after the other"
-            f" (with {LARGE:,} nodes and more, at least {STATEMENTS_LARGE})."
+            f"Time until the nodes have stored an ownership change. Each run has {STATEMENTS} consecutive"
+            f" changes by random nodes, or {STATEMENTS_LARGE} with {LARGE:,} or more nodes."
         ),
         [*_spread_rows("spread", has_targets=True)],
     ),
     "The same with memberlist's parameters": (
         (
             "For comparison, the same code with the parameters of HashiCorp's memberlist: a tick of 200 ms,"
-            " fan-out 3, `4 * ceil(log10(n + 1))` transmissions, a full exchange every 30 s scaled with n, no"
-            " fingerprints."
+            " a fan-out of 3, `4 * ceil(log10(n + 1))` transmissions, a full exchange every 30 s (less"
+            " often in large clusters), and no fingerprints."
         ),
         [
             *_spread_rows("memberlist", has_targets=False),
@@ -140,8 +139,8 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
     ),
     "A lost change": (
         (
-            "All packets with one change are lost on the way to one node. The time until the node has it, and"
-            " the bytes from and to the node beyond its idle traffic."
+            "One node misses all packets that carry a change. The table shows the time until that node has"
+            " the change, and the bytes that it sends and receives in addition to its idle traffic."
         ),
         _rows(
             "missed",
@@ -150,11 +149,11 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
             ("bytes until two seconds later", "after_bytes", median, "B", None),
         ),
     ),
-    "Idle and in sync": ("The traffic of a cluster in which nothing happens.", _rows("idle", *_IDLE)),
+    "Idle and in sync": ("The traffic of an idle cluster.", _rows("idle", *_IDLE)),
     "Crash and return": (
         (
-            "One node loses its power, and starts again when all others have noticed. In another run, nine"
-            " tenths of the nodes lose it together, and start again five seconds later."
+            "One node loses power, and restarts once all others have detected the failure. In a separate"
+            " run, 90 % of the nodes lose power together, and restart five seconds later."
         ),
         [
             *_rows(
@@ -173,16 +172,17 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
     ),
     "One dead node is removed": (
         (
-            "`weaveipam peer remove` for one node that all know to be dead, until all others have made the"
-            " decision. Traffic includes everything that is sent meanwhile. The proposer is the node that got"
-            " the command."
+            "`weaveipam peer remove` for one node that all others consider dead, until they all know the"
+            " decision. Traffic includes everything that is sent during that time. The proposer is the node"
+            " that received the command."
         ),
         _removal_rows("reclaim", 10.0),
     ),
     "Nine tenths are removed": (
         (
-            "One `weaveipam peer remove --survivors` for all of them, ten seconds after they died together."
-            " Nearly all of the time passes until the few survivors count each of them as dead."
+            "A single `weaveipam peer remove --survivors` for all failed nodes, ten seconds after they"
+            " failed together. Nearly all of the time is spent until the few survivors consider each of"
+            " them dead."
         ),
         _removal_rows("reclaim-900", 20.0),
     ),
@@ -195,15 +195,18 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
         ),
     ),
     "False deaths at 10 % loss": (
-        "No node dies, and a tenth of the packets is lost.",
+        "No node fails, but 10 % of the packets are lost.",
         _rows("lossy", *_DEATHS),
     ),
     "False deaths with slow nodes": (
-        "No node dies, but 30 % of them receive a tenth of their packets 0.5 to 5 s late.",
+        "No node fails, but 30 % of the nodes receive a tenth of their packets 0.5 to 5 s late.",
         _rows("slowed", *_DEATHS),
     ),
     "A split that heals": (
-        "The cluster is cut into halves, and a tenth of the nodes on each side change owners meanwhile.",
+        (
+            "The cluster is partitioned into halves, and a tenth of the nodes on each side publish an"
+            " ownership change during the partition."
+        ),
         _rows(
             "split",
             ("virtual seconds in halves", "seconds", median, "s", None),
@@ -227,8 +230,8 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
     ),
     "All join at once": (
         (
-            "All nodes but three join at the same moment, and each is asked for an address at once. A grant"
-            " is one transfer of addresses from one node to another."
+            "All nodes but three join at the same time, and each immediately receives a request for an"
+            " address. A grant is one transfer of addresses between two nodes."
         ),
         _rows(
             "mass-join",
@@ -248,8 +251,8 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
     ),
     "One real daemon": (
         (
-            "A real daemon joins the simulated cluster through sockets on loopback. First nothing happens,"
-            " and then it gets a thousand datagrams a second."
+            "A real daemon joins the simulated cluster through loopback sockets. It is idle at first, and"
+            " then receives a thousand datagrams per second."
         ),
         _rows(
             "daemon",
@@ -261,7 +264,7 @@ TABLES: Mapping[str, tuple[str, Sequence[Summary]]] = {
         ),
     ),
     "What simulating costs": (
-        "The simulator itself: one process, all nodes idle.",
+        "The cost of the simulator itself, which runs all idle nodes in one process.",
         _rows(
             "idle",
             ("CPU for each virtual second", "cpu_s_per_s", median, "s", None),

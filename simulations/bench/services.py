@@ -45,7 +45,7 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
     """
     missing = {*PROGRAMS} - find_programs(os.environ).keys()
     if missing:
-        raise FileNotFoundError(f"not in $KUBEBUILDER_ASSETS nor on PATH: {', '.join(sorted(missing))}")
+        raise FileNotFoundError(f"not found in $KUBEBUILDER_ASSETS or on PATH: {', '.join(sorted(missing))}")
     timings = asyncio.run(_measure(bench, in_use))
     medians = [median(times) for times in timings]
     rows = [
@@ -59,8 +59,9 @@ def measure(bench: Bench, in_use: Sequence[int] = IN_USE) -> list[Table]:
         ),
     ]
     text = (
-        f"From the request that creates a Service until a watch shows its address; {len(timings[0])} rounds."
-        " Each column has its own API server, controller and daemon, and they take turns."
+        "Time from the request that creates a Service until a watch shows its address, over"
+        f" {len(timings[0])} rounds. Each column has its own API server, controller and daemon, and the"
+        " rounds alternate between them."
     )
     return [Table(title="Services", text=text, columns=[*in_use], rows=rows, across="other Services")]
 

@@ -50,9 +50,9 @@ def measure(bench: Bench) -> list[Table]:
     """Measures three clusters: one with many names, one with many pools, and one with many allocations."""
     # `published` reuses the first number of this text.
     text = (
-        f"Three daemons. A client of each allocates and releases an address every {INTERVAL_S * 1000:g} ms. "
-        "*Busy* is the most processor time that a daemon used during one such request. Unlike the wait, it "
-        "hardly depends on other processes."
+        "Each of three daemons has a client that allocates and releases an address every"
+        f" {INTERVAL_S * 1000:g} ms. *Busy* is the most CPU time that a daemon used during one such request."
+        " Unlike the latency, it barely depends on other processes."
     )
     rows = [*measure_with_names(bench), *measure_with_pools(bench), *measure_with_allocations(bench)]
     return [Table(title="Meanwhile", text=text, columns=("longest wait", "busy", "it takes"), rows=rows)]
@@ -145,7 +145,7 @@ def _get(daemon: Daemon, target: str) -> Callable[[], None]:
     def get() -> None:
         response = http_request(daemon.socket, "GET", target, timeout_s=TIMEOUT_S)
         if isinstance(response, dict) and response.get("unanswered"):
-            raise DaemonError(f"members did not answer {target}: {response['unanswered']}")
+            raise DaemonError(f"members did not respond to {target}: {response['unanswered']}")
 
     return get
 
@@ -238,7 +238,7 @@ def _wait_until_idle(daemons: Sequence[Daemon]) -> None:
         time.sleep(2)
         return sum(daemon.cpu_s for daemon in daemons) - before_s < 2 * IDLE_CPU_MAX
 
-    daemons[0].wait(is_idle, "calm", TIMEOUT_S)
+    daemons[0].wait(is_idle, "idle", TIMEOUT_S)
 
 
 # The clients that measure the stalls

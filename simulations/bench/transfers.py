@@ -116,9 +116,9 @@ def measure(bench: Bench) -> list[Table]:
         Row(text="without: at most", unit="s", values=_wait_statistic(max, on_demand)),
     ]
     text = (
-        f"{count:,} pods start on one of {DAEMONS} daemons. It owns few addresses, and the others many."
-        " Columns: pods in a second, and the time that a packet takes to another daemon and back."
-        " Daemons ask for addresses ahead of need; the last rows are without that. In virtual time."
+        f"{count:,} pods start on one of {DAEMONS} daemons, which owns few addresses while the others own"
+        " many. The columns give the pods per second, and the round-trip time between daemons. Daemons"
+        " request addresses in advance, except in the last three rows. Times are virtual."
     )
     columns = [f"{rate:,}/s, {1000 * trip_s:g} ms" for trip_s, rate in cases]
     return [Table(title="One daemon needs what others have", text=text, columns=columns, rows=rows)]

@@ -32,5 +32,5 @@ def test_each_call_is_made_and_timed(tmp_path: Path) -> None:
     assert 0 < max(spell.seconds) <= spell.wall_s
     assert {path.name for path in tmp_path.glob("bench-*")} == {f"bench-{number}" for number in range(5, 17)}
     assert (tmp_path / "bench-5").read_text() == config.read_text()
-    with pytest.raises(CallError, match="plugin DEL failed; the end of its answers: no"):
+    with pytest.raises(CallError, match="plugin DEL failed; its output ends with: no"):
         program.call("DEL", 0, 1)

@@ -86,19 +86,19 @@ def test_a_comparison_says_what_got_slower(tmp_path: Path, run_of: Callable[...,
     assert "2.00 times  cni: One caller: ADD, 0: 1 ms -> 2 ms" in outcome.output
 
     outcome = CliRunner().invoke(program, ["bench-compare", str(new), str(old)])
-    assert (outcome.exit_code, outcome.output) == (0, "nothing became slower\n")
+    assert (outcome.exit_code, outcome.output) == (0, "no regressions found\n")
 
 
 @pytest.mark.parametrize(
     ("arguments", "why"),
     [
-        (["bench", "--only", "cnl"], "there is no part 'cnl'. Use one or more of cni"),
+        (["bench", "--only", "cnl"], "there is no benchmark 'cnl'. Use one or more of cni"),
         (["bench", "--share", "0"], "0"),
         (["bench", "--out", "/nowhere/b.md"], "the directory /nowhere does not exist"),
         (["scale", "--nodes", "ten"], "not a list of numbers"),
         (["scale", "--nodes", "1"], "not a list of numbers"),
         (["scale", "--only", "idel"], "no measurement 'idel'"),
-        (["scale", "--nodes", "2", "--json", __file__], "is not a file of results"),
+        (["scale", "--nodes", "2", "--json", __file__], "is not a results file"),
     ],
 )
 def test_mistakes_are_told(arguments: list[str], why: str) -> None:

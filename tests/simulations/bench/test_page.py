@@ -11,7 +11,7 @@ def test_bars_are_not_on_the_page(taken: BenchmarkRun) -> None:
     (table,) = taken.tables
 
     assert "| beside host-local | 5x | 50x |" in render_table(table).splitlines()
-    assert missed_targets(table) == ["One caller: beside host-local, 1,000: 50x, bar 100x"]
+    assert missed_targets(table) == ["One caller: beside host-local, 1,000: 50x, target 100x"]
 
 
 def test_empty_rows_and_columns_are_left_out() -> None:

@@ -20,5 +20,5 @@ def test_who_is_refused_is_counted(tmp_path: Path) -> None:
         came = run_burst([daemon], "ADD", 5)
 
     assert len(came.refused) == 2
-    assert all("n1 refused ADD pod-" in text for text in came.refused)
+    assert all("n1 rejected ADD pod-" in text for text in came.refused)
     assert 0 < came.served_s(1) <= came.served_s(3) < came.served_s(4) == float("inf")

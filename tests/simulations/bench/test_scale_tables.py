@@ -38,7 +38,7 @@ def test_tables_have_what_was_measured() -> None:
 
     assert (table.columns, table.rows[0].values) == ([10, 1000], [2.0, 11.0])
     assert missed_targets(table) == [
-        "A new pool: until each node can serve it alone (max), 1,000: 11 s, bar 10 s"
+        "A new pool: until each node can serve it alone (max), 1,000: 11 s, target 10 s"
     ]
 
 

@@ -108,7 +108,9 @@ class Network:
 
     def remove(self) -> None:
         """Removes all of the cluster's namespaces. Safe to call more than once."""
-        names = [path.name for path in NAMESPACES.glob(f"{self._control}-node-*")]
+        prefix = f"{self._control}-node-"
+        paths = NAMESPACES.glob(f"{prefix}*")  # also matches a cluster whose name starts with the prefix
+        names = [path.name for path in paths if path.name.removeprefix(prefix).isdigit()]
         if self.control.exists():
             names.append(self.control.name)
         _ip([f"netns del {name}" for name in names])

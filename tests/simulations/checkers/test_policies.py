@@ -38,13 +38,13 @@ POOLS: tuple[dict[str, Any], ...] = (
 
 
 @dataclass
-class DemoOutput:
+class Story:
     """Facts, one second apart, for the checker."""
 
     facts: list[Fact] = field(default_factory=list)
     numbers: dict[str, int] = field(default_factory=dict)
 
-    def ask(self, key: str, *wants: Want, at: str = "n1", zone: str = "", **more: Any) -> DemoOutput:
+    def ask(self, key: str, *wants: Want, at: str = "n1", zone: str = "", **more: Any) -> Story:
         """A key sends a request to a daemon in a zone."""
         self.numbers[key] = len(self.facts)
         labels = (("zone", zone),) if zone else ()
@@ -55,25 +55,25 @@ class DemoOutput:
             Asked(0.0, number, at, life, key, give=True, durable=durable, wish=wish, node_labels=labels)
         )
 
-    def given(self, key: str, *texts: str) -> DemoOutput:
+    def given(self, key: str, *texts: str) -> Story:
         """The key gets these addresses."""
         held = (parse_cidr(text if "/" in text else f"{text}/{128 if ':' in text else 32}") for text in texts)
         addresses = tuple((RingId(DEFAULT_NETWORK, family), addresses) for family, addresses, _ in held)
         return self._add(Given(0.0, self.numbers[key], addresses))
 
-    def refused(self, key: str, reason: str) -> DemoOutput:
+    def refused(self, key: str, reason: str) -> Story:
         """The request is refused."""
         return self._add(Refused(0.0, self.numbers[key], reason, "as the story goes"))
 
-    def back(self, key: str, at: str = "n1") -> DemoOutput:
+    def back(self, key: str, at: str = "n1") -> Story:
         """The key releases its addresses, and gets no response."""
         return self._add(Asked(0.0, len(self.facts) + 1000, at, Peer(at, 1), key, give=False))
 
-    def then(self, fact: Fact) -> DemoOutput:
+    def then(self, fact: Fact) -> Story:
         """Adds any other fact."""
         return self._add(fact)
 
-    def _add(self, fact: Fact) -> DemoOutput:
+    def _add(self, fact: Fact) -> Story:
         self.facts.append(fact)
         return self
 
@@ -84,9 +84,9 @@ class DemoOutput:
         return [text for fact in (began, *self.facts) for text in checker.on_fact(fact)]
 
 
-def one(want: Want, address: str, **more: Any) -> DemoOutput:
+def one(want: Want, address: str, **more: Any) -> Story:
     """A client sends a request, and gets an address."""
-    return DemoOutput().ask("k", want, **more).given("k", address)
+    return Story().ask("k", want, **more).given("k", address)
 
 
 def exact(text: str, *pools: str) -> Want:
@@ -95,9 +95,9 @@ def exact(text: str, *pools: str) -> Want:
     return Want(family, pools, (what,))
 
 
-def many(addresses: Iterable[str], **more: Any) -> DemoOutput:
+def many(addresses: Iterable[str], **more: Any) -> Story:
     """Each address of pool green is allocated to a separate key."""
-    story = DemoOutput()
+    story = Story()
     for number, address in enumerate(addresses):
         story.ask(f"k{number}", Want(pools=("green",)), **more).given(f"k{number}", address)
     return story
@@ -134,25 +134,25 @@ FOUND = {
         one(Want(pools=("green",), fallback=True), "10.0.4.6", zone="b"),
         "zone do not match",
     ),
-    "too few": (DemoOutput().ask("k", BLUE, BLUE).given("k", "10.0.0.6"), "requested 2 addresses"),
+    "too few": (Story().ask("k", BLUE, BLUE).given("k", "10.0.0.6"), "requested 2 addresses"),
     "more than a daemon may": (many(("10.0.1.1", "10.0.1.2", "10.0.1.3")), "node_limit is 2"),
-    "refused though it is there": (DemoOutput().ask("k", BLUE).refused("k", "invalid"), "the pools allow"),
+    "refused though it is there": (Story().ask("k", BLUE).refused("k", "invalid"), "the pools allow"),
     "refused though it is kept for it": (
-        DemoOutput().ask("k", exact("10.0.0.3"), name="vm").refused("k", "invalid"),
+        Story().ask("k", exact("10.0.0.3"), name="vm").refused("k", "invalid"),
         "the pools allow",
     ),
     "refused though it has that number": (
-        DemoOutput().ask("k", Want(Family.V4, ("green",), index=3)).refused("k", "invalid"),
+        Story().ask("k", Want(Family.V4, ("green",), index=3)).refused("k", "invalid"),
         "the pools allow",
     ),
     "refused though a pool serves it": (
-        DemoOutput().ask("k", ANY, subject=RED).refused("k", "no-such-pool"),
+        Story().ask("k", ANY, subject=RED).refused("k", "no-such-pool"),
         "the pools allow",
     ),
 }
 FINE = {
     "any": one(BLUE, "10.0.0.6"),
-    "without wants": DemoOutput().ask("k").given("k", "10.0.0.6", "fd00::5"),
+    "without wants": Story().ask("k").given("k", "10.0.0.6", "fd00::5"),
     "reserved, by itself": one(exact("10.0.0.8"), "10.0.0.8"),
     "reserved, by its number": one(Want(Family.V4, ("blue",), index=8), "10.0.0.8"),
     "kept for it": one(BLUE, "10.0.0.3", name="vm"),
@@ -178,7 +178,7 @@ FINE = {
     .ask("x", Want(pools=("green",)))
     .given("x", "10.0.1.3"),
     "one was given back before it was given": (
-        DemoOutput()
+        Story()
         .ask("k", Want(pools=("green",)))
         .back("k")
         .given("k", "10.0.1.9")
@@ -199,28 +199,28 @@ FINE = {
     "told again by another daemon": (
         one(ANY, "10.0.4.6", zone="a").ask("k", ANY, at="n2", zone="b").given("k", "10.0.4.6")
     ),
-    "refused for want of space": DemoOutput().ask("k", BLUE).refused("k", "exhausted"),
-    "refused, as it is excluded": DemoOutput().ask("k", exact("10.0.0.5")).refused("k", "invalid"),
+    "refused for want of space": Story().ask("k", BLUE).refused("k", "exhausted"),
+    "refused, as it is excluded": Story().ask("k", exact("10.0.0.5")).refused("k", "invalid"),
     "refused, as there is none of that number": (
-        DemoOutput().ask("k", Want(Family.V4, ("blue",), index=16)).refused("k", "invalid")
+        Story().ask("k", Want(Family.V4, ("blue",), index=16)).refused("k", "invalid")
     ),
-    "refused, as it is in another pool": DemoOutput()
+    "refused, as it is in another pool": Story()
     .ask("k", exact("10.0.1.1", "blue"))
     .refused("k", "invalid"),
-    "refused, as there is no such pool": DemoOutput()
+    "refused, as there is no such pool": Story()
     .ask("k", Want(pools=("x",)))
     .refused("k", "no-such-pool"),
     "refused, as no labels are like that": (
-        DemoOutput().ask("k", Want(selector="tier=tin")).refused("k", "no-such-pool")
+        Story().ask("k", Want(selector="tier=tin")).refused("k", "no-such-pool")
     ),
-    "refused, as the family is missing": DemoOutput()
+    "refused, as the family is missing": Story()
     .ask("k", Want(Family.V6, ("blue",)))
     .refused("k", "invalid"),
 }
 
 
 @pytest.mark.parametrize(("story", "why"), FOUND.values(), ids=FOUND)
-def test_a_broken_rule_is_found(story: DemoOutput, why: str) -> None:
+def test_a_broken_rule_is_found(story: Story, why: str) -> None:
     """A broken rule causes one violation, which names the rule."""
     (text,) = story.judged()
 
@@ -228,7 +228,7 @@ def test_a_broken_rule_is_found(story: DemoOutput, why: str) -> None:
 
 
 @pytest.mark.parametrize("story", FINE.values(), ids=FINE)
-def test_what_pools_allow_is_fine(story: DemoOutput) -> None:
+def test_what_pools_allow_is_fine(story: Story) -> None:
     """Responses that the pool's rules allow cause no violation."""
     assert story.judged() == []
 
@@ -236,7 +236,7 @@ def test_what_pools_allow_is_fine(story: DemoOutput) -> None:
 @pytest.mark.parametrize(("zone", "found"), [("c", True), ("b", False)])
 def test_only_selected_nodes_have_a_block(zone: str, *, found: bool) -> None:
     """A node that a `per_node` pool does not select must reject requests, even those that name the pool."""
-    story = DemoOutput().ask("k", Want(pools=("blocks",)), zone=zone).refused("k", "invalid")
+    story = Story().ask("k", Want(pools=("blocks",)), zone=zone).refused("k", "invalid")
 
     assert bool(story.judged()) is found
 
@@ -257,7 +257,7 @@ def changed(**more: Any) -> Iterator[Fact]:
 )
 def test_what_a_changed_pool_ever_allowed_is_fine(more: dict[str, Any], address: str, *, found: bool) -> None:
     """A daemon may know only the old or only the new pool, so whatever either allows is no violation."""
-    story = DemoOutput()
+    story = Story()
     for fact in changed(**more):
         story.then(fact)
     story.ask("k", BLUE).given("k", address)
@@ -269,5 +269,5 @@ def test_a_reserved_family_refuses_only_requests_that_name_it() -> None:
     """Only requests that specify a fully reserved family may fail. The others must get the other family."""
     refused = Refused(0.0, 0, "exhausted", "pool six is full (0 of 0 in use)")
 
-    assert DemoOutput().ask("k").then(refused).judged()
-    assert not DemoOutput().ask("k", Want(Family.V6)).then(refused).judged()
+    assert Story().ask("k").then(refused).judged()
+    assert not Story().ask("k", Want(Family.V6)).then(refused).judged()

@@ -80,6 +80,7 @@ class Bounded:
         )
         blocks = Counter(RingId(pool.network, block.family) for pool in pools for block in pool.per_node)
         members = {view.life for view in observed.views.values()}
+        # An address that is in use cannot be transferred, so each one may need a run of its own.
         pinned = sum(sum(view.used.values()) + view.lent for view in observed.views.values())
         for machine, view in observed.views.items():
             for ring, runs in view.rings.items():

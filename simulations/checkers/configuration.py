@@ -1,9 +1,10 @@
 """
-Checks that members agree on the cluster configuration, which is the result of their decisions.
+Checks that members agree on the cluster configuration, which is the result of their consensus decisions.
 
-Once the cluster has settled, all members must have the same configuration. Before that, any two members that
-know the same number of decisions must have the same configuration. That earlier check is skipped if a
-majority of the electors was lost, or if a daemon with a restored disk served without waiting for its peers.
+Once the cluster has settled (all faults are over, and it has had time to converge), all members must have the
+same configuration. Before that, any two members that know the same number of decisions must have the same
+configuration. That earlier check is skipped if a majority of the electors was lost, or if a daemon with a
+restored disk served without waiting for its peers.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """
-Checks that all daemons converge on the same state once the cluster has settled.
+Checks that all daemons converge on the same state once the faults are over and the cluster has settled.
 
-They must have the same rings, pools and node profiles, must see exactly the running daemons as alive, and
-must have no unacknowledged grants.
+They must have the same rings (maps of address ownership), pools and node profiles (the data that daemons
+publish about their hosts). They must also see exactly the running daemons as alive, and the receivers must
+have acknowledged all their grants (transfers of addresses).
 """
 
 from __future__ import annotations

@@ -66,6 +66,7 @@ class Cooldown:
         self._cooldown_s = cooldown_s
         self._pending = PendingRequests()
         self._cooling: Spans[_Release] = Spans()
+        """The releases whose cooldown may still be in progress, by address."""
         self._releases: deque[tuple[Address, _Release]] = deque()
         """All releases in `_cooling`, oldest first."""
         self._first_request: dict[Holder, int] = {}

@@ -1,5 +1,8 @@
 """
-Checks that no address leaks: in a settled cluster, every pool address has exactly one owner.
+Checks that no address leaks: once the faults are over, every pool address has exactly one owner.
+
+Each daemon reports its copy of the *ring*, the ownership map, as *runs* of contiguous addresses with one
+owner.
 
 The owner must also know that it owns the address. A removed daemon must own nothing, unless it has returned
 and is serving, which can happen if all daemons that knew of its removal are gone. If a daemon still knows of

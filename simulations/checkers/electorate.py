@@ -30,6 +30,7 @@ class Electorate:
         self.was_broken = False
         """Whether `is_broken` was ever true."""
         self._lost_at_replication: int | None = None
+        """The size of `lost` when the cluster was last fully replicated, or None if it never was."""
         self._identities: dict[str, Peer] = {}
         """The latest identity of each machine."""
         self._known: dict[Peer, tuple[int, tuple[Peer, ...]]] = {}

@@ -2,8 +2,9 @@
 Checks that address conflicts occur only after a daemon has lost its records.
 
 Daemons report two kinds of conflict: *duplicate* addresses, which two keys hold, and *foreign* addresses,
-which are in use at a daemon that does not own them. The module also checks that an owner withholds an address
-from allocation only if the address is in use at another daemon.
+which are in use at a daemon that does not own them. The owner of a foreign address has *lent* it, and
+withholds it from allocation. The module also checks that an owner withholds no more addresses than it has
+lent.
 """
 
 from __future__ import annotations

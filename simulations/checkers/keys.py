@@ -49,6 +49,7 @@ class Keys:
         self._held: dict[str | None, _Held] = {}
         """The allocation that each key is guaranteed to hold."""
         self._released_remotely: set[str | None] = set()
+        """The keys whose release was forwarded to all members."""
         self._unsure: set[str | None] = set()
         """
         The keys that a late duplicate of a release may still release.
@@ -81,6 +82,7 @@ class Keys:
                 pass
 
     def _start_request(self, asked: NameAsked) -> None:
+        """Records a request. A release ends the key's guarantee, and outdates overlapping allocations."""
         if asked.wish is None:
             self._invalidate(lambda other: other.name == asked.name and asked.key in {None, other.key})
         elif asked.key in self._unsure or any(

@@ -37,6 +37,7 @@ class Majority:
     def __init__(self) -> None:
         self._is_connected = False
         self._earlier_names: set[str] = set()
+        """The sticky names that were requested outside a period with a connected quorum."""
         self._pending: dict[int, Asked | Changing] = {}
         """The pending requests that must succeed in time, by request number."""
 

@@ -105,9 +105,11 @@ class Names:
 
     def _note_holder(self, owns: Owns) -> None:
         """
-        Adds a daemon to the holders of each name whose name address it owns.
+        Adds a daemon to the holders of each name whose *name address* it owns.
 
-        A name can move without a client request, when its daemon leaves, is cordoned or is removed.
+        Each name hashes to an address in a reserved IPv6 range, and the owner of that address is responsible
+        for the name. A name can move without a client request, when its daemon leaves, is cordoned or is
+        removed.
         """
         for (network, text), name in self._names.items():
             if meeting(owns.ranges.get(RingId(network, Family.V6), ()), name_address(text)):

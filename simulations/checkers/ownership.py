@@ -6,11 +6,11 @@ Daemons that an operator is removing are ignored, because they may not know of t
 snapshot was restored out of reach of up-to-date members, two daemons may claim the same range until they
 reconnect, so the check is then postponed until the cluster has settled.
 
-A decision can take two kinds of addresses before their owner learns of it: unused name addresses, and
-addresses that the owner withholds for a pool change, which a later pool may reuse. The former owner cannot
-allocate them, but still reports them as its own. Its claim is *overruled*, because another daemon got the
-addresses through a decision that the former owner does not know yet. An overruled claim is a violation only
-once the cluster has settled.
+A consensus decision can take two kinds of addresses before their owner learns of it: unused name addresses
+(the reserved range to which sticky names are hashed), and addresses that the owner withholds for a pool
+change, which a later pool may reuse. The former owner cannot allocate them, but still reports them as its
+own. Its claim is *overruled*, because another daemon got the addresses through a decision that the former
+owner does not know yet. An overruled claim is a violation only once the cluster has settled.
 """
 
 from __future__ import annotations
@@ -58,6 +58,7 @@ class Ownership:
         self._reports: dict[str, Owns] = {}
         """The latest ownership report of each running daemon, by machine name."""
         self._condemned: set[Peer] = set()
+        """The identities whose removal an operator has requested."""
         self._served_stale = False
         """Whether a restored daemon may still claim ranges that it owned in the past."""
         self._pools: dict[str, list[Pool]] = {}

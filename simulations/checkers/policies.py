@@ -87,6 +87,7 @@ class Policies:
     # Allocations
 
     def _check_allocation(self, asked: Asked, request: Allocate, given: Given) -> Iterator[str]:
+        """Checks each address in a key's first allocation against the policies of its pool."""
         if asked.key in self._allocated:
             return
         self._allocated.add(asked.key)
@@ -223,6 +224,7 @@ class Policies:
         )
 
     def _is_want_possible(self, request: Allocate, want: Want, node_labels: Labels) -> bool:
+        """Returns whether the pools can certainly serve a want. Blocks are not modelled, and give False."""
         if want.prefix_length is not None:
             return False
         pools = self._serving_pools(request, want, node_labels)
@@ -336,6 +338,7 @@ def _why_not_served(pool: Pool, request: Allocate, want: Want, node_labels: Labe
     if want.selector and not want.pools:
         matches = parse_selector(want.selector).matches(dict(pool.labels))
         return "" if matches else f"pool {pool.name} was not selected"
+    # A request for one specific address may use any pool, regardless of `manual` and selectors.
     if len(want.within) == 1 and want.within[0].size == 1:
         return ""
     if pool.manual and not (want.ranged and pool.is_derived):

@@ -43,6 +43,8 @@ REFUSALS = frozenset({"conflict", "in-use", "not-found", "not-ready"})
 
 @dataclass(eq=False, slots=True)
 class _Change:
+    """A requested pool change."""
+
     asked: Changing
     concurrent_changes: list[_Change] = field(default_factory=list)
     """The other changes of the same pool that could still take effect while this change was pending."""

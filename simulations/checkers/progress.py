@@ -14,8 +14,8 @@ from simulations.checkers.base import PendingRequests
 from simulations.simulator.facts import Asked, Changed, Changing, Fact, Observed, Reachable, Refused, Vanished
 
 DECISION_S = 5.0
+# The time allowed for a decision is `DECISION_S` seconds plus `DECISION_TRIPS` round trips.
 DECISION_TRIPS = 15
-"""A decision may take `DECISION_S` seconds plus this many round trips."""
 
 
 def decision_s(round_trip_s: float) -> float:
@@ -31,7 +31,9 @@ class Progress:
     def __init__(self) -> None:
         self._pending = PendingRequests()
         self._reachable: Reachable | None = None
+        """The fact that started the current period with a connected quorum, or None outside such a period."""
         self._open: dict[int, Changing] = {}
+        """The pending pool changes that must succeed, by request number."""
         self._last_progress_at = 0.0
         """When the last change completed, or when the first of the pending changes was requested."""
         self._created: dict[str, float] = {}

@@ -58,7 +58,7 @@ from simulations.simulator.facts import (
 )
 
 QUORUM_OF_TWO = 3
-"""The number of electors from which every quorum includes at least two disks."""
+"""The smallest number of electors for which every quorum includes at least two disks."""
 QUIET_S = 1.0
 """Seconds after a response during which a key's listings are not checked, because a name may be moving."""
 
@@ -101,11 +101,15 @@ class Records:
         self._electors: dict[str, int] = {}
         """The number of electors that each daemon knows, by machine name."""
         self._lost: set[Peer] = set()
+        """The identities that were affected by a loss."""
         self._identities: dict[str, set[Peer]] = {}
+        """All identities that each machine has had, by machine name."""
         self._is_redundant = False
+        """Whether the cluster has replicated its records since the latest loss."""
         self._served_stale = False
         """Whether a daemon with a restored disk served without reaching an up-to-date member."""
         self._cause = "none"
+        """The kind of the latest loss, for the tags of violations."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         asked = self._pending.on_fact(fact)
@@ -170,10 +174,12 @@ class Records:
         key = self._keys.setdefault(asked.key, _Key(asked.kind))
         key.asked, key.is_crossed, key.quiet_at = asked, False, math.inf
         key.holders.add(asked.machine)
+        # A request for the opposite of the latest statement ends that statement.
         if asked.give != bool(key.addresses):
             key.addresses = None
 
     def _check_response(self, response: RecordAnswered) -> Iterator[str]:
+        """Checks a response against the key's latest statement, and makes it the new statement."""
         key = self._keys[response.key]
         asked, key.asked, key.quiet_at = key.asked, None, response.when + QUIET_S
         assert asked is not None
@@ -196,6 +202,7 @@ class Records:
             key.stated_at, key.is_replicated = response.when, waits_for_quorum and has_two_disks
 
     def _release_other(self, asked: Asked, response: Taken) -> Iterator[str]:
+        """Checks and records the release of one of the keys in `_other_durable`."""
         key = self._keys.setdefault(asked.key, _Key("ordinary"))
         if key.addresses == () and key.is_replicated:
             addresses = _format(response.addresses)
@@ -229,6 +236,7 @@ class Records:
                     yield from self._compare(name, key, holdings)
 
     def _compare(self, name: str, key: _Key, holdings: Sequence[Holding]) -> Iterator[str]:
+        """Reports a key whose listings differ from its latest statement."""
         if key.addresses is None:
             return
         wrong = [holding for holding in holdings if holding.addresses != key.addresses]

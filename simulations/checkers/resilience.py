@@ -25,6 +25,7 @@ class Resilience:
 
 def weaknesses(quiet: Quiet) -> Iterator[str]:
     """Yields a message for each way in which a cluster is less resilient than a newly formed one."""
+    # The live electors beyond those that a quorum needs.
     tolerated = len(quiet.live.intersection(quiet.electors)) - len(quiet.electors) // 2 - 1
     if quiet.new_electors > 2 and tolerated < quiet.new_electors // 2:  # noqa: PLR2004 - fewer tolerate nothing
         electors = ", ".join(peer.name + ("" if peer in quiet.live else " (down)") for peer in quiet.electors)

@@ -1,5 +1,5 @@
 """
-Checks that an allocation with a TTL does not expire early.
+Checks that an allocation with a TTL does not expire before the end of its term.
 
 Every request for the key restarts the TTL. Other checkers verify that a renewal returns the same addresses,
 and that no other key gets them. Durable allocations are not checked, because they may be transferred to

@@ -95,6 +95,7 @@ class Work:
         return not is_specific and not self._limited
 
     def _check_refusals(self, now: Observed) -> Iterator[str]:
+        """Narrows each request's possible donors, and reports the refusals for which a donor remains."""
         waiting = [pending for pending in self._pending if pending.give]
         donors: dict[str, frozenset[str]] = {}
         for request in [*waiting, *(asked for asked, _ in self._refused)]:

@@ -211,10 +211,13 @@ Both members have accepted that a gets the pool's new address, but b may still p
 """
 
 _MISTAKEN = World(seeds="abx", owners="ax", crashes_max=0, decisions_max=1, claim=OperatorClaim.WRONG)
+"""Operators may mistakenly try to remove a member that is running and reachable."""
 _PARTITIONED = World(
     seeds="abcd", owners="ad", proposers="ad", crashes_max=0, decisions_max=1, claim=OperatorClaim.APART
 )
+"""The two sides of a partition may remove each other."""
 _FORCED = World(seeds="abx", owners="ax", crashes_max=1, claim=OperatorClaim.FORCED)
+"""Operators may force the removal of a running member."""
 
 
 def _by_majority(world: World) -> World:
@@ -223,6 +226,7 @@ def _by_majority(world: World) -> World:
 
 
 _FAULTLESS = _by_majority(World(seeds="abc", owners="a", crashes_max=0, grants_max=0, decisions_max=1))
+"""A template with three electors, in which no member crashes and no address is granted."""
 
 _TWO_POOLS = replace(_FAULTLESS, proposers="ab", extents=(Range(0, 2),))
 """a and b both propose to widen the pool, each with itself as the owner of the new address."""
@@ -239,6 +243,7 @@ _OWNER_UNREACHABLE = replace(
 """A quorum wants to delete the pool, but the remaining member, c, owns its only address."""
 
 _ALL_WITHHOLD = ("a proposes no pool", *promised("a", "bc"), *promised("a", "bc", asked=2))
+"""The steps after which all members withhold the addresses of the pool that a wants to delete."""
 
 _OWNER_LEFT_OUT = replace(_OWNER_UNREACHABLE, beginning=(*_ALL_WITHHOLD, "b hears from a: accept"))
 """A quorum has accepted the deletion of the pool. The owner, c, may receive another ballot first."""
@@ -341,10 +346,13 @@ _NAMES = replace(_FAULTLESS, owners="c", users="ac", proposers="a", names=True)
 """a may take over the unused names of c, while c may start to use its name."""
 
 _NAMES_ASKED = ("a proposes to take the unused names of c", *promised("a", "b"), "a waits no longer")
+"""The steps in which a proposes to take over the unused names of c, and b promises."""
 
 _NAMES_TAKEN = (*promised("a", "b", asked=2), "a waits no longer")
+"""The steps of the second round of that ballot, in which the electors list their names."""
 
 _NAME_CLAIMED = ("c claims 0", "c hears from c: store", "c hears from c: I have stored")
+"""The steps in which c claims the name 0 and, as an elector, stores it itself."""
 
 _NAME_TAKEN = replace(
     _NAMES,
@@ -390,6 +398,7 @@ _END_MISSED = (
     *(f"{elector} hears from c: end" for elector in "bc"),
     *(f"c hears from {elector}: I have stored the name of request 2" for elector in "bc"),
 )
+"""The steps in which c uses and releases a name, and a stores the name but misses its tombstone."""
 
 _NAME_ENDED = replace(_NAMES, beginning=(*_END_MISSED, *_NAMES_ASKED))
 """The elector a has missed the tombstone of a released name, and asks b for its list of names."""

@@ -73,6 +73,7 @@ class Graph:
         self._spontaneous_cache: dict[tuple[int, Scene], list[_Turn]] = {}
         self._arrival_cache: dict[tuple[int, int, Shell], _Turn] = {}
         self.first: State = (tuple(map(self._numbered, world.members())), 0)
+        """The initial state, after the world's scripted steps."""
         for label in world.beginning:
             self.first = (
                 self.deliver_all(self.first) if label == SETTLE else self.after_step(self.first, label)
@@ -147,6 +148,7 @@ class Graph:
         return [self.members[number] for number in state[0]]
 
     def _scene(self, state: State) -> Scene:
+        """Returns the cluster-wide facts of a state. They are cached by bit masks with one bit per member."""
         running = admitted = visible = 0
         for index, number in enumerate(state[0]):
             member = self.members[number]
@@ -161,6 +163,7 @@ class Graph:
         return found
 
     def _member_turns(self, number: int, pending: int, scene: Scene) -> list[_Turn]:
+        """Returns the steps of a member state that have an effect, given a mask of receivable messages."""
         key = (number, pending, scene)
         found = self._turn_cache.get(key)
         if found is None:
@@ -232,6 +235,7 @@ class Graph:
         return frozenset(peer for index, peer in enumerate(self._peers) if bits >> index & 1)
 
     def _numbered(self, member: Member) -> int:
+        """Interns a member state, and returns its number."""
         key = _key(member)
         found = self._member_numbers.setdefault(key, len(self.members))
         if found == len(self.members):
@@ -239,6 +243,7 @@ class Graph:
         return found
 
     def _message_number(self, message: SentMessage) -> int:
+        """Interns a message, and returns its bit position."""
         found = self._message_numbers.setdefault(message, len(self.messages))
         if found == len(self.messages):
             self.messages.append(message)
@@ -252,6 +257,7 @@ class Graph:
 
 
 def _bits(bits: int) -> Iterator[int]:
+    """Yields the positions of the set bits, lowest first."""
     while bits:
         lowest = bits & -bits
         bits ^= lowest

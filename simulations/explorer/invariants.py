@@ -3,6 +3,9 @@ The safety properties that the model checker verifies in every state.
 
 `Invariant` lists the properties, and `Checker` has one method for each. Such a method takes the states of all
 members, and returns a description of the violation, or an empty string if the property holds.
+
+A member's *ring* maps each address to an owner and a *token*, which is a version number. In some worlds the
+addresses stand for sticky names. `docs/design/safety.md` explains the protocol.
 """
 
 from __future__ import annotations
@@ -224,6 +227,7 @@ class Checker:
         return ""
 
     def _is_fenced(self, suspect: Member, members: Sequence[Member]) -> bool:
+        """Returns whether any member is removing `suspect`, or has removed it."""
         return any(
             suspect.me in member.acceptor.fenced or suspect.me in member.acceptor.config.former_peers
             for member in members

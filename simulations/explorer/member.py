@@ -2,7 +2,7 @@
 The model checker's representation of one cluster member, and of the messages between members.
 
 Both are immutable. A step, which `shell.Shell` executes, returns a new member state and the messages that the
-member sends.
+member sends. A member's *ring* maps addresses to owners, and consists of *runs* of contiguous addresses.
 """
 
 from __future__ import annotations
@@ -77,12 +77,15 @@ class Member:
     acceptor: AcceptorState
     ring: Ring
     alive: bool = True
+    """False once the member has crashed."""
     is_notified: bool = False
     """Whether the member has learned of its own removal."""
     stopped: bool = False
     """Whether the member has stopped because it was removed."""
     proposal: Proposal | None = None
+    """The ballot that the member is leading as a proposer, if any."""
     admitted_by: frozenset[Peer] = frozenset()
+    """The electors that have voted to admit the member, while it is still waiting for a quorum."""
     used: frozenset[int] = frozenset()
     """The addresses that the member's clients use."""
     unconfirmed: frozenset[tuple[Peer, Grant]] = frozenset()
@@ -137,7 +140,7 @@ Step: TypeAlias = tuple[Member, tuple[SentMessage, ...]]
 
 @lru_cache(maxsize=1 << 16)
 def digest(ring_runs: RingRuns) -> int:
-    """Returns a digest of ring statements, which is the sum of the 64-bit hashes of their runs."""
+    """Returns a digest of a part of a ring, which is the sum of the 64-bit hashes of its runs."""
     return sum(
         int.from_bytes(blake2b(repr(run).encode(), digest_size=8).digest(), "big") for run in ring_runs.runs
     )

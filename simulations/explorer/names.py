@@ -1,5 +1,5 @@
 """
-Models the protocol for sticky names, in worlds whose addresses stand for names.
+Models the protocol for sticky names, in worlds (model clusters) whose addresses stand for names.
 
 Before a member uses a name, a quorum of the electors must store a record of it. When the name is released,
 they store an *end* (a tombstone). The electors run the daemon's real `NameStore`.

@@ -1,9 +1,9 @@
 """
-Worlds in which members are removed without the promise of `p`, a member that is marked as absent.
+Worlds (model clusters) in which members are removed without the promise of the *parked* member `p`.
 
-`p` may still be running behind a network partition. The other members rule out that it has received an
-address by *renewing* their tokens once they know of the mark. See "Removals while a member is down" in
-`docs/design/safety.md`.
+A decision has marked `p` as absent, but it may still be running behind a network partition. The other members
+rule out that it has received an address by *renewing* their tokens (the version numbers of their ownership)
+once they know of the mark. See "Removals while a member is down" in `docs/design/safety.md`.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ _MARKED = (
     *_decision_steps("a", "b"),
     "b hears from a: decision 1",
 )
+"""The steps in which a and b decide to mark p as absent."""
 
 PARKED = World(
     seeds="abpx",

@@ -6,7 +6,10 @@ drives them as the daemon does, but without timers, disks or packets.
 
 Each step takes a member's state, and returns a `Step`: the next state, and the messages to send. The model
 assumes that the state reaches the disk before the messages are sent. A spontaneous step returns None if it is
-not possible. `docs/design/safety.md` describes the protocol.
+not possible.
+
+A *ring* consists of *runs*, or *statements*, each of which assigns an owner to some addresses, with a version
+called a *token*. A member that is being removed is *fenced*. `docs/design/safety.md` describes the protocol.
 """
 
 from __future__ import annotations
@@ -271,6 +274,7 @@ class Shell:
         return member, (*messages, SentMessage(member.me, donor, GrantAck(received.grant)))
 
     def _promise(self, member: Member, sender: Peer, content: Prepare) -> Step:
+        """Responds to a `Prepare` with a promise or a rejection, and notifies the members that it fences."""
         messages: tuple[SentMessage, ...] = ()
         if member.acceptor.has_accepted(content.number - 1, rules=self.rules):
             # Complete the previous decision first. Otherwise no member might propose the next one.
@@ -291,6 +295,7 @@ class Shell:
         )
 
     def _build_promise(self, member: Member, prepare: Prepare) -> Promise:
+        """Returns a member's promise, which lists the vacated addresses that it uses or owns."""
         vacated = {
             address
             for span in prepare.vacates
@@ -317,6 +322,7 @@ class Shell:
         return (message,)
 
     def _receive_declined(self, member: Member, content: Declined) -> Step:
+        """Widens the removal in progress if an acceptor has already fenced more members than it covers."""
         proposal = member.proposal
         known = proposal is not None and (proposal.number, proposal.ballot) == (
             content.number,
@@ -336,6 +342,7 @@ class Shell:
         return member, (*messages, SentMessage(member.me, sender, Accepted(content.number, content.ballot)))
 
     def _learn_number(self, member: Member, sender: Peer, decided: Decided) -> Step:
+        """Handles the news of a decision: applies it, requests the configuration, or updates the sender."""
         acceptor, number = member.acceptor, decided.number
         if number < acceptor.config.number:
             return member, (SentMessage(member.me, sender, ConfigShare(acceptor.config)),)
@@ -346,6 +353,7 @@ class Shell:
         return member, ()
 
     def _learn_config(self, member: Member, config: ClusterConfig) -> Step:
+        """Catches up with a newer configuration, or treats it as a removal if the member cannot catch up."""
         if member.me in config.former_peers:
             return self._notify(member, (member.me,)), ()
         if member.acceptor.has_accepted(config.number, config, self.rules):
@@ -363,6 +371,7 @@ class Shell:
         return member, (*messages, *requests)
 
     def _admit(self, member: Member, sender: Peer, number: int) -> Step:
+        """Handles an admission request as an elector, and votes for the sender if it may join the roster."""
         config = member.acceptor.config
         if number < config.number:
             return member, (SentMessage(member.me, sender, ConfigShare(config)),)
@@ -381,6 +390,7 @@ class Shell:
         return replace(member, admitted_by=voters)
 
     def _notify(self, member: Member, closed: Collection[Peer]) -> Member:
+        """Applies a notice that the members in `closed` are removed, which may stop this member."""
         return replace(
             member,
             is_notified=member.me in closed or member.is_notified,
@@ -445,6 +455,7 @@ class Shell:
         return self._install(member, request.command.statements if takes_effect else ())
 
     def _complete(self, member: Member, ballot: Ballot | None = None) -> Step:
+        """Applies the proposal that the member has accepted as the next decision, and announces it."""
         if member.acceptor.vote is None:
             return member, ()
         command = member.acceptor.vote.command

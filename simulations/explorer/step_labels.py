@@ -35,7 +35,7 @@ def arrival_label(receiver: Peer, message: SentMessage) -> str:
     """
     Returns the label for the arrival of a message.
 
-    >>> heard(Peer("b", 1), SentMessage(Peer("a", 1), None, Decided(2)))
+    >>> arrival_label(Peer("b", 1), SentMessage(Peer("a", 1), None, Decided(2)))
     'b hears from a: decision 2 is made'
     """
     return f"{receiver.name} hears from {message.sender.name}: {_content_text(message)}"
@@ -138,6 +138,7 @@ def _name_text(content: NameRequest | NameReply) -> str:
 
 
 def _ballot(ballot: Ballot) -> str:
+    """Formats a ballot as `FENCED.ROUND.PROPOSER`, where FENCED is the number of members being removed."""
     return f"{ballot.fenced}.{ballot.round}.{ballot.proposer.name}"
 
 

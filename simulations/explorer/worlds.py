@@ -49,12 +49,12 @@ class World:
     claim: OperatorClaim = OperatorClaim.TRUE
     crashes_max: int = 2
     grants_max: int = 2
-    """The maximum epoch of an address, which limits how often it is transferred."""
+    """The maximum epoch of an address. Each transfer raises the epoch, so this limits the transfers."""
     rounds_max: int = 2
     """The maximum number of ballot rounds for one decision."""
     decisions_max: int = 2
     coalesces: bool = False
-    """Whether members may merge their adjacent runs."""
+    """Whether members may merge adjacent ranges that they own."""
     restarts: bool = False
     """Whether members may restart, and so lose the state that is not on disk."""
     idle_decisions_max: int = 0
@@ -76,7 +76,7 @@ class World:
     retiring: str = ""
     """The electors whose hosts are about to be shut down, so that decisions choose fewer electors."""
     calls_max: int = 1
-    """How often a proposer may send `Prepare` in one ballot. It repeats it while addresses are in use."""
+    """How often a proposer may send `Prepare` in one ballot, which it repeats while addresses are in use."""
     names: bool = False
     """Whether the addresses stand for names, which the electors must store before they are used."""
     by_majority: bool = False

@@ -1,12 +1,14 @@
 """
 Simulation scenarios, one per module. For example, `split_two.py` is the scenario `split-two`.
 
-A scenario defines `NODES`, `MINUTES` and `play(stage)`. The `list` command shows the first line of its
-docstring. These optional constants describe the initial cluster: `POOL`, `PRESET`, `PROBE_INTERVAL_S` (for
-simulated daemons), `RELEASE`, `KEYRING`, `CONSENSUS`, `FORMED`, `CLOCKS_SET`, `PER_NODE` and `BLOCK_SIZE`
-(pool settings), and `SUBNET_LENGTH` (the prefix length of the subnet that each daemon's clients request).
-A scenario with `RECORDS` uses `SimulatedStage.records`, and so runs in virtual time only.
-If a scenario cannot run yet, `UNTIL` describes the feature that it needs.
+A scenario defines `NODES`, `MINUTES` and `play(stage)`, which controls the cluster through the interface
+`simulations.simulator.stage.Stage`. The `list` command shows the first line of the scenario's docstring.
+
+These optional constants describe the initial cluster: `POOL`, `PRESET`, `PROBE_INTERVAL_S` (for simulated
+daemons), `RELEASE`, `KEYRING`, `CONSENSUS`, `FORMED`, `CLOCKS_SET`, `PER_NODE` and `BLOCK_SIZE` (pool
+settings), and `SUBNET_LENGTH` (the prefix length of the subnet that each daemon's clients request). A
+scenario with `RECORDS` uses `SimulatedStage.records`, and so runs in virtual time only. If a scenario cannot
+run yet, `UNTIL` describes the feature that it needs.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ PROBE_INTERVAL_S = 60.0
 """
 Infrequent probes let the simulated week run in about a minute.
 
-Only the number of events matters, and that the daemons detect each of them.
+The interval can be this long because the scenario only needs the daemons to detect each fault eventually.
 """
 DAYS = 7
 PODS_A_DAY = 1000

@@ -31,7 +31,7 @@ def play(stage: Stage) -> None:
     down = [*initial[: min(count, SEEDS)], *descending[: max(0, count - SEEDS)]]
     staying = [name for name in initial if name not in down]
     stage.expect_majority()
-    stage.use_name("first", down[0])  # so this node owns all unused names
+    stage.use_name("first", down[0])  # the first daemon to use a name becomes the owner of all unused names
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(stage.seconds / 10)
     stage.lose(*down)
@@ -53,6 +53,7 @@ def _replace(stage: Stage, step: int, staying: list[str], seconds: float) -> str
     stage.run(seconds / 4)
     number, part = divmod(step, STEPS_PER_POOL)
     ranges = [f"10.{64 + number}.{16 * piece}.0/20" for piece in range(part + 1)]
+    # The stride of 7 spreads the pool changes over the nodes.
     stage.set_pool(f"pool-{number}", ranges, others[step * 7 % len(others)])
     stage.use_name(f"new-{step}", new)
     stage.use_name(f"moving-{step % NAMES}", old)

@@ -15,7 +15,7 @@ RECORDS = True
 
 
 def play(stage: SimulatedStage) -> None:
-    """Damages a store so that the allocations survive, but the ring must be fetched from other members."""
+    """Corrupts only the ownership records, so that the daemon must fetch them from other members."""
     records, host = stage.records, stage.names[-1]
     records.allocate("released", "ordinary", host)
     records.allocate("released-everywhere", "cluster", host)

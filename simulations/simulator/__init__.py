@@ -1,7 +1,8 @@
 """
 A deterministic simulator that runs daemons in virtual time and injects faults.
 
-It simulates the daemons' network, disks, clocks and clients. Start reading at `run`, which executes one run.
-`world` holds the machines, `machine` performs the effects of one node, and `facts` defines what the checkers
-get to see. `stage` is the interface that scenarios use.
+It simulates the daemons' network, disks, clocks and clients. A *run* is one simulation, which its seed
+determines completely. Start reading at `run`, which executes one. `world` holds the machines, `machine`
+performs the effects of one node, and `facts` defines what the checkers get to see. `stage` is the interface
+through which scenarios control the cluster.
 """

@@ -19,7 +19,7 @@ from weaveipam.core.protocol.records import ConfigRecord, Voted
 SURVIVORS_MIN = 2
 """The minimum number of machines that survive the faults."""
 PATIENCE_S = 5
-"""Seconds without a quorum, after the faults have ended, before an operator intervenes."""
+"""Seconds without a quorum, after the faults have ended, before an operator removes the lost daemons."""
 
 
 def switch_off(state: FaultState, rng: Random) -> str:
@@ -63,7 +63,7 @@ def has_majority(world: World) -> bool:
 
 
 def has_all_electors(world: World) -> bool:
-    """Returns whether all electors are running."""
+    """Returns whether the running daemons know of any electors, and all those electors are running."""
     running = world.running()
     progresses = [progress_of(machine) for machine in running if machine.idle]
     electors = {elector for progress in progresses if progress is not None for elector in progress.electors}
@@ -71,7 +71,7 @@ def has_all_electors(world: World) -> bool:
 
 
 def remove_if_no_quorum(state: FaultState, remove_all: Callable[[], None], waited_s: int = 0) -> None:
-    """Polls every second, and calls `remove_all` once the cluster has had no quorum for `PATIENCE_S`."""
+    """Polls every second, and calls `remove_all` once there has been no quorum for `PATIENCE_S`."""
     if waited_s >= PATIENCE_S:
         state.off.clear()
         remove_all()

@@ -6,7 +6,8 @@ disconnect, and release addresses before they have received them. Whatever happe
 eventually releases the pod's key, and after a reboot it tells the daemon which pods still exist.
 
 A durable allocation moves to another daemon when its own daemon leaves or is removed. The client then
-*follows* the allocation: it finds the daemon that has its key, and sends all further requests there.
+*follows* the allocation: it finds the daemon that has its key, and sends all further requests there. A
+*sticky name* keeps its addresses between clients, and is *idle* while no client uses it.
 """
 
 from __future__ import annotations
@@ -107,6 +108,7 @@ class Client:
     size: int = 0
     """The number of addresses that it holds."""
     leaving: bool = False
+    """Whether it has started to release its key, or to let its allocation expire."""
     ttl_s: int | None = None
     """The TTL that it requests, or None for an allocation that does not expire."""
     lapses: bool = False
@@ -114,6 +116,7 @@ class Client:
     allocated_at: float = 0.0
     """The virtual time of its latest successful allocation or renewal."""
     tags: set[str] = field(default_factory=set)
+    """The client's flags. The only one in use is `TRANSFERRED`."""
 
 
 class Clients:
@@ -137,6 +140,7 @@ class Clients:
         self._generation = 0
         """Incremented by each call to `load`, which invalidates the arrival that was already scheduled."""
         self._staying = False
+        """Whether clients keep their allocations beyond their hold time. See `stay`."""
         self._numbers = count(1)
 
     def load(self, habits: ClientBehaviour, at: Sequence[str] = ()) -> None:
@@ -191,7 +195,7 @@ class Clients:
         return RequestOptions(pool.network, wants, f"s{number}", sticky=True)
 
     def open_pools(self) -> list[Pool]:
-        """Returns the pools from which clients can request addresses, which excludes the pools for names."""
+        """Returns the pools that serve clients, which excludes the internal pools that index sticky names."""
         return [pool for pool in self.world.pools if not is_for_names(pool)]
 
     def forget_names(self) -> None:
@@ -211,7 +215,8 @@ class Clients:
         """
         Releases the inherited allocations that no client has followed, and returns whether there were any.
 
-        This cannot hide a bug, because the `records` checker reports a release that finds a key which its
+        An allocation is *inherited* if another daemon took it over when its own daemon was removed. Releasing
+        it cannot hide a bug, because the `records` checker reports a release that finds a key which its
         client had already released.
         """
         self.follow()
@@ -332,6 +337,7 @@ class Clients:
             self._collect(machine, network)
 
     def _collect(self, machine: Machine, network: str) -> None:
+        """Tells a daemon which keys of a network are still in use, and retries until that succeeds."""
         if not machine.running:
             self.world.timeline.after(RETRY_S, self._collect, machine, network)
             return
@@ -373,6 +379,7 @@ class Clients:
         return ranges[0].family
 
     def _request(self, client: Client, request: Allocate, habits: ClientBehaviour) -> None:
+        """Sends a client's first request, and randomly schedules a duplicate, a disconnect or a release."""
         rng, timeline = self._rng, self.world.timeline
         number = self._send(client, request)
         if rng.random() < habits.repeat:
@@ -406,6 +413,7 @@ class Clients:
             self.leave(client)
 
     def _handle_response(self, client: Client, request: Allocate, response: Response | None) -> None:
+        """Records an allocation, retries after a temporary failure, or gives up after a permanent one."""
         self.counters.update(landmarks_of_response(request, response, self.world.pools))
         if isinstance(response, Allocated):
             if client.ttl_s and not client.size:
@@ -464,6 +472,7 @@ class Clients:
     # Departures
 
     def _release(self, client: Client) -> None:
+        """Sends a client's release to the daemon that has its key, or retries later if that is impossible."""
         if client.key not in self.here:
             return
         if self._is_lost(client) and not self._follow(client):

@@ -40,6 +40,7 @@ KEYS_COUNT = 3
 VIRTUAL_MACHINES = ("vm-a", "vm-b")
 """The sticky names of the virtual machines whose containers share addresses."""
 ACTIONS_PER_S = 8.0
+"""The mean rate of the clients' random actions."""
 WAITS_S = (0.05, 1.0, 8.0)
 """The possible timeouts of a request. The shortest often expires before another member has replied."""
 STAY_S = 3.0

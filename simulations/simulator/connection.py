@@ -84,6 +84,9 @@ class Connection:
         self._target = target
         self._limits = limits
         self._peer: Listener | None = None
+        """
+        The listener that has accepted the connection, or None while the connection is being established.
+        """
         self._queue: deque[bytes] = deque()
         self._queue_bytes = 0
         self._in_flight: deque[_InFlight] = deque()
@@ -94,6 +97,7 @@ class Connection:
         """The time at which the link will have transmitted all packets that the kernel has accepted."""
         self._closing = False
         self._powerless = False
+        """Whether the sender's machine has lost power, so that nothing is retransmitted."""
         medium.timeline.after(limits.connect_s, self._time_out_connect)
         self._dial(REDIAL_S)
 
@@ -296,6 +300,7 @@ class Connection:
             self._end("stream.reset")
         elif self in peer.incoming:
             self._in_flight.popleft()
+            # Re-insert the connection, which marks it as the receiver's most recently used one.
             del peer.incoming[self]
             peer.incoming[self] = None
             if self._in_flight:

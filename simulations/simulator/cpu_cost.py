@@ -14,11 +14,13 @@ from weaveipam.core.protocol.effects import Effect, Persist, Send
 BATCH_S = 500e-6
 """The cost of waking the process and running one iteration of its event loop."""
 REQUEST_S = 150e-6
+"""The cost of serving one client request."""
 PACKET_S = 120e-6
 """The cost of receiving and decrypting one packet, or of encrypting and sending it."""
 RECEIVED_BYTE_S = 0.5e-6
 """The cost per byte of decoding messages and comparing them with the daemon's state."""
 SENT_BYTE_S = 0.2e-6
+"""The cost per byte of encoding messages."""
 RECORD_S = 100e-6
 """The cost of applying one change, and of writing or deleting its record."""
 

@@ -45,6 +45,7 @@ _INTERNED_MAX = 1 << 16
 """The number of distinct records that are interned, so that all disks share one copy in memory."""
 
 _PAGES_LOST = "quick_check is b'Tree 2: a page is never used' and should be b'ok'"
+"""The error message for a store with lost pages, which imitates SQLite's integrity check."""
 
 _Commit: TypeAlias = tuple[tuple[RecordKey, bytes | None], ...]
 """The changes of one commit: distinct keys with their encoded values. None deletes the record."""

@@ -1,4 +1,8 @@
-"""Helps scenarios to request only as many addresses as any cluster size and pool size can provide."""
+"""
+Helpers that size the requests of a scenario, so that it passes with any number of nodes and any pool.
+
+They work on a `Stage`, which is the interface through which a scenario controls its cluster.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +11,7 @@ from collections.abc import Sequence
 from simulations.simulator.stage import Stage
 
 BURST_DIVISOR = 5
-"""The divisor that limits a burst to a fraction of the pool, because some addresses are in use or cooling."""
+"""The divisor that limits `serve` to a fraction of the pool, as some addresses are in use or cooling."""
 IMBALANCE_MAX = 16
 """
 The greatest factor by which a daemon's addresses can fall short of an even share.

@@ -4,8 +4,10 @@ The facts that can be observed from outside a cluster: requests, responses, and 
 Checkers evaluate a run by these facts alone. Simulated clusters and clusters of real daemons produce the same
 kinds of facts, so the same checkers work for both.
 
-In every fact, `when` is the time in seconds since the start of the run. A field called `life` holds a
-daemon's identity, which is its name and its incarnation.
+In every fact, `when` is the time in seconds since the start of the run, and `request` is the number that
+links a response to its request. A field called `life` holds a daemon's identity, which is its name and its
+incarnation. A *ring* is the map from the addresses of one network and IP family to their owners, and a
+*decision* is a change that the electors (voting members) agree on by consensus.
 """
 
 from __future__ import annotations
@@ -335,7 +337,11 @@ class View:
     cooling: frozenset[str] = frozenset()
     """The names of the pools in which the daemon has cooling addresses."""
     profiles: Mapping[str, bytes] | None = None
-    """The non-empty node profiles of the live members, by name. None if the release has no profiles."""
+    """
+    The non-empty node profiles (the data that daemons publish about their hosts), by live member.
+
+    None if the daemon's release has no profiles.
+    """
     configuration: Configuration | None = None
     """The cluster configuration, or None if it was not queried or the daemon belongs to no cluster."""
     names: frozenset[tuple[str, str]] = frozenset()
@@ -374,8 +380,8 @@ class Quiet:
     when: float
     electors: tuple[Peer, ...]
     live: frozenset[Peer]
-    new_electors: int
     """The identities of the running daemons."""
+    new_electors: int
     """The number of electors that a new cluster of the live members would have."""
     unmarked: frozenset[Peer]
     """The members that are down, and neither removed nor marked as absent."""

@@ -3,7 +3,9 @@ The catalogue of random faults, and the implementation of the simpler ones.
 
 The seed determines which faults a run has, and how intense they are. Each fault has its own random generator,
 derived from the seed and the fault's name, so omitting one fault does not change the others.
-docs/simulator.md describes all faults.
+
+Each `_start_*` function is the `Fault.begin` of one entry in `FAULTS`: it chooses an intensity, schedules the
+fault's events, and returns a description of the intensity. docs/simulator.md describes all faults.
 """
 
 from __future__ import annotations
@@ -130,6 +132,7 @@ def _partition(state: FaultState, rng: Random) -> str:
 
 
 def _halves(world: World, names: list[str]) -> str:
+    """Partitions the machines into two halves, and returns a description of the partition."""
     first, second = names[: len(names) // 2], names[len(names) // 2 :]
     world.network.cut(first, second)
     world.network.cut(second, first)
@@ -137,18 +140,21 @@ def _halves(world: World, names: list[str]) -> str:
 
 
 def _isolate(world: World, names: list[str]) -> str:
+    """Isolates the first machine from all others, and returns a description of the partition."""
     world.network.cut(names[:1], names[1:])
     world.network.cut(names[1:], names[:1])
     return f"{names[0]} from all others"
 
 
 def _one_way(world: World, names: list[str]) -> str:
+    """Blocks the traffic from one half of the machines to the other, and returns a description."""
     first, second = names[: len(names) // 2], names[len(names) // 2 :]
     world.network.cut(first, second)
     return f"one way, from {', '.join(sorted(first))} to the others"
 
 
 def _partial(world: World, names: list[str]) -> str:
+    """Separates the first machine from only some of the others, and returns a description."""
     first, second = names[:1], names[1 : 1 + len(names) // 2]
     world.network.cut(first, second)
     world.network.cut(second, first)
@@ -271,6 +277,7 @@ def _remove(state: FaultState, rng: Random) -> str:
     limit = rng.randint(1, 3)
 
     def lose(machine: Machine) -> None:
+        """Loses a machine, sometimes with a second one, and schedules one or two removal commands."""
         survivors = [machine for machine in world.machines.values() if machine.name not in state.gone]
         others = [other for other in survivors if other is not machine and other.name not in state.seeds[:1]]
         if not state.is_formed or machine.name in state.seeds[:1] or len(state.gone - state.off) >= limit:

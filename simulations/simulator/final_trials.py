@@ -2,7 +2,8 @@
 The trials at the end of a random run: operations that the cluster must complete within a deadline.
 
 A trial runs only if the run had the corresponding fault. By then the random faults and the clients have
-stopped, so nothing can excuse a failure.
+stopped, so nothing can excuse a failure. Each trial drives the cluster through its `SimulatedStage`, as a
+scenario does, and returns early if the cluster is too small or otherwise unsuitable.
 """
 
 from __future__ import annotations
@@ -158,7 +159,7 @@ def shrink_and_grow(stage: SimulatedStage, rng: Random) -> None:
 
 
 def lose_disk(stage: SimulatedStage, rng: Random) -> None:
-    """Creates each kind of durable record on one daemon, and loses it right after its last response."""
+    """Creates each kind of durable record on one daemon, and loses its host right after the last response."""
     world, state = stage.world, stage.fault_state
     if len(world.running()) < 2 or state.gone - state.removed or world.has_lost_records:  # noqa: PLR2004 - one stays
         return
@@ -186,7 +187,11 @@ def _expect_reachable(stage: SimulatedStage, round_trip_s: float) -> None:
 
 
 def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_trip_s: float) -> None:
-    """Asks each running daemon to create a pool, and waits for all responses."""
+    """
+    Asks each running daemon to create a pool, and waits for all responses.
+
+    The pools are named `PREFIX-INDEX`, and their ranges are `10.OCTET.INDEX.0/29`.
+    """
     world, changes_before = stage.world, stage.fault_state.changing
     machines: Sequence[Machine] = world.running()
     wait_s = len(machines) * decision_s(round_trip_s)

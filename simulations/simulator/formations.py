@@ -1,9 +1,10 @@
 """
 Simulates how daemons form a cluster on Kubernetes, using the real `Node` and a model of the API server.
 
-The daemons agree on a founder through one ConfigMap, and find each other through a list of pods that can be
-stale. The API server can be down, and the ConfigMap can be lost or restored from a backup. Hosts crash, lose
-their disks, and are partitioned. Despite these faults, there must never be two clusters.
+The daemons agree through one ConfigMap on a *founder*, which creates the cluster that the others join. They
+find each other through a list of pods that can be stale. The API server can be down, and the ConfigMap can be
+lost or restored from a backup. Hosts crash, lose their disks, and are partitioned. Despite these faults,
+there must never be two clusters.
 """
 
 from __future__ import annotations
@@ -54,6 +55,7 @@ class Bootstrap:
     def __init__(self, machine: Machine, server: ApiServer, timeline: Timeline, rng: Random) -> None:
         self.formation = FormationPlanner(rng)
         self.is_over = False
+        """Whether the daemon's process has exited, which ends the polling."""
         self._machine = machine
         self._server = server
         self._timeline = timeline
@@ -121,6 +123,7 @@ class KubernetesFormation:
         self.stored: dict[str, str] = {}
         """The cluster ID on each machine's disk, by machine name."""
         self.problems: list[str] = []
+        """A description of each moment at which two clusters existed."""
         self._seed = seed
         # Use only some kinds of fault per run, so that failures which need the same kind three times in a
         # row are found sooner.

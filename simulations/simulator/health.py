@@ -1,4 +1,9 @@
-"""Detects when a cluster has been healthy for long enough to have replicated its durable records."""
+"""
+Detects when a cluster has been healthy for long enough to have replicated its durable records.
+
+A cluster is healthy if at least two daemons are serving, all members are running and connected, and every
+lost identity has been removed. The monitor tells the checkers about such periods with `Replicated` facts.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +32,7 @@ class HealthMonitor:
         self.replicated_until = -math.inf
         """The time up to which all changes must have been replicated, as of the latest `Replicated` fact."""
         self.replication_s = REPLICATION_REPEATS * state.world.allocation.repeat_s
+        """Seconds for which the cluster must be healthy before a change counts as replicated."""
         self.problem = "it has not been checked"
         """Why the cluster was unhealthy at the latest check, or empty if it was healthy."""
         self.is_disturbed = False
@@ -35,6 +41,7 @@ class HealthMonitor:
         self._world = state.world
         self._healthy_since = math.inf
         self._starts: tuple[int, ...] = ()
+        """Each machine's `starts_count` at the latest check, which reveals a restart between two checks."""
         self._members: set[Peer] = set()
         """Every identity that has ever been ready."""
 

@@ -1,4 +1,9 @@
-"""The state that all faults share, and the operations on hosts and daemons that faults are built from."""
+"""
+The state that all faults share, and the operations on hosts and daemons that faults are built from.
+
+A machine is *lost* if it is powered off with no plan to boot it again. Its daemon remains a member of the
+cluster until an operator *removes* it.
+"""
 
 from __future__ import annotations
 
@@ -382,5 +387,5 @@ class FaultState:
         return isinstance(status, Status) and status.state in {"leaving", "left"}
 
     def count(self, landmark: str) -> None:
-        """Counts one occurrence of a landmark."""
+        """Counts one occurrence of a landmark, which is a rare situation that `landmarks` lists."""
         self.counts[landmark] = self.counts.get(landmark, 0) + 1

@@ -1,9 +1,9 @@
 """
 Simulated operators who run network checks, and a stand-in for the part of the daemon that performs them.
 
-A real daemon gets its findings from its routes process. Here each daemon is given one fixed finding that
-contains its own name. These requests do not involve addresses, so the checkers verify that they disturb
-nothing, whatever the faults.
+A real daemon gets its findings from the `weaveipam routes` process on its node. Here each daemon is given one
+fixed finding that contains its own name. These requests do not involve addresses, so the checkers verify that
+they disturb nothing, whatever the faults.
 """
 
 from __future__ import annotations

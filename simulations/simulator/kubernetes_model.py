@@ -30,6 +30,7 @@ FAILED = object()
 CHECK_S = 5.0
 """Seconds between two checks by the controller."""
 GRACE_S = 20.0
+"""Seconds for which the controller waits before it removes a daemon whose Node is gone."""
 
 
 class ApiServer:
@@ -49,6 +50,7 @@ class ApiServer:
         self.hosts: tuple[NodeInfo, ...] = ()
         """The hosts that really exist. After a restore, `nodes` differs from this for a while."""
         self.agents: tuple[Agent, ...] = ()
+        """The daemons whose pods have an address."""
         self.wanted = 0
         """The number of daemons that the DaemonSet wants."""
         self._timeline = timeline
@@ -57,7 +59,9 @@ class ApiServer:
         self._take_backup()
         self._versions = count(2)
         self._starts = 0
+        """The number of restores so far. A request fails if this number changes while it is in progress."""
         self._listed: tuple[Agent, ...] = ()
+        """The list that `list_agents` returned last."""
 
     def ask(self, act: Callable[[], object], callback: Callable[[Any], None]) -> None:
         """Runs `act` on the server after a delay, and then passes its result or `FAILED` to `callback`."""
@@ -141,6 +145,7 @@ class Controller:
         running = sorted(name for name, machine in self._machines.items() if machine.running and machine.idle)
         if not running:
             return
+        # Leadership also moves at random, on one check in 20.
         if self._leader not in running or not self._rng.randrange(20):
             self._leader = self._rng.choice(running)
             self._removal_planner = RemovalPlanner(grace_s=GRACE_S)

@@ -1,6 +1,9 @@
 """
 A simulated host with its clocks, its disk and its daemon, which runs the production `Node`.
 
+A node performs no I/O. It returns *effects*, such as writes, packets and responses, which the machine
+performs on its simulated disk and network.
+
 `Machine` follows the same contract as `weaveipam.daemon.driver`: inputs are processed in batches, all writes
 of a batch form one commit, and no packet or response of the batch is sent before that commit has finished. A
 `stepwise` machine instead performs one effect at a time. The contract allows that too, and it lets a fault
@@ -142,7 +145,7 @@ class Machine:
         self.identity_count = 0
         """The number of identities that the daemon has had."""
         self.unmarked = False
-        """Whether the daemon has stored an allocation since it last raised its rollback mark."""
+        """Whether the daemon has stored an allocation that its rollback mark does not cover yet."""
         self.paused = False
         self.stepwise = False
         """Whether effects are performed one at a time, instead of in batches with a group commit."""
@@ -169,11 +172,15 @@ class Machine:
         self._port: Port | None = None
         self._rng = Random(f"{seed}/machine")
         self._starts = 0
+        """
+        Incremented on every start, exit and new identity, which invalidates the events scheduled before.
+        """
         self._packets = Inbox(clock=self.clock.read)
         # The queued request IDs, each with True for a new request or False for a cancellation.
         self._requests: deque[tuple[int, bool]] = deque()
         self._pending: dict[int, _PendingRequest] = {}
         self._busy = False
+        """Whether the daemon is waiting for a commit, or is spending the CPU time of a batch."""
         # The action that became due while the process was paused, and that runs when it resumes.
         self._overdue: Callable[[], None] | None = None
         # The local time of the node's last input. `show` reuses it, because a later time could cause effects.
@@ -209,6 +216,7 @@ class Machine:
     @property
     def incarnation_now(self) -> int:
         """The host's wall-clock time as an incarnation number, without the random bits."""
+        # Microseconds, shifted to leave room for the ten random bits that `start` adds.
         return int(self.clock.wall() * 1e6) << 10
 
     def start(self) -> None:
@@ -438,6 +446,7 @@ class Machine:
         return effects
 
     def _check_wake_loop(self, now: float) -> None:
+        """Counts a wake-up, and raises `NodeError` if there were too many at the same instant."""
         at, count = self._wakes
         self._wakes = (now, count + 1 if at == now else 1)
         if self._wakes[1] > WAKES_MAX:
@@ -509,6 +518,7 @@ class Machine:
             self._process_inputs()
 
     def _after_write(self, persists: Sequence[Persist]) -> None:
+        """Traces a finished commit, and calls the callbacks that its records concern."""
         for persist in persists:
             self._trace.note(self.name, "persist", (persist.durability, persist.delete, persist.put))
             for record in persist.put:

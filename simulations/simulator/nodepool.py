@@ -21,6 +21,7 @@ from weaveipam.core.protocol.requests.membership import DecisionProgress, Remove
 from weaveipam.core.protocol.requests.status import GetMembers, MemberList
 
 GRACE_S = 10.0
+"""Seconds for which the controller waits before it removes a daemon whose Node is gone."""
 CHECK_S = 2.0
 """Seconds between two checks by the controller."""
 
@@ -38,8 +39,10 @@ class NodePool:
         """The existing Nodes, by name."""
         self._deleted: set[str] = set()
         self._bindings: Bindings = {}
+        """The Node that each member runs on, as the controller has recorded it."""
         self._leader = ""
         self._needs_survivors = False
+        """Whether a daemon has asked for the list of surviving members, which it needs after quorum loss."""
         self._removal_planner = RemovalPlanner()
         self._check()
 
@@ -95,7 +98,11 @@ class NodePool:
         self._execute_plan(leader, plan, members)
 
     def _choose_leader(self) -> Machine | None:
-        """Returns the leading controller's machine. If its Node is drained, the newest takes over."""
+        """
+        Returns the leading controller's machine, or None if no daemon can be queried.
+
+        If the leader's Node is drained, the controller on the newest Node takes over.
+        """
         ready = {
             machine.name: machine
             for machine in self._world.running()

@@ -1,8 +1,8 @@
 """
 Periodically queries all daemons, reports their state to the checkers, and samples it for the charts.
 
-The observer also measures convergence: how long daemons that can reach each other have different rings. Its
-queries are read-only and are not traced, so they do not affect the run.
+The observer also measures convergence: how long daemons that can reach each other have different rings (maps
+of address ownership). Its queries are read-only and are not traced, so they do not affect the run.
 """
 
 from __future__ import annotations
@@ -41,11 +41,13 @@ class Observer:
         self.spells: list[float] = []
         """The duration in seconds of each completed period in which the rings differed."""
         self._latest: dict[str, View] = {}
+        """The latest sampled state of each daemon, by machine name."""
         self._seconds = seconds
         self._is_small, self._interval_s, self._sample_s = True, 1.0, 1.0
         self._comparing = False
         self._sampled_at = -math.inf
         self._reach: dict[str, frozenset[str]] = {}
+        """The result of `_reachability` at the previous observation."""
         self._diverged_since: float | None = None
 
     def start(self) -> None:

@@ -24,6 +24,7 @@ from weaveipam.core.protocol.requests.pools import ChangeNetwork, PoolChanged
 from weaveipam.core.protocol.values import DEFAULT_NETWORK
 
 NEW_POOLS_MAX = 8
+"""The most pools that the `new-pools` fault creates in one run."""
 
 
 def change_pools(state: FaultState, rng: Random) -> str:

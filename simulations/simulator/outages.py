@@ -1,8 +1,9 @@
 """
 Faults in which a node or a whole zone is down for a while, and then comes back with its disks.
 
-The `names`, `away` and `return` faults also run StatefulSets, so that sticky names change during the outage.
-Each public function starts one fault, and returns a description of its intensity.
+The `names`, `away` and `return` faults also run StatefulSets, so that sticky names, which keep their
+addresses from one pod to the next, change during the outage. Each public function starts one fault, and
+returns a description of its intensity.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ LABEL_S = 0.5
 
 
 def churn_names(state: FaultState, rng: Random) -> str:
-    """Starts the `names` fault. In some runs, a node is lost right after it has served or granted a name."""
+    """Starts the `names` fault. In some runs, a node is lost right after it serves or transfers a name."""
     state.stateful.start(Random(rng.random()), state.until)
     is_fatal = rng.random() < 1 / 2
 

@@ -1,4 +1,14 @@
-"""The outcome of one run: its violations, its measurements, and the data for its charts."""
+"""
+The outcome of one simulation run: its violations, its measurements, and the data for its charts.
+
+`Outcome` is what `--json` writes, so its field names are a public format. `Chart` holds the data from which
+`simulations.report` draws the HTML report: periodic samples of the cluster's state, and marks for events such
+as faults.
+
+A *ring* is the map from addresses to their owners, and consists of contiguous address ranges with one owner
+each. The `ring` package calls those ranges "runs", and so do the fields `Sample.runs`,
+`Outcome.ring_runs_max` and `Outcome.ring_runs_final`. Everywhere else in this module, a run is a simulation.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +18,11 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
 BAND_CELLS = 256
-"""The number of cells in a band, which is one column of the ownership chart."""
+"""
+The number of equal slices, or *cells*, into which the ownership chart divides the addresses of a ring.
+
+The cells of one sample form a *band*, which is drawn as one column of that chart.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +45,7 @@ class Violation:
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A fault or another event that the charts show, either as a point in time or as a period."""
+    """An annotation on the time axis of the charts, for a fault or another notable event."""
 
     kind: str
     """
@@ -40,33 +54,44 @@ class Mark:
     `crash`, `start`, `stop`, `join`, `power-cut`, `pause`, `cut`, `slow`, `disk`, `clock`, `load` or `phase`.
     """
     at: float
+    """The time at which the event starts, in seconds since the start of the run."""
     until: float | None
     """The time at which the event ends, or None if it has no duration."""
     machines: tuple[str, ...]
     """The affected machines. Empty if the event affects all machines, or no particular one."""
     text: str
+    """The description that the report shows for the event."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The state of the cluster at one moment. Tuples have one entry for each of `Chart.machines`."""
+    """
+    The state of the cluster at one moment.
+
+    `running`, `free`, `used` and `sent_bytes` have one entry per machine, in the order of `Chart.machines`.
+    """
 
     at: float
+    """The time of the sample, in seconds since the start of the run."""
     running: tuple[bool, ...]
     """Whether each machine's daemon is serving, rather than down, paused or not ready."""
     free: tuple[int, ...]
     """The number of free addresses of each machine, in all pools."""
     used: tuple[int, ...]
+    """The number of allocated addresses of each machine, in all pools."""
     sent_bytes: tuple[int, ...]
     """The bytes that each machine has sent since the start of the run."""
     bands: dict[str, tuple[int, ...]]
     """
-    For each ring, the owner of each cell's middle address as an index into `Chart.owners`, or -1 for none.
+    The address ownership of each ring, by ring name.
+
+    Each tuple has `BAND_CELLS` entries, one per cell, in address order. An entry is the index in
+    `Chart.owners` of the daemon that owns the address in the middle of the cell, or -1 if no daemon does.
     """
     opinions: int
-    """The number of different rings among the running daemons. It is 1 if they agree."""
+    """The number of distinct views of address ownership among the serving daemons; 1 if they agree."""
     runs: int
-    """The number of runs (contiguous ranges) in the largest ring."""
+    """The number of contiguous ranges in the largest ring, which measures fragmentation."""
     given: int
     """The number of successful allocation requests since the start of the run."""
     refused: int
@@ -78,12 +103,15 @@ class Chart:
     """The data for the charts of one run."""
 
     machines: tuple[str, ...]
+    """The names of all machines, in order of creation."""
     owners: tuple[str, ...]
     """
-    The identities that ever owned addresses, as `NAME`, then `NAME'2` for the next incarnation, and so on.
+    The labels of the daemon identities that appear in `Sample.bands`.
+
+    The first identity of a machine is labelled `NAME`, the second `NAME'2`, and so on.
     """
     rings: dict[str, str]
-    """For each ring's name, the first and last address of each of its ranges, separated by spaces."""
+    """The bounds of each ring's pool ranges, by ring name, as `FIRST LAST FIRST LAST ...`."""
     samples: tuple[Sample, ...]
     marks: tuple[Mark, ...]
     convergences: tuple[float, ...]
@@ -99,34 +127,45 @@ def percentiles(seconds: Iterable[float]) -> dict[str, float]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """The outcome of one run."""
+    """The result of one run. docs/simulator.md describes its JSON form."""
 
     seed: int
     scenario: str
     """The name of the scenario, or `swarm` if the seed chose the faults."""
     nodes: int
+    """The number of daemons, including those that joined during the run."""
     virtual_seconds: float
     wall_seconds: float
     events: int
+    """The number of events that the run processed."""
     violations: tuple[Violation, ...]
     trace_hash: str
     """A hash of all events in order. Identical runs have the same hash on any machine."""
     allocations: int
     """The number of successful allocation requests."""
     failures_by_reason: dict[str, int]
+    """The number of failed allocation requests, by the reason for the failure."""
     gossip_bytes_per_node_per_second: float
     convergence_seconds: dict[str, float]
-    """The `percentiles` of `Chart.convergences`."""
+    """The `percentiles` of the time that connected daemons needed to agree on address ownership."""
     ring_runs_max: int
-    """The peak number of runs (contiguous ranges) in any ring."""
+    """The peak number of contiguous ranges in any ring."""
     ring_runs_final: int
-    """The size of the largest ring after convergence, before the final requests. 0 if it never converged."""
+    """
+    The number of contiguous ranges in the largest ring at the start of the final checks.
+
+    It is 0 if the run ended before those checks.
+    """
     reached: dict[str, int]
-    """How often each landmark (rare situation) was reached, by name, including those that never were."""
+    """
+    How often the run reached each *landmark*, by name, including those with a count of 0.
+
+    Landmarks are the rare situations, listed in `landmarks`, that serve as a measure of coverage.
+    """
     faults: dict[str, str]
-    """The random choices that the seed made, such as the intensity of each fault, by name."""
+    """A description of each random choice that the seed made, such as a fault's intensity, by name."""
     unavailable: tuple[str, ...] = ()
-    """One sentence for each action that the stage could not perform."""
+    """One sentence for each scenario action that the test environment could not perform."""
     replay: str = ""
     """The command that reproduces this run."""
     commit: str = ""
@@ -137,7 +176,7 @@ class Outcome:
 
     @property
     def held(self) -> bool:
-        """Whether every invariant held."""
+        """Whether the run passed, which means that every invariant held."""
         return not self.violations
 
     def document(self) -> dict[str, Any]:

@@ -1,8 +1,8 @@
 """
 Runs many plans in parallel, in a pool of worker processes.
 
-One run cannot abort the others: if the simulator raises an exception or a worker dies, that run gets a failed
-outcome.
+A `Plan` holds the parameters of one simulation run. One run cannot abort the others: if the simulator raises
+an exception or a worker dies, that run gets a failed outcome.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 Generates random pool policies, and random requests that exercise them.
 
 Policies are the settings that determine which client gets which address: selectors, reservations,
-pre-allocations, limits, cooldowns and the allocation order.
+pre-allocations, limits, cooldowns and the allocation order. A request consists of `Want`s, each of which asks
+for one address or block.
 """
 
 from __future__ import annotations
@@ -32,9 +33,13 @@ from weaveipam.core.protocol.values import (
 CHANCE = 1 / 3
 """The probability that the pools of a run have policies."""
 RESTRICTED = 1 / 3
-"""The probability that the pools of a run with policies are restricted."""
+"""The probability, in a run with policies, that selectors also apply to pods that request a pool by name."""
 DERIVED = 1 / 2
-"""The probability, in a run with policies, that all pools but the first are derived from Multus NADs."""
+"""
+The probability, in a run with policies, that all pools but the first are marked as derived.
+
+The controller derives such pools from Multus NetworkAttachmentDefinitions (NADs).
+"""
 NAMES = ("vm1", "vm2", "vm3", "vm4")
 """The names for which pools can have pre-allocated addresses."""
 RESERVED_DIVISOR = 8
@@ -42,6 +47,7 @@ RESERVED_DIVISOR = 8
 COOLDOWNS_S = (0, 1, 3)
 """The possible cooldowns. None exceeds a preset's, so waiting for the preset's cooldown is always enough."""
 NODE_LIMITS = (3, 8, 20)
+"""The possible values of a pool's `node_limit`."""
 Labels = tuple[tuple[str, str], ...]
 
 
@@ -154,9 +160,11 @@ class RequestOptions(NamedTuple):
     network: str = DEFAULT_NETWORK
     wants: tuple[Want, ...] = ()
     name: str = ""
+    """The pod's namespace and labels, which the selectors of a pool are matched against."""
     subject: Subject = NOBODY
     sticky: bool = False
     routed: tuple[tuple[Family, Range], ...] = ()
+    """The pool ranges for which the client's host has routes."""
 
 
 def random_request(pools: Sequence[Pool], rng: Random) -> RequestOptions:

@@ -2,6 +2,7 @@
 Generates the random pool changes of a simulated operator: create, grow, shrink, disable, enable and delete.
 
 All new pools take their ranges from one small stock, so the addresses of one pool soon belong to another.
+Some pools have a *prefix kind*, such as `aggregate`, which determines the pools that they can be nested in.
 """
 
 from __future__ import annotations
@@ -123,6 +124,7 @@ def random_block_request(pools: Sequence[Pool], rng: Random) -> Allocate | None:
     if not parents or not unused_names:
         return None
     parent, pool_range = rng.choice(parents)
+    # Halve the parent's size a random number of times, but not below `SMALLEST`.
     size = pool_range.range.size >> rng.randint(1, (pool_range.range.size // SMALLEST).bit_length() - 1)
     want = Want(
         pool_range.family,

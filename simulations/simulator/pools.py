@@ -1,4 +1,9 @@
-"""Helpers that compute the rings, address ranges and capacity of a set of pools."""
+"""
+Helpers that compute the rings, address ranges and capacity of a set of pools.
+
+A *ring* is the map of address ownership for one network and IP family. Its *domain* is the set of addresses
+that pools have in it.
+"""
 
 from __future__ import annotations
 

@@ -51,6 +51,7 @@ class RecordClient:
     is_releasing: bool = False
     """Whether its latest request was a release that has not succeeded."""
     is_busy: bool = False
+    """Whether it has a request in progress."""
     may_allocate_at: float = 0.0
     """The time until which a delayed copy of its release could still arrive and undo a new allocation."""
 
@@ -102,7 +103,7 @@ class RecordClients:
         self._send(machine, request, on_response)
 
     def _delete_pod(self, client: RecordClient, machine: Machine, pod: str) -> None:
-        """Releases a pod's key, so that its sticky name becomes idle. The client is busy until then."""
+        """Releases a pod's key, so that no pod uses its sticky name. The client is busy until then."""
         client.is_busy = machine.name not in self._state.gone
 
         def on_response(response: Response | None) -> None:
@@ -138,7 +139,11 @@ class RecordClients:
         self._send(machine, AskMembers(request) if everywhere else request, on_response)
 
     def find(self, client: RecordClient) -> list[tuple[Machine, Allocation]]:
-        """Returns the allocations that idle daemons list for a client, including renamed keys."""
+        """
+        Returns the allocations that the daemons list for a client, skipping daemons that cannot be queried.
+
+        This includes keys that a daemon has renamed to `KEY of NODE` because it had a duplicate.
+        """
         found = []
         for machine in self._world.running():
             listing = machine.show(GetAllocations()) if machine.idle else None

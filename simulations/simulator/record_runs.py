@@ -28,16 +28,22 @@ TRANSIENT = frozenset(
 LOSSES = ("replaced", "damaged", "rolled-back", "restored", "removed")
 """The ways in which a disk can be lost."""
 KINDS: tuple[RecordKind, ...] = ("ordinary", "ordinary", "cluster", "sticky")
+"""The kinds of record that new clients choose from. Ordinary keys are twice as likely."""
 CLIENTS_MAX = 32
 REQUESTS_PER_S = (1.0, 4.0, 10.0)
+"""The possible request rates of a run."""
 OUTAGE, DOWNGRADE = 0.4, 0.15
 """The probabilities that one host is down, or runs the previous release, during a period of faults."""
 RECOVERED = 0.8
 """The probability that the cluster can recover from the faults before a disk is lost."""
 WITNESSES_MAX = 2
-"""The number of peers that must be able to detect an unmarked rollback, if the cluster has that many."""
+"""
+The number of peers that must be able to detect a rollback, if the cluster has that many.
+
+This matters if the operator restores a snapshot without running `weaveipam restored`.
+"""
 WITNESS_S = 10.0
-"""Seconds to wait for those witnesses. After that, the operator marks the snapshot as restored instead."""
+"""Seconds to wait for those peers. After that, the operator runs `weaveipam restored` instead."""
 
 
 def play(stage: SimulatedStage, seed: str, nodes: int, fault_names: Sequence[str], losses: list[str]) -> None:
@@ -74,6 +80,7 @@ class _Workload:
             return
         if world.running():
             known, machine = list(self._clients.by_key.values()), rng.choice(world.running())
+            # The more clients exist, the less likely is a new one.
             if rng.randrange(CLIENTS_MAX) >= len(known):
                 kind = rng.choice(KINDS)
                 self._send_request(self._clients.add(f"{kind}-{len(known) + 1}", kind, machine.name), machine)
@@ -82,6 +89,7 @@ class _Workload:
         world.timeline.after(rng.expovariate(self._rate), self.start)
 
     def _send_request(self, client: RecordClient, preferred: Machine) -> None:
+        """Releases, repeats or newly requests a client's record, depending on its state and on chance."""
         rng, machine = self._rng, self._stage.records.machine_for(client, preferred)
         if machine is None:
             return

@@ -1,4 +1,10 @@
-"""The operations that scenarios and random runs can perform on durable records and their disks."""
+"""
+The operations that scenarios and random runs can perform on durable records and their disks.
+
+Durable records are the durable keys and sticky names that must survive the loss of a disk. `RecordStage`
+complements `Stage`, the general interface through which a scenario controls its cluster, and is available as
+`SimulatedStage.records`.
+"""
 
 from __future__ import annotations
 

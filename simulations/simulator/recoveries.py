@@ -44,6 +44,7 @@ def salvage(machine: Machine, rng: Random, kinds: tuple[str, ...] | None = None)
         machine.disk.damage()
         return
     owner = identity_text(map(decode_record, snapshot.records.values())).encode()
+    # A row consists of the record's kind, key and value and, for some kinds, the identity that wrote it.
     rows: list[Row] = [
         (key.kind.encode(), key.key.encode(), value, *([owner] if key.kind in OPTIONAL_KINDS else []))
         for key, value in sorted(snapshot.records.items())
@@ -85,7 +86,8 @@ def is_witnessed(world: World, machine: Machine, witnesses: int) -> bool:
     """
     Returns whether at least `witnesses` running peers know of all of a daemon's allocations.
 
-    A peer knows of them if it has the daemon's latest rollback mark, and can then detect a rollback.
+    A daemon raises its *rollback mark*, a counter, after it has allocated addresses. A peer that has the
+    latest mark can therefore detect a rollback of the daemon's disk.
     """
     own_mark = _stored_mark(machine, machine.life)
     witness_count = sum(

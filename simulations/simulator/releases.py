@@ -22,6 +22,7 @@ _SINCE = {
     "Ping.stream": WIRE_VERSION + 1,
     "Ack.hints": WIRE_VERSION + 1,
 }
+"""The wire version that introduces each message or field. The newer release adds the last four."""
 
 
 class Strict(Wire):

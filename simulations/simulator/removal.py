@@ -53,7 +53,7 @@ class OperatorContext(Protocol):
         ...
 
     def count(self, landmark: str) -> None:
-        """Counts one occurrence of a landmark."""
+        """Counts one occurrence of a landmark, which is a rare situation that `landmarks` lists."""
         ...
 
 
@@ -83,6 +83,7 @@ class AdmissionOperator:
         world.timeline.after(1.0, self.poll)
 
     def _check_daemon(self, machine: Machine) -> None:
+        """Removes the lost electors that a daemon is waiting for, unless it may still hear from others."""
         status = machine.show(GetStatus())
         assert isinstance(status, Status)
         names = _silent_electors(status.why_not_ready)
@@ -140,6 +141,7 @@ class Removal:
         self._needs_survivors = False
         """Whether the request must list all surviving daemons, because a daemon has asked for that."""
         self._lives = {name: self._world.machines[name].life for name in self._names}
+        """The identity that each lost machine had when it was added to the command, by machine name."""
         self._unknown_to: dict[str, set[str]] = {name: set() for name in self._names}
         """For each member to be removed, the daemons that do not know it."""
         for name in sorted(names):
@@ -211,6 +213,7 @@ class Removal:
             self._retry_later()
 
     def _handle_progress(self, progress: DecisionProgress) -> None:
+        """Extends the command if the removal is still waiting, and otherwise records who was removed."""
         self.waiting_for = f"waits for {', '.join(progress.awaited)}; {progress.detail}"
         named = {*self._asked_names, *self._asked_identities}
         in_progress = [peer for peer in progress.fenced if named & {peer.name, str(peer)}]

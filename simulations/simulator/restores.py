@@ -71,6 +71,7 @@ class _Restore:
         others = [
             machine for machine in running if machine is not elector and machine.life in progress.electors
         ]
+        # A bare quorum is the elector plus half of all electors, and some elector must remain outside it.
         if not 0 < len(progress.electors) // 2 < len(others):
             return False
         informed = self._rng.sample(others, len(progress.electors) // 2)
@@ -92,6 +93,7 @@ class _Restore:
     def _restore(
         self, response: Response | None, informed: Sequence[Machine], uninformed: Sequence[Machine]
     ) -> None:
+        """Rolls the elector back if the first decision was made, and boots the machines that missed it."""
         state, elector = self._state, self._elector
         state.clients.cordoned.discard(elector.name)
         is_spared = elector.name in {*state.gone, state.seeds[0]} or elector.life != self._life

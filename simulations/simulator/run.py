@@ -3,7 +3,8 @@ Executes one run, from its `Plan` to its `Outcome`.
 
 There are three kinds of run. A *scenario* follows a script from `simulations.scenarios`. In a *swarm* run,
 the seed chooses the cluster, the clients and the faults. A *record run* is a random run that concentrates on
-durable records and lost disks.
+durable records and lost disks. All three drive the cluster through a `SimulatedStage`, which holds the
+machines, the clients and the checkers.
 
 Most random choices have their own generator, derived from the seed and a label, so that adding a choice does
 not change the others.
@@ -67,7 +68,11 @@ CHOOSY = (0.2, 0.6)
 NAMING = 1 / 3
 """The probability that a run's clients use sticky names."""
 NAME_POOL_CHANCE = 0.5
-"""The probability that a run with sticky names starts with a pool for names, instead of creating it later."""
+"""
+The probability that a run with sticky names starts with the internal pool that indexes them.
+
+Otherwise the daemons create that pool when it is first needed.
+"""
 STICKY = 0.3
 """The probability that a client uses a name, in a run with sticky names."""
 INSPECTED = 0.1
@@ -409,6 +414,7 @@ def _cooldown_s(preset: str) -> float:
 
 
 def _random_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
+    """Returns one to three random pools, and the size of the first."""
     length = rng.choice((24, 25, 26, 27, 28))
     tables = [("blue", f"10.32.0.0/{length}")]
     size = 1 << (32 - length)
@@ -422,6 +428,7 @@ def _random_pools(rng: Random) -> tuple[tuple[Pool, ...], int]:
 def _with_blocks(pool: Pool, rng: Random) -> Pool:
     """Returns the pool, sometimes with blocks that are a quarter or an eighth of its first range."""
     first = pool.ranges[0]
+    # The range's own prefix length, plus two or three bits.
     length = first.family.bits - first.range.size.bit_length() + 1 + rng.choice((2, 3))
     for key, chance in BLOCKS:
         if rng.random() < chance and first.range.size >= BLOCKS_POOL_MIN:
@@ -499,6 +506,7 @@ def _build_outcome(plan: Plan, stage: SimulatedStage, choices: Mapping[str, str]
 
 
 def _count_landmarks(stage: SimulatedStage) -> dict[str, int]:
+    """Returns how often the run reached each of the rare situations that `landmarks` lists."""
     counts: Counter[str] = Counter(stage.fault_state.counts)
     counts.update(stage.world.network.counters)
     counts.update(stage.clients.counters)

@@ -1,4 +1,9 @@
-"""Collects the samples of a run, and builds its `Chart` from them."""
+"""
+Collects periodic samples of a cluster's state, and builds the `Chart` of a run from them.
+
+For the ownership chart, each ring (map of address ownership) is divided into equal *cells*, whose owners form
+a *band*. A `Run` is a contiguous range with one owner in a ring, and has nothing to do with a simulation run.
+"""
 
 from __future__ import annotations
 
@@ -25,11 +30,12 @@ class Samples:
 
     def __init__(self, pools: Iterable[Pool]) -> None:
         self.runs_max = 0
-        """The peak number of runs (contiguous ranges) in any ring."""
+        """The peak number of contiguous ranges in any ring."""
         self.runs_final = 0
-        """The number of runs in the largest ring after convergence, or 0 if the cluster never converged."""
+        """The number of contiguous ranges in the largest ring when `settle` was called, or 0 before that."""
         self._domains = domains_of(pools)
         self._owners: dict[Peer, int] = {}
+        """The index in `Chart.owners` of each identity that has appeared in a band."""
         self._samples: list[Sample] = []
 
     def take(
@@ -99,6 +105,7 @@ class Samples:
         )
 
     def _band(self, domain: Sequence[Range], rings: Sequence[Sequence[Run]]) -> Iterator[int]:
+        """Yields, for each cell of a ring's addresses, the index of the owner of its middle address."""
         size = sum(part.size for part in domain)
         for cell in range(BAND_CELLS):
             middle = _address_at(domain, (2 * cell + 1) * size // (2 * BAND_CELLS))
@@ -108,7 +115,7 @@ class Samples:
 
 
 def _largest_ring_size(views: Iterable[View]) -> int:
-    """Returns the number of runs in the largest ring."""
+    """Returns the number of contiguous ranges in the largest ring."""
     return max((len(runs) for view in views for runs in view.rings.values()), default=0)
 
 

@@ -1,4 +1,8 @@
-"""Implements the `run` command: runs plans, reports their outcomes, and returns the exit status."""
+"""
+Implements the `run` command: runs plans, reports their outcomes, and returns the exit status.
+
+A `Plan` holds the parameters of one simulation run, and an `Outcome` holds its result.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +84,7 @@ def run_session(plans: Sequence[Plan], run: Run, options: SessionOptions) -> int
         options: How to run the plans, and where to write the outcomes.
 
     Raises:
-        ClusterError: the Dask cluster cannot be used. Nothing was run.
+        ClusterError: the Dask cluster cannot be used. No outcome is reported.
     """
     results = _run_plans(plans, run, options)
     outcomes = sorted(results.outcomes, key=lambda outcome: outcome.seed)

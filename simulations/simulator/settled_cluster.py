@@ -44,16 +44,16 @@ class SteadyState:
     The records and the membership gossip of a cluster that formed long ago.
 
     Args:
-        genesis: The cluster's genesis.
+        genesis: The record of the cluster's formation, with its ID, its seeds and its initial pools.
         members: All members, with their endpoints.
-        owned: The runs of all rings.
+        owned: The ownership records for all address ranges.
     """
 
     def __init__(
         self, genesis: ClusterGenesis, members: Sequence[tuple[Peer, Endpoint]], owned: Iterable[Owned]
     ) -> None:
         self.rumours = tuple(Rumour(peer, endpoint, MemberState.ALIVE, 0) for peer, endpoint in members)
-        """For each member, the rumour that it is alive."""
+        """For each member, the gossip entry that declares it alive."""
         self.known = [KnownPeer(peer, endpoint) for peer, endpoint in members]
         """For each member, the record through which another daemon can find it."""
         self._roster = [RosterEntry(peer) for peer, _ in members]
@@ -77,6 +77,7 @@ def start_settled(world: World, machines: Sequence[Machine], rng: Random) -> Non
     )
     settled = SteadyState(genesis, [*zip(peers, endpoints, strict=True)], _divide_pools(genesis.pools, peers))
     common = _write_records(Disk(rng), settled.common)
+    # A membership list that covers all hash buckets, and therefore all members.
     member_list = MemberShare(0, PLACES, False, settled.rumours)
     seal = Seal(world.layout.keyring, rng.randbytes(SESSION_BYTES))
     for number, machine in enumerate(machines):

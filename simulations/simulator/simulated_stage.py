@@ -1,4 +1,9 @@
-"""The implementation of `Stage` in virtual time, and the final checks at the end of a simulated run."""
+"""
+The implementation of `Stage` in virtual time, and the final checks at the end of a simulated run.
+
+`Stage` is the interface through which a scenario controls its cluster. Random runs use this implementation
+too, together with its clients, its observer and its fault state.
+"""
 
 from __future__ import annotations
 
@@ -402,7 +407,8 @@ class SimulatedStage:
         )  # let the allocations that are no longer renewed expire
         self.recall_names()
         self.clients.release_inherited()
-        # An owner that has missed the release of a lent address keeps it until the loan ends.
+        # An owner *lends* an address that is in use on another daemon. If the owner has missed the release of
+        # that address, it keeps the address until the loan expires.
         self.wait(self._lends_nothing, self.world.allocation.unrenewed_loan_s, SLICE_S)
         # On slow links, packets of machines that are gone may still be in flight.
         self.run(self._queued_s + quiet_s(self.world.allocation))
@@ -445,7 +451,7 @@ class SimulatedStage:
         used = sum(view.used.get(name, 0) for view in views.values() for name in pools)
         fenced = sum(min(view.withheld, view.lent) for view in views.values())
         reserved = sum(view.reserved for view in views.values())
-        # Take the maximum, because only its heirs know the last ranges of a daemon that has left.
+        # Take the maximum, because only the receivers know the last ranges of a daemon that has left.
         unreachable = max(view.unreachable for view in views.values())
         expected = first.size - unreachable - used - fenced - reserved
         if (

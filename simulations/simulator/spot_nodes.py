@@ -10,6 +10,7 @@ from simulations.simulator.machine import Machine
 OTHERS_MIN = 2
 """The minimum number of machines besides the parked one, so that they can form a quorum."""
 SPOTS_MAX = 8
+"""The most spot nodes that join in one run."""
 
 
 def park_node(state: FaultState, rng: Random) -> str:
@@ -32,6 +33,7 @@ class _Parking:
         Whether spot nodes are also isolated from the parked node. If not, only they know of transfers to it.
         """
         self._parked: list[str] = []
+        """The name of the isolated node, as a list that is empty while no node is isolated."""
 
     def park(self, machine: Machine) -> None:
         state, world = self._state, self._world

@@ -1,8 +1,8 @@
 """
 Simulated StatefulSets, whose sticky names are created, move between nodes, and are permanently released.
 
-A new name often requests the address of a released name, to provoke the reuse that happens naturally in a
-nearly full pool.
+A *sticky name* keeps its addresses from one pod to the next, on any node. A new name often requests the
+address of a released name, to provoke the reuse that happens naturally in a nearly full pool.
 """
 
 from __future__ import annotations
@@ -33,11 +33,14 @@ ACTIONS_PER_S = 6.0
 
 @dataclass(slots=True)
 class _Name:
+    """A sticky name, and the pool that its addresses come from."""
+
     text: str
     pool: str
     pod: Client | None = None
     """The latest pod that requested the name."""
     is_ending: bool = False
+    """Whether the name is being permanently released."""
 
 
 class StatefulSets:
@@ -117,6 +120,7 @@ class StatefulSets:
         return name.pod
 
     def _move(self, name: _Name) -> None:
+        """Performs the next half of a move: deletes the name's pod, or starts a new one if it has none."""
         if name.pod is not None and self._has_pod(name):
             self._clients.leave(name.pod)
         else:

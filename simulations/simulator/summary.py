@@ -109,6 +109,7 @@ def _format_allocations(allocations: int, failures: Mapping[str, int]) -> str:
 
 
 def _format_runs(number: int) -> str:
+    """Formats the size of a ring, whose contiguous ranges are also called runs."""
     return noun(number, "run")
 
 

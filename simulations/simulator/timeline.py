@@ -21,6 +21,7 @@ class Timeline:
         self.events_count = 0
         """The number of events that have run so far."""
         self._heap: list[tuple[float, int, Callable[..., None], tuple[Any, ...]]] = []
+        """The scheduled events as (time, sequence number, function, arguments)."""
         self._numbers = count()
 
     def at(self, when: float, act: Callable[..., None], *args: Any) -> None:

@@ -43,6 +43,7 @@ class Trace:
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
+        """The latest events as (time, machine, event, detail)."""
         self.keyring = UNSEALED
         """The keys with which packets are decrypted for the readable lines."""
         self._hash = blake2b(digest_size=16)

@@ -1,7 +1,8 @@
 """
 Queries a simulated daemon with read-only requests, and converts the responses for facts and samples.
 
-The queries go through `Machine.show`, so they do not affect the run.
+The queries go through `Machine.show`, so they do not affect the simulation. A `Run` is a contiguous range
+with one owner in a ring, which is the map of address ownership for one network and IP family.
 """
 
 from __future__ import annotations
@@ -56,7 +57,7 @@ def pools_of(machine: Machine) -> tuple[Pool, ...]:
 
 
 def owns(machine: Machine) -> bool:
-    """Returns whether a daemon stands by the ownership that it reports, because it is ready or leaving."""
+    """Returns whether the ownership that a daemon reports is valid, because it is ready or leaving."""
     response = machine.show(GetStatus())
     assert isinstance(response, Status)
     return response.ready or response.state == "leaving"
@@ -128,7 +129,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
 
     Args:
         machine: The daemon's host.
-        rings: The rings to query, in addition to those of the daemon's pools for names.
+        rings: The rings to query, in addition to those of the internal pools that index sticky names.
         ended: The names of the daemons whose removals the configuration should list.
     """
     status = machine.show(GetStatus())

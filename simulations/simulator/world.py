@@ -60,7 +60,11 @@ ZONE_LABEL = "topology.kubernetes.io/zone"
 FULL_CHECKS_MAX = 12
 """The largest cluster in which ownership is checked after every change, and free space on every request."""
 SMALL_PAGES = 0.4
-"""The probability that a run uses pages of two names, because no run has enough names to fill a real page."""
+"""
+The probability that daemons exchange sticky names in pages of two.
+
+No run has enough names to fill a page of the real size, so paging would otherwise go untested.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -160,7 +164,7 @@ class World:
         """The number of failed allocation requests, by reason."""
         self._seed = seed
         self._request_numbers = count(1)
-        # The generations of the owned ranges and the decision number that each machine last reported.
+        # For each machine, the owned ranges and the decision number that were last reported to the checkers.
         self._reported_ranges: dict[str, object] = {}
         # The identity and the decision number for which each machine's electors were last reported.
         self._reported_electors: dict[str, object] = {}

@@ -159,9 +159,9 @@ def list_scenarios() -> None:
     """List the scenarios, with a short description of each."""
     for name in scenarios.names():
         scenario = scenarios.load(name)
-        missing = scenarios.missing(scenario)
+        missing = scenarios.missing_feature(scenario)
         remark = "" if missing is None else f" (cannot run yet: {missing})"
-        print(f"{name:<{_NAME_COLUMNS}}{scenarios.sentence(scenario)}{remark}")
+        print(f"{name:<{_NAME_COLUMNS}}{scenarios.description_of(scenario)}{remark}")
     print(f"{SWARM:<{_NAME_COLUMNS}}Random faults, clients and sizes. This is the default of `run`.")
 
 

@@ -81,7 +81,7 @@ def runnable_scenario(_context: click.Context, _option: click.Parameter, name: s
     if name not in scenarios.names():
         hint = _suggestion(name, [SWARM, *scenarios.names()]) or "To list them: python -m simulations list"
         raise click.BadParameter(f"there is no scenario {name!r}. {hint}")
-    missing = scenarios.missing(scenarios.load(name))
+    missing = scenarios.missing_feature(scenarios.load(name))
     if missing is not None:
         raise CommandError(f"the scenario {name} cannot run yet: it {missing}")
     return name

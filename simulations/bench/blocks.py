@@ -99,7 +99,7 @@ def _simulate(block_size: str, used: float, seconds: float) -> tuple[float, floa
     pools = pools_of([("default", POOL)], block_size=block_size)
     pools = tuple(replace(pool, cooldown_s=COOLDOWN_S) for pool in pools)
     world = World("dividing", Layout(pools=pools, preset="lan"), lambda _: None)
-    machines = world.found([f"n{number + 1}" for number in range(NODES)])
+    machines = world.add_founders([f"n{number + 1}" for number in range(NODES)])
     for machine in machines:
         machine.start()
     world.timeline.run(FORMATION_S)

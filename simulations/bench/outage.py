@@ -56,7 +56,7 @@ def outage(count: int, *, durable: bool) -> tuple[int, float]:
     """
     layout = Layout(pools=(parse_pool({"name": "pods", "ranges": ["10.0.0.0/16"]}),), preset="lan")
     world = World("outage", layout, lambda _fact: None)
-    machines = world.found([f"n{number}" for number in range(1, DAEMONS + 1)])
+    machines = world.add_founders([f"n{number}" for number in range(1, DAEMONS + 1)])
     for machine in machines:
         machine.start()
     world.timeline.run(SETTLE_S)

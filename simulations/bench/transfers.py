@@ -79,7 +79,7 @@ def simulate(round_trip_s: float, rate: float, count: int, *, prefetch: bool = T
     world.network.quality = Quality(delay_s=round_trip_s / 2, jitter_s=round_trip_s / 20)
     if not prefetch:
         world.allocation = replace(world.allocation, watermark_max=0)
-    for machine in world.found([f"n{number}" for number in range(1, DAEMONS + 1)]):
+    for machine in world.add_founders([f"n{number}" for number in range(1, DAEMONS + 1)]):
         machine.start()
     world.timeline.run(SETTLE_S)
     clients, rng, at = Clients(world, world.machines[RECEIVER]), Random("clients"), world.now

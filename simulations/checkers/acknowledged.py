@@ -17,7 +17,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from simulations.checkers.base import Address
-from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Given, Moved, Refused, Taken, Vanished
+from simulations.simulator.facts import (
+    Abandoned,
+    Asked,
+    Fact,
+    KeyAllocated,
+    KeyReleased,
+    Moved,
+    PowerLost,
+    RecordsLost,
+    Refused,
+)
 
 Holder = tuple[str, str]
 """A machine name and a key, which together identify an allocation."""
@@ -80,9 +90,9 @@ class Acknowledged:
         match fact:
             case Asked():
                 self._start_request(fact)
-            case Given() | Taken() | Refused() | Vanished():
+            case KeyAllocated() | KeyReleased() | Refused() | Abandoned():
                 return self._finish_request(fact)
-            case Emptied() | Forgot():
+            case PowerLost() | RecordsLost():
                 self._apply_loss(fact)
             case Moved():
                 self._move((fact.machine, fact.key), (fact.to, fact.key))
@@ -116,15 +126,17 @@ class Acknowledged:
     def _start_request(self, asked: Asked) -> None:
         tracked = TrackedRequest(asked)
         others = self._pending_by_holder.setdefault(tracked.holder, [])
-        tracked.may_be_outdated = any(not other.asked.give for other in others)
-        if not asked.give:
+        tracked.may_be_outdated = any(not other.asked.is_allocation for other in others)
+        if not asked.is_allocation:
             tracked.held = self._held.pop(tracked.holder, None)
             for other in others:
                 other.may_be_outdated = True
         others.append(tracked)
         self._pending[asked.request] = tracked
 
-    def _finish_request(self, fact: Given | Taken | Refused | Vanished) -> TrackedRequest | None:
+    def _finish_request(
+        self, fact: KeyAllocated | KeyReleased | Refused | Abandoned
+    ) -> TrackedRequest | None:
         tracked = self._pending.pop(fact.request, None)
         if tracked is None:
             return None
@@ -132,26 +144,26 @@ class Acknowledged:
         self._pending_by_holder[holder].remove(tracked)
         if not self._pending_by_holder[holder]:
             del self._pending_by_holder[holder]
-        if asked.give:
+        if asked.is_allocation:
             tracked.held = self._held.get(holder)
         elif tracked.held is not None and tracked.held.until <= fact.when:
             tracked.held = None
         if tracked.may_be_outdated:
             return tracked
-        if isinstance(fact, Given):
+        if isinstance(fact, KeyAllocated):
             durable = asked.durable or (tracked.held is not None and tracked.held.durable)
-            until = math.inf if fact.held_s is None else asked.when + fact.held_s
+            until = math.inf if fact.guaranteed_s is None else asked.when + fact.guaranteed_s
             self._hold(holder, Held(fact.addresses, durable, fact.when, until))
-        elif isinstance(fact, Refused) and not asked.give and tracked.held is not None:
+        elif isinstance(fact, Refused) and not asked.is_allocation and tracked.held is not None:
             self._hold(holder, tracked.held)
         return tracked
 
-    def _apply_loss(self, fact: Emptied | Forgot) -> None:
+    def _apply_loss(self, fact: PowerLost | RecordsLost) -> None:
         for tracked in self._pending.values():
             if tracked.asked.machine == fact.machine:
                 tracked.may_be_outdated = True
         for holder in list(self.holders(fact.machine)):
-            if isinstance(fact, Forgot) or fact.for_good or not self._held[holder].durable:
+            if isinstance(fact, RecordsLost) or fact.permanently or not self._held[holder].durable:
                 del self._held[holder]
 
     def all_holders(self) -> Iterator[Holder]:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Protocol
 
 from ring.address import Range, format_range
-from simulations.simulator.facts import Asked, Fact, Given, Refused, Taken, Vanished
+from simulations.simulator.facts import Abandoned, Asked, Fact, KeyAllocated, KeyReleased, Refused
 from weaveipam.core.protocol.values import RingId
 
 Address = tuple[RingId, Range]
@@ -40,7 +40,7 @@ class PendingRequests:
         match fact:
             case Asked():
                 self._pending[fact.request] = fact
-            case Given() | Taken() | Refused() | Vanished():
+            case KeyAllocated() | KeyReleased() | Refused() | Abandoned():
                 return self._pending.pop(fact.request, None)
             case _:
                 pass
@@ -51,7 +51,7 @@ class PendingRequests:
         return iter(self._pending.values())
 
 
-def meet(some: Iterable[Address], others: Collection[Address]) -> bool:
+def overlaps(some: Iterable[Address], others: Collection[Address]) -> bool:
     """Returns whether two sets of ranges have an address in common."""
     return any(
         ring == other_ring and span.meet(other_span)
@@ -60,7 +60,7 @@ def meet(some: Iterable[Address], others: Collection[Address]) -> bool:
     )
 
 
-def show(address: Address) -> str:
+def format_address(address: Address) -> str:
     """Formats an address or a block, with its network, for a violation message."""
     ring, span = address
     return f"{format_range(ring.family, span)} of {ring.network}"

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 
 from simulations.simulator.facts import Began, Fact, Observed
-from simulations.simulator.pools import shown_pools
+from simulations.simulator.pools import reported_pools
 from weaveipam.core.protocol.values import Pool, RingId
 from weaveipam.core.state.nesting import nest
 from weaveipam.core.state.settings import AllocationSettings
@@ -70,7 +70,7 @@ class Bounded:
                 pass
 
     def _check_rings(self, observed: Observed) -> Iterator[str]:
-        pools = shown_pools(observed.views, self._pools)
+        pools = reported_pools(observed.views, self._pools)
         nesting = nest(pools)
         range_counts = Counter(
             RingId(pool.network, addresses.family)

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from simulations.checkers.electorate import Electorate
-from simulations.simulator.facts import Configuration, Fact, Forgot, Observed, View
+from simulations.simulator.facts import Configuration, Fact, Observed, RecordsLost, View
 
 
 class SameConfiguration:
@@ -29,7 +29,7 @@ class SameConfiguration:
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         self._electorate.on_fact(fact)
-        self._served_stale = self._served_stale or (isinstance(fact, Forgot) and fact.apart)
+        self._served_stale = self._served_stale or (isinstance(fact, RecordsLost) and fact.isolated)
         if not isinstance(fact, Observed):
             return
         if fact.settled:

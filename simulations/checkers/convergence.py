@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from simulations.simulator.facts import Departed, Fact, Forgot, Observed, Removed, View
+from simulations.simulator.facts import Departed, Fact, Observed, RecordsLost, Removed, View
 
 
 class Convergence:
@@ -25,10 +25,10 @@ class Convergence:
         """The machines whose daemons were removed. Grants to them are not retransmitted."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        if isinstance(fact, Forgot):
+        if isinstance(fact, RecordsLost):
             self._has_lost_identity = True
         if isinstance(fact, Removed):
-            self._removed.update(peer.name for peer in fact.lives)
+            self._removed.update(peer.name for peer in fact.identities)
         if isinstance(fact, Departed):
             self._has_lost_identity = True
         if not isinstance(fact, Observed) or not fact.settled:

@@ -18,25 +18,25 @@ from dataclasses import dataclass
 
 from ring.address import subtract
 from simulations.checkers.acknowledged import Holder
-from simulations.checkers.base import Address, PendingRequests, meet, show
+from simulations.checkers.base import Address, PendingRequests, format_address, overlaps
 from simulations.checkers.spans import Spans
 from simulations.simulator.facts import (
+    Abandoned,
     Asked,
     Began,
     Changed,
     Changing,
-    Emptied,
     Fact,
-    Forgot,
-    Given,
+    KeyAllocated,
+    KeyReleased,
+    PowerLost,
+    RecordsLost,
     Refused,
-    Taken,
-    Vanished,
 )
 from simulations.simulator.pools import domains_of, pools_at
 from weaveipam.core.protocol.values import Pool
 
-FREE_ENOUGH = 8
+FREE_THRESHOLD = 8
 """
 The number of free addresses above which a daemon has no reason to allocate a cooling address.
 
@@ -79,33 +79,33 @@ class Cooldown:
     def on_fact(self, fact: Fact) -> Iterator[str]:
         asked = self._pending.on_fact(fact)
         match fact:
-            case Asked(give=True):
+            case Asked(is_allocation=True):
                 self._first_request.setdefault((fact.machine, fact.key), fact.request)
-            case Taken() if asked is not None:
+            case KeyReleased() if asked is not None:
                 release = _Release(asked.machine, asked.when, fact.when)
                 for address in fact.addresses:
                     self._cooling.put(address, release)
                     self._releases.append((address, release))
-            case Given() if asked is not None:
+            case KeyAllocated() if asked is not None:
                 self._forget_cooled(fact.when)
                 yield from self._check_reuse(asked, fact)
                 self._forget_moved(asked.machine, fact.addresses)
-            case Emptied() | Forgot():
+            case PowerLost() | RecordsLost():
                 self._forget(lambda _address, release: release.machine == fact.machine)
             case Began():
                 self._definitions = {pool.name: [pool] for pool in fact.pools}
             case Changing():
                 self._changes[fact.request] = fact
-            case Changed() | Vanished() if fact.request in self._changes:
+            case Changed() | Abandoned() if fact.request in self._changes:
                 self._apply_change(self._changes.pop(fact.request))
             case Refused():
                 self._changes.pop(fact.request, None)
             case _:
                 pass
 
-    def _check_reuse(self, asked: Asked, given: Given) -> Iterator[str]:
+    def _check_reuse(self, asked: Asked, given: KeyAllocated) -> Iterator[str]:
         is_repeat = self._first_request.get((asked.machine, asked.key)) != asked.request
-        if is_repeat or (given.free_before or 0) <= FREE_ENOUGH:
+        if is_repeat or (given.free_before or 0) <= FREE_THRESHOLD:
             return
         for address in given.addresses:
             for release in self._cooling.overlapping(address):
@@ -117,8 +117,9 @@ class Cooldown:
                     and elapsed_s < self._shortest_cooldown_s(address)
                 ):
                     yield (
-                        f"{show(address)} was allocated to {asked.key} at {asked.machine} {elapsed_s:.3f} s "
-                        f"after its release, although {given.free_before} addresses were free"
+                        f"{format_address(address)} was allocated to {asked.key} at {asked.machine} "
+                        f"{elapsed_s:.3f} s after its release, although {given.free_before} addresses "
+                        "were free"
                     )
 
     def _forget_moved(self, machine: str, given: Collection[Address]) -> None:
@@ -131,7 +132,7 @@ class Cooldown:
         if any(
             release.machine != machine for address in given for release in self._cooling.overlapping(address)
         ):
-            self._forget(lambda address, release: release.machine != machine and meet([address], given))
+            self._forget(lambda address, release: release.machine != machine and overlaps([address], given))
 
     def _shortest_cooldown_s(self, address: Address) -> float:
         """Returns the shortest cooldown of an address under any definition of its pool, in seconds."""
@@ -166,7 +167,7 @@ class Cooldown:
             for ring, domain in domains_of([pool]).items()
             for addresses in subtract(domain, remaining.get(ring, ()))
         ]
-        self._forget(lambda address, _release: meet([address], removed))
+        self._forget(lambda address, _release: overlaps([address], removed))
         if change.wanted is not None and change.wanted not in definitions:
             definitions.append(change.wanted)
 

@@ -16,8 +16,8 @@ from collections.abc import Collection, Iterator, Sequence
 from ring.address import Range, format_range, subtract
 from ring.invariants import violations
 from ring.ring import Peer, Run
-from simulations.simulator.facts import Began, Departed, Fact, Forgot, Observed, Removed
-from simulations.simulator.pools import domains_of, shown_pools
+from simulations.simulator.facts import Began, Departed, Fact, Observed, RecordsLost, Removed
+from simulations.simulator.pools import domains_of, reported_pools
 from weaveipam.core.protocol.values import Pool, RingId
 
 
@@ -39,13 +39,13 @@ class Coverage:
             case Began():
                 self._pools = fact.pools
             case Removed():
-                self._removed.update(fact.lives)
+                self._removed.update(fact.identities)
             case Departed():
                 self._departed.add(fact.life)
-            case Forgot():
+            case RecordsLost():
                 self._has_lost_disk = True
             case Observed(settled=True):
-                domains = domains_of(shown_pools(fact.views, self._pools))
+                domains = domains_of(reported_pools(fact.views, self._pools))
                 known_rings = {ring for view in fact.views.values() for ring in view.rings}
                 for ring in sorted(known_rings.union(domains)):
                     yield from _check_ring(ring, domains.get(ring, ()), fact, self._removed)

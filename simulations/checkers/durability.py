@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.acknowledged import Acknowledged, Holder
-from simulations.checkers.base import show
-from simulations.simulator.facts import Departed, Fact, Forgot, Moved, Observed, Taken
+from simulations.checkers.base import format_address
+from simulations.simulator.facts import Departed, Fact, KeyReleased, Moved, Observed, RecordsLost
 
 
 class Durability:
@@ -36,7 +36,7 @@ class Durability:
                 self._awaiting_move = [
                     holder for holder in self._awaiting_move if holder != (fact.machine, fact.key)
                 ]
-            case Forgot():
+            case RecordsLost():
                 self._has_lost_disk = True
             case Observed(settled=True) if not self._has_lost_disk and not fact.gone:
                 for machine, key in self._awaiting_move:
@@ -44,13 +44,18 @@ class Durability:
                         yield f"{machine} has left, and no other daemon has the allocation of {key}"
             case _:
                 pass
-        if not isinstance(fact, Taken) or tracked is None or tracked.may_be_outdated or tracked.held is None:
+        if (
+            not isinstance(fact, KeyReleased)
+            or tracked is None
+            or tracked.may_be_outdated
+            or tracked.held is None
+        ):
             return
         for address in tracked.held.addresses:
             if address not in fact.addresses:
                 yield (
-                    f"{tracked.asked.machine} had allocated {show(address)} to {tracked.asked.key}, but had "
-                    "no record of it when it was released"
+                    f"{tracked.asked.machine} had allocated {format_address(address)} to "
+                    f"{tracked.asked.key}, but had no record of it when it was released"
                 )
 
     def _check_departure(self, departed: Departed) -> Iterator[str]:

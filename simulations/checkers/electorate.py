@@ -11,7 +11,15 @@ import math
 from collections.abc import Collection
 
 from ring.ring import Peer
-from simulations.simulator.facts import Condemned, Departed, Elected, Emptied, Fact, Forgot, Observed
+from simulations.simulator.facts import (
+    Departed,
+    Elected,
+    Fact,
+    Observed,
+    PowerLost,
+    RecordsLost,
+    RemovalRequested,
+)
 
 
 class Electorate:
@@ -54,10 +62,10 @@ class Electorate:
                     if view.configuration is not None:
                         self._identities[machine] = view.life
                         self._known[view.life] = view.configuration.decisions, view.configuration.electors
-            case Forgot() | Emptied(for_good=True, lost=True) if fact.machine in self._identities:
+            case RecordsLost() | PowerLost(permanently=True, lost=True) if fact.machine in self._identities:
                 self.lost.add(self._identities[fact.machine])
-            case Condemned():
-                self.lost.update(fact.lives)
+            case RemovalRequested():
+                self.lost.update(fact.identities)
             case Departed():
                 self.lost.add(fact.life)
             case _:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.simulator.facts import Changing, Fact, Forgot, Observed
+from simulations.simulator.facts import Changing, Fact, Observed, RecordsLost
 
 
 class Fenced:
@@ -28,7 +28,7 @@ class Fenced:
         """Whether a pool change was requested. A change withholds addresses while it waits for a daemon."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        if isinstance(fact, Forgot):
+        if isinstance(fact, RecordsLost):
             self._has_lost_disk = True
             self._restored = self._restored or fact.older
         self._has_pool_changes = self._has_pool_changes or isinstance(fact, Changing)
@@ -37,9 +37,9 @@ class Fenced:
         change_may_wait = self._has_pool_changes and bool(fact.gone or self._has_lost_disk)
         for name, view in fact.views.items():
             details = f": {'; '.join(view.conflicts)}" if view.conflicts else ""
-            if view.twice and not self._restored:
-                yield f"{name} has {view.twice} duplicate IPs{details}"
+            if view.duplicates and not self._restored:
+                yield f"{name} has {view.duplicates} duplicate IPs{details}"
             if view.withheld > view.lent and not change_may_wait:
                 yield f"{name} withholds {view.withheld} addresses, but only {view.lent} are lent{details}"
-            if view.foreign > view.twice and not (fact.gone or self._has_lost_disk):
+            if view.foreign > view.duplicates and not (fact.gone or self._has_lost_disk):
                 yield f"{name} has {view.foreign} addresses in use that it was not granted{details}"

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.acknowledged import Acknowledged, TrackedRequest
-from simulations.checkers.base import CLIENT_ERRORS, show
-from simulations.simulator.facts import Changing, Fact, Given, Refused
+from simulations.checkers.base import CLIENT_ERRORS, format_address
+from simulations.simulator.facts import Changing, Fact, KeyAllocated, Refused
 from weaveipam.core.protocol.requests.allocation import Allocate
 
-ALLOWED = frozenset({"not-ready", "overloaded"})
+TRANSIENT_REFUSALS = frozenset({"not-ready", "overloaded"})
 """The refusal reasons that are acceptable for any request, because the daemon could not process it at all."""
 NOT_OWNER = "not-owner"
 """
@@ -40,22 +40,22 @@ class Idempotence:
         if tracked is None:
             return
         match fact:
-            case Given() if not tracked.may_be_outdated:
-                if tracked.asked.wish is not None:
-                    self._last_requests[tracked.asked.key] = tracked.asked.wish
+            case KeyAllocated() if not tracked.may_be_outdated:
+                if tracked.asked.body is not None:
+                    self._last_requests[tracked.asked.key] = tracked.asked.body
                 yield from _check_same_addresses(tracked, fact)
-            case Refused() if fact.reason not in ALLOWED:
+            case Refused() if fact.reason not in TRANSIENT_REFUSALS:
                 asked = tracked.asked
-                same = asked.wish is not None and self._last_requests.get(asked.key) == asked.wish
+                same = asked.body is not None and self._last_requests.get(asked.key) == asked.body
                 yield from _check_refusal(tracked, fact, same=same and not self._has_pool_changes)
             case _:
                 pass
 
 
-def _check_same_addresses(tracked: TrackedRequest, given: Given) -> Iterator[str]:
+def _check_same_addresses(tracked: TrackedRequest, given: KeyAllocated) -> Iterator[str]:
     if tracked.held is not None and tracked.held.addresses != given.addresses:
-        second = ", ".join(map(show, given.addresses))
-        first = ", ".join(map(show, tracked.held.addresses))
+        second = ", ".join(map(format_address, given.addresses))
+        first = ", ".join(map(format_address, tracked.held.addresses))
         asked = tracked.asked
         yield (
             f"{asked.machine} allocated {first} to {asked.key}, but returned {second} when the request was "
@@ -70,9 +70,9 @@ def _check_refusal(tracked: TrackedRequest, refused: Refused, *, same: bool) -> 
     `same` means that an identical request has succeeded before, so the client cannot be at fault.
     """
     asked, held = tracked.asked, tracked.held
-    if refused.reason == NOT_OWNER and (asked.durable or not asked.give):
+    if refused.reason == NOT_OWNER and (asked.durable or not asked.is_allocation):
         return
-    if not asked.give:
+    if not asked.is_allocation:
         yield f"{asked.machine} rejected the release of {asked.key}: {refused.detail}"
     elif (
         held is not None
@@ -80,7 +80,7 @@ def _check_refusal(tracked: TrackedRequest, refused: Refused, *, same: bool) -> 
         and not tracked.may_be_outdated
         and (same or refused.reason not in CLIENT_ERRORS)
     ):
-        has = ", ".join(map(show, held.addresses))
+        has = ", ".join(map(format_address, held.addresses))
         yield (
             f"{asked.machine} allocated {has} to {asked.key}, but rejected the repeated request: "
             f"{refused.detail}"

@@ -12,16 +12,16 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from simulations.checkers.acknowledged import Acknowledged
-from simulations.checkers.base import Address, meet, show
+from simulations.checkers.base import Address, format_address, overlaps
 from simulations.simulator.facts import (
-    Condemned,
     Down,
-    Emptied,
     Fact,
-    Forgot,
-    Given,
-    NameAnswered,
+    KeyAllocated,
     NameAsked,
+    NameResult,
+    PowerLost,
+    RecordsLost,
+    RemovalRequested,
     Removed,
 )
 
@@ -62,18 +62,18 @@ class Keys:
         match fact:
             case NameAsked():
                 self._start_request(fact)
-            case NameAnswered():
+            case NameResult():
                 yield from self._check_response(self._pending.pop(fact.request), fact)
-            case Given() if tracked is not None:
+            case KeyAllocated() if tracked is not None:
                 for held in self._held.values():
-                    if meet(held.addresses, self._ordinary.addresses(tracked.holder)):
+                    if overlaps(held.addresses, self._ordinary.addresses(tracked.holder)):
                         yield (
                             f"{_describe(held)}, but {tracked.asked.machine} allocated it to "
                             f"{tracked.asked.key}"
                         )
-            case Forgot() | Condemned() | Removed() | Emptied(for_good=True):
+            case RecordsLost() | RemovalRequested() | Removed() | PowerLost(permanently=True):
                 self._invalidate(lambda _asked: True)
-            case Emptied():  # containers do not outlive their host
+            case PowerLost():  # containers do not outlive their host
                 self._invalidate(lambda asked: asked.machine == fact.machine and _is_container(asked))
             case Down():
                 self._unsure |= self._released_remotely
@@ -83,10 +83,10 @@ class Keys:
 
     def _start_request(self, asked: NameAsked) -> None:
         """Records a request. A release ends the key's guarantee, and outdates overlapping allocations."""
-        if asked.wish is None:
+        if asked.body is None:
             self._invalidate(lambda other: other.name == asked.name and asked.key in {None, other.key})
         elif asked.key in self._unsure or any(
-            other.wish is None and other.key == asked.key for other in self._pending.values()
+            other.body is None and other.key == asked.key for other in self._pending.values()
         ):
             self._outdated.add(asked.request)
         if asked.remote:
@@ -99,32 +99,33 @@ class Keys:
         self._held = {key: held for key, held in self._held.items() if not matches(held.asked)}
         self._outdated.update(number for number, asked in self._pending.items() if matches(asked))
 
-    def _check_response(self, asked: NameAsked, response: NameAnswered) -> Iterator[str]:
+    def _check_response(self, asked: NameAsked, response: NameResult) -> Iterator[str]:
         is_outdated = asked.request in self._outdated
         self._outdated.discard(asked.request)
-        if asked.wish is None or not response.addresses:
+        if asked.body is None or not response.addresses:
             return
         new = _Held(asked, response.addresses, response.when)
-        if asked.wish.durable and not response.durable:
+        if asked.body.durable and not response.durable:
             yield f"{_describe(new)}, but not as a durable allocation, which the client requested"
         # An outdated response is wrong only if the other key held the address throughout the request.
         since = asked.when if is_outdated else response.when
         for held in (held for held in self._held.values() if held.since <= since):
-            if held.asked.name != asked.name and meet(held.addresses, new.addresses):
+            if held.asked.name != asked.name and overlaps(held.addresses, new.addresses):
                 yield f"{_describe(new)}, but {_describe(held)}"
             elif held.asked.name == asked.name and held.addresses != new.addresses and not is_outdated:
                 yield f"{_describe(new)}, but {_describe(held)} before"
         for machine, key in self._ordinary.all_holders():
             other = self._ordinary.held((machine, key))
-            if other is not None and other.since <= since and meet(other.addresses, new.addresses):
+            if other is not None and other.since <= since and overlaps(other.addresses, new.addresses):
                 yield f"{_describe(new)}, but {key} at {machine} has it"
         if not is_outdated:
             self._held.setdefault(asked.key, new)
 
 
 def _is_container(asked: NameAsked) -> bool:
-    return asked.wish is not None and asked.wish.shared
+    return asked.body is not None and asked.body.shared
 
 
 def _describe(held: _Held) -> str:
-    return f"{held.asked.machine} told {held.asked.key} that it has {', '.join(map(show, held.addresses))}"
+    addresses = ", ".join(map(format_address, held.addresses))
+    return f"{held.asked.machine} told {held.asked.key} that it has {addresses}"

@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterator
 
 from simulations.checkers.base import CLIENT_ERRORS, PendingRequests
-from simulations.simulator.facts import Fact, Forgot, Observed, Refused
+from simulations.simulator.facts import Fact, Observed, RecordsLost, Refused
 
 RESPONSE_S = 30.0
 """
@@ -46,10 +46,10 @@ class Liveness:
                 self._has_absent_owners |= bool(fact.gone)
                 if fact.settled:
                     self._settled_at = min(self._settled_at, fact.when)
-            case Forgot():
+            case RecordsLost():
                 self._has_absent_owners = True
             case Refused() if asked is not None and asked.when >= self._settled_at:
-                is_named = asked.wish is not None and asked.wish.sticky
+                is_named = asked.body is not None and asked.body.sticky
                 owner_may_be_down = self._has_absent_owners and is_named and fact.reason == "not-ready"
                 if fact.reason not in VALID_REFUSALS and not owner_may_be_down:
                     yield (

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from ring.ring import Peer
 from simulations.checkers.base import CLIENT_ERRORS, PendingRequests
-from simulations.simulator.facts import Asked, Fact, Given, Owns, Refused
+from simulations.simulator.facts import Asked, Fact, KeyAllocated, Owns, Refused
 
 
 class Local:
@@ -20,23 +20,23 @@ class Local:
     name = "local"
 
     def __init__(self) -> None:
-        self._questions = PendingRequests()
+        self._pending = PendingRequests()
         self._first_identities: dict[str, Peer] = {}
         """The first identity that was seen on each machine."""
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
         if isinstance(fact, Asked | Owns):
             self._first_identities.setdefault(fact.machine, fact.life)
-        asked = self._questions.on_fact(fact)
+        asked = self._pending.on_fact(fact)
         if asked is None or (asked.durable and asked.life != self._first_identities[asked.machine]):
             return
         match fact:
-            case Given() if fact.free_before and not fact.immediate:
+            case KeyAllocated() if fact.free_before and not fact.immediate:
                 yield (
                     f"{asked.machine} had {fact.free_before} free addresses, but {asked.key} had to wait "
                     f"{fact.when - asked.when:.3f} s for other daemons"
                 )
-            case Refused() if asked.give and fact.free_before and fact.reason not in CLIENT_ERRORS:
+            case Refused() if asked.is_allocation and fact.free_before and fact.reason not in CLIENT_ERRORS:
                 yield (
                     f"{asked.machine} had {fact.free_before} free addresses, but rejected {asked.key}: "
                     f"{fact.reason}, {fact.detail}"

@@ -11,15 +11,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.simulator.facts import (
+    Abandoned,
     Asked,
     Changed,
     Changing,
     Connected,
     Fact,
-    Given,
+    KeyAllocated,
     Observed,
     Refused,
-    Vanished,
 )
 from weaveipam.core.state.sticky_names import sticky_name_of
 
@@ -49,7 +49,7 @@ class Majority:
                 self._pending.clear()
             case Observed():
                 yield from self._check_overdue(fact.when)
-            case Asked(give=True):
+            case Asked(is_allocation=True):
                 self._start_request(fact)
             case Asked():  # a release cancels the pending requests of its key
                 self._pending = {
@@ -59,13 +59,13 @@ class Majority:
                 }
             case Changing(only_adds=True) if self._is_connected:
                 self._pending[fact.request] = fact
-            case Given() | Changed() | Refused() | Vanished() if fact.request in self._pending:
+            case KeyAllocated() | Changed() | Refused() | Abandoned() if fact.request in self._pending:
                 yield from _check_response(self._pending.pop(fact.request), fact)
             case _:
                 pass
 
     def _start_request(self, asked: Asked) -> None:
-        name = sticky_name_of(asked.wish) if asked.wish is not None and asked.wish.sticky else ""
+        name = sticky_name_of(asked.body) if asked.body is not None and asked.body.sticky else ""
         if not self._is_connected and name:
             self._earlier_names.add(name)
         if self._is_connected and name not in self._earlier_names:
@@ -77,7 +77,9 @@ class Majority:
             yield f"{_describe(asked)} has no response after {now - asked.when:.1f} s"
 
 
-def _check_response(asked: Asked | Changing, response: Given | Changed | Refused | Vanished) -> Iterator[str]:
+def _check_response(
+    asked: Asked | Changing, response: KeyAllocated | Changed | Refused | Abandoned
+) -> Iterator[str]:
     if isinstance(response, Refused):
         yield f"{_describe(asked)} was rejected: {response.reason}, {response.detail}"
     elif asked.when + PROMPT_S < response.when:

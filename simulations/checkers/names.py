@@ -20,9 +20,9 @@ from typing import TypeAlias
 
 from ring.address import Family, meeting
 from ring.ring import Peer
-from simulations.checkers.base import Address, PendingRequests, meet, show
+from simulations.checkers.base import Address, PendingRequests, format_address, overlaps
 from simulations.checkers.electorate import Electorate
-from simulations.simulator.facts import Asked, Fact, Forgot, Given, Observed, Owns, Taken
+from simulations.simulator.facts import Asked, Fact, KeyAllocated, KeyReleased, Observed, Owns, RecordsLost
 from weaveipam.core.protocol.keys import KEPT
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.state.sticky_names import name_address, sticky_name_of
@@ -67,9 +67,9 @@ class Names:
         match fact:
             case Asked() if _name_of(fact):
                 self._start_request(fact)
-            case Given() if asked is not None:
+            case KeyAllocated() if asked is not None:
                 yield from self._check_allocation(asked, fact)
-            case Taken() if asked is not None and _name_of(asked) and fact.addresses:
+            case KeyReleased() if asked is not None and _name_of(asked) and fact.addresses:
                 yield from self._check_release(asked, fact)
             case Owns():
                 self._note_holder(fact)
@@ -82,7 +82,7 @@ class Names:
                     yield from (
                         f"the name {key[1]} was released, but {machine} has it again" for key in revived
                     )
-            case Forgot(apart=True):
+            case RecordsLost(isolated=True):
                 self._served_stale = True
             case _:
                 pass
@@ -119,18 +119,18 @@ class Names:
         key = _key_of(asked)
         name = self._names.setdefault(key, _Name())
         name.holders.add(asked.life)
-        if asked.give:
+        if asked.is_allocation:
             name.is_released = False
         else:
             name.addresses, name.is_replicated = (), False
         for other in self._pending:
-            if other.give != asked.give and _key_of(other) == key:
+            if other.is_allocation != asked.is_allocation and _key_of(other) == key:
                 self._overlapping.update((other.request, asked.request))
 
-    def _check_allocation(self, asked: Asked, response: Given) -> Iterator[str]:
+    def _check_allocation(self, asked: Asked, response: KeyAllocated) -> Iterator[str]:
         key, given = _key_of(asked), response.addresses
         for other, name in self._names.items():
-            if other != key and meet(name.addresses, given):
+            if other != key and overlaps(name.addresses, given):
                 name.addresses = ()
                 yield (
                     f"{asked.machine} allocated {_format(given)}, which belongs to the name {other[1]}, to "
@@ -145,7 +145,7 @@ class Names:
             new, old = _format(given), _format(previous)
             yield f"{asked.machine} allocated {new} to {asked.key} under the name {key[1]}, which had {old}"
 
-    def _check_release(self, asked: Asked, response: Taken) -> Iterator[str]:
+    def _check_release(self, asked: Asked, response: KeyReleased) -> Iterator[str]:
         name, text = self._names.setdefault(_key_of(asked), _Name(holders={asked.life})), _name_of(asked)
         if name.is_released:
             yield (
@@ -155,15 +155,15 @@ class Names:
 
 
 def _key_of(asked: Asked) -> _Key:
-    return asked.network if asked.wish is None else asked.wish.network, _name_of(asked)
+    return asked.network if asked.body is None else asked.body.network, _name_of(asked)
 
 
 def _name_of(asked: Asked) -> str:
     """Returns the sticky name that a request allocates or releases, or an empty string if it has none."""
-    if asked.give:
-        return sticky_name_of(asked.wish) if asked.wish is not None and asked.wish.sticky else ""
+    if asked.is_allocation:
+        return sticky_name_of(asked.body) if asked.body is not None and asked.body.sticky else ""
     return asked.key.removeprefix(KEPT) if asked.key.startswith(KEPT) else ""
 
 
 def _format(addresses: tuple[Address, ...]) -> str:
-    return ", ".join(map(show, addresses))
+    return ", ".join(map(format_address, addresses))

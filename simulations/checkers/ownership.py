@@ -20,17 +20,17 @@ from typing import NamedTuple
 
 from ring.address import Range, subtract
 from ring.ring import Peer
-from simulations.checkers.base import show
+from simulations.checkers.base import format_address
 from simulations.simulator.facts import (
     Began,
     Changing,
-    Condemned,
     Down,
     Fact,
-    Forgot,
     Observed,
     Owns,
+    RecordsLost,
     Refused,
+    RemovalRequested,
     View,
 )
 from simulations.simulator.pools import domains_of
@@ -57,7 +57,7 @@ class Ownership:
     def __init__(self) -> None:
         self._reports: dict[str, Owns] = {}
         """The latest ownership report of each running daemon, by machine name."""
-        self._condemned: set[Peer] = set()
+        self._being_removed: set[Peer] = set()
         """The identities whose removal an operator has requested."""
         self._served_stale = False
         """Whether a restored daemon may still claim ranges that it owned in the past."""
@@ -74,14 +74,14 @@ class Ownership:
                 self._record_change(fact)
             case Refused():
                 self._vacated.pop(fact.request, None)
-            case Forgot():
-                self._served_stale = self._served_stale or fact.apart
-            case Condemned():
-                self._condemned.update(fact.lives)
+            case RecordsLost():
+                self._served_stale = self._served_stale or fact.isolated
+            case RemovalRequested():
+                self._being_removed.update(fact.identities)
                 self._reports = {
-                    name: owns for name, owns in self._reports.items() if owns.life not in fact.lives
+                    name: owns for name, owns in self._reports.items() if owns.life not in fact.identities
                 }
-            case Owns() if fact.life not in self._condemned:
+            case Owns() if fact.life not in self._being_removed:
                 self._reports[fact.machine] = fact
                 if not self._served_stale:
                     yield from self._check_overlaps(
@@ -91,7 +91,7 @@ class Ownership:
                 self._reports.pop(fact.machine, None)
             case Observed() if fact.settled or not self._served_stale:
                 views = [
-                    (name, view) for name, view in fact.views.items() if view.life not in self._condemned
+                    (name, view) for name, view in fact.views.items() if view.life not in self._being_removed
                 ]
                 claims = (
                     claim for name, view in views if view.serving for claim in _claims_in_view(name, view)
@@ -127,7 +127,7 @@ class Ownership:
                     )
                     common = subtract(common, (NAMES, *vacated))
                 for part in common:
-                    text = show((claim.ring, part))
+                    text = format_address((claim.ring, part))
                     yield f"both {other.machine} and {claim.machine} report that they own {text}"
             overlapping.append(claim)
 

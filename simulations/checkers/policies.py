@@ -16,8 +16,17 @@ from dataclasses import replace
 
 from ring.address import Family, Range, subtract
 from ring.ring import Peer
-from simulations.checkers.base import Address, PendingRequests, show
-from simulations.simulator.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
+from simulations.checkers.base import Address, PendingRequests, format_address
+from simulations.simulator.facts import (
+    Asked,
+    Began,
+    Changing,
+    Fact,
+    KeyAllocated,
+    PowerLost,
+    RecordsLost,
+    Refused,
+)
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
 from weaveipam.core.protocol.selectors import parse_selector
@@ -60,11 +69,11 @@ class Policies:
                 self._record_change(fact)
             case Asked():
                 self._record_request(fact)
-            case Given() if asked is not None and asked.wish is not None:
-                yield from self._check_allocation(asked, asked.wish, fact)
-            case Refused() if asked is not None and asked.wish is not None:
-                yield from self._check_refusal(asked, asked.wish, fact)
-            case Emptied() | Forgot():
+            case KeyAllocated() if asked is not None and asked.body is not None:
+                yield from self._check_allocation(asked, asked.body, fact)
+            case Refused() if asked is not None and asked.body is not None:
+                yield from self._check_refusal(asked, asked.body, fact)
+            case PowerLost() | RecordsLost():
                 for identity in [peer for peer in self._used if peer.name == fact.machine]:
                     del self._used[identity]
             case _:
@@ -79,14 +88,14 @@ class Policies:
 
     def _record_request(self, asked: Asked) -> None:
         self._first_daemons.setdefault(asked.key, asked.life)
-        if not asked.give:
+        if not asked.is_allocation:
             self._released.add(asked.key)
             for used in self._used.values():
                 used.pop(asked.key, None)
 
     # Allocations
 
-    def _check_allocation(self, asked: Asked, request: Allocate, given: Given) -> Iterator[str]:
+    def _check_allocation(self, asked: Asked, request: Allocate, given: KeyAllocated) -> Iterator[str]:
         """Checks each address in a key's first allocation against the policies of its pool."""
         if asked.key in self._allocated:
             return
@@ -96,7 +105,7 @@ class Policies:
             yield f"{asked.key} requested {len(wants)} addresses, but got {len(given.addresses)}"
             return
         for want, address in zip(wants, given.addresses, strict=True):
-            description = f"{asked.machine} allocated {show(address)} to {asked.key}"
+            description = f"{asked.machine} allocated {format_address(address)} to {asked.key}"
             problems = [
                 _violated_policy(pool, pool_range, request, want, address, asked.node_labels)
                 for pool, pool_range in self._pools_at(address)
@@ -109,7 +118,7 @@ class Policies:
                     yield f"{description}, although a pool with routes serves it"
             expected = self._selected_address(request, want, address[0].family, asked.node_labels)
             if expected is not None and address[1] != expected:
-                yield f"{description}, which should have received {show((address[0], expected))}"
+                yield f"{description}, which should have received {format_address((address[0], expected))}"
         yield from self._check_node_limit(asked, request, given)
 
     def _pools_at(self, address: Address) -> Iterator[tuple[Pool, PoolRange]]:
@@ -167,14 +176,14 @@ class Policies:
             others.sort(key=lambda pool: not any(_selectors(pool)))
         return [*named, *(pool for pool in others if pool not in named)]
 
-    def _check_node_limit(self, asked: Asked, request: Allocate, given: Given) -> Iterator[str]:
+    def _check_node_limit(self, asked: Asked, request: Allocate, given: KeyAllocated) -> Iterator[str]:
         """
         Reports if a daemon has allocated more addresses from a pool than its `node_limit` allows.
 
         Only pod allocations count, because durable allocations may have been transferred, and allocations
         with a TTL may have expired.
         """
-        is_pod = not request.durable and given.held_s is None
+        is_pod = not request.durable and given.guaranteed_s is None
         if not is_pod or asked.key in self._released or self._first_daemons[asked.key] != asked.life:
             return
         used = self._used.setdefault(asked.life, {})
@@ -254,7 +263,7 @@ class Policies:
                     node_labels,
                 )
                 for pool, pool_range in candidates
-                for addresses in _each_choice(want, pool_range.range)
+                for addresses in _possible_results(want, pool_range.range)
                 if pool_range.range.covers(addresses)
             )
         if want.index is None:
@@ -269,7 +278,7 @@ class Policies:
         )
 
 
-def _each_choice(want: Want, among: Range) -> Iterator[Range]:
+def _possible_results(want: Want, among: Range) -> Iterator[Range]:
     """
     Yields the results that a want with `within` can get.
 

@@ -20,17 +20,17 @@ from dataclasses import dataclass, field
 
 from ring.address import Range, subtract
 from simulations.checkers.acknowledged import Acknowledged, Holder
-from simulations.checkers.base import show
+from simulations.checkers.base import format_address
 from simulations.checkers.electorate import Electorate
 from simulations.simulator.facts import (
+    Abandoned,
     Began,
     Changed,
     Changing,
     Fact,
-    Given,
+    KeyAllocated,
     Observed,
     Refused,
-    Vanished,
 )
 from simulations.simulator.pools import domains_of
 from weaveipam.core.decisions.pool_change import clashes
@@ -87,15 +87,15 @@ class Pools:
                 self._domains = domains_of(fact.pools)
             case Changing():
                 self._start_change(fact)
-            case Changed() | Refused() | Vanished() if fact.request in self._repeats:
+            case Changed() | Refused() | Abandoned() if fact.request in self._repeats:
                 yield from self._check_repeat(fact)
             case Changed():
                 yield from self._check_confirmation(fact)
             case Refused() if fact.request in self._pending:
                 yield from self._check_refusal(fact)
-            case Vanished():
+            case Abandoned():
                 self._pending.pop(fact.request, None)
-            case Given() if tracked is not None and self._began:
+            case KeyAllocated() if tracked is not None and self._began:
                 yield from self._check_inside_pools(tracked.holder)
             case Observed(settled=True):
                 yield from self._check_views(fact)
@@ -119,7 +119,7 @@ class Pools:
         self._requested.setdefault(asked.name, []).append(asked.wanted)
         self._update_domains()
 
-    def _check_repeat(self, response: Changed | Refused | Vanished) -> Iterator[str]:
+    def _check_repeat(self, response: Changed | Refused | Abandoned) -> Iterator[str]:
         asked, definitions = self._repeats.pop(response.request)
         if isinstance(response, Changed) and asked.wanted not in (
             *definitions,
@@ -174,7 +174,8 @@ class Pools:
     def _check_inside_pools(self, holder: Holder) -> Iterator[str]:
         for ring, addresses in self._acknowledged.addresses(holder):
             if subtract((addresses,), self._domains.get(ring, ())):
-                yield f"{holder[1]} at {holder[0]} has {show((ring, addresses))}, which belongs to no pool"
+                machine, key = holder
+                yield f"{key} at {machine} has {format_address((ring, addresses))}, which belongs to no pool"
 
     def _check_views(self, observed: Observed) -> Iterator[str]:
         for machine, view in observed.views.items():

@@ -11,7 +11,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.base import PendingRequests
-from simulations.simulator.facts import Asked, Changed, Changing, Fact, Observed, Reachable, Refused, Vanished
+from simulations.simulator.facts import (
+    Abandoned,
+    Asked,
+    Changed,
+    Changing,
+    Fact,
+    Observed,
+    Reachable,
+    Refused,
+)
 
 DECISION_S = 5.0
 # The time allowed for a decision is `DECISION_S` seconds plus `DECISION_TRIPS` round trips.
@@ -32,7 +41,7 @@ class Progress:
         self._pending = PendingRequests()
         self._reachable: Reachable | None = None
         """The fact that started the current period with a connected quorum, or None outside such a period."""
-        self._open: dict[int, Changing] = {}
+        self._changes: dict[int, Changing] = {}
         """The pending pool changes that must succeed, by request number."""
         self._last_progress_at = 0.0
         """When the last change completed, or when the first of the pending changes was requested."""
@@ -45,33 +54,33 @@ class Progress:
             yield from self._check(fact, asked, decision_s(self._reachable.round_trip_s))
         if isinstance(fact, Reachable):
             self._reachable = fact if fact.holds else None
-            self._open.clear()
+            self._changes.clear()
             self._created.clear()
 
     def _check(self, fact: Fact, asked: Asked | None, bound_s: float) -> Iterator[str]:
         if (
-            self._open
+            self._changes
             and isinstance(fact, Observed | Changed | Reachable)
             and self._last_progress_at + bound_s < fact.when
         ):
             yield (
-                f"a quorum is connected, but none of {len(self._open)} pending changes completed in "
+                f"a quorum is connected, but none of {len(self._changes)} pending changes completed in "
                 f"{bound_s:g} s"
             )
-            self._open.clear()
+            self._changes.clear()
         match fact:
             case Changing(only_adds=True):
-                self._last_progress_at = self._last_progress_at if self._open else fact.when
-                self._open[fact.request] = fact
-            case Changed() if fact.request in self._open:
-                self._last_progress_at = self._created[self._open.pop(fact.request).name] = fact.when
-            case Refused() if fact.request in self._open:
-                name = self._open.pop(fact.request).name
+                self._last_progress_at = self._last_progress_at if self._changes else fact.when
+                self._changes[fact.request] = fact
+            case Changed() if fact.request in self._changes:
+                self._last_progress_at = self._created[self._changes.pop(fact.request).name] = fact.when
+            case Refused() if fact.request in self._changes:
+                name = self._changes.pop(fact.request).name
                 yield f"a quorum is connected, but the change of pool {name} was rejected: {fact.detail}"
-            case Vanished():
-                self._open.pop(fact.request, None)
-            case Refused(reason="no-such-pool") if asked is not None and asked.wish is not None:
-                for name in (name for want in asked.wish.wants for name in want.pools):
+            case Abandoned():
+                self._changes.pop(fact.request, None)
+            case Refused(reason="no-such-pool") if asked is not None and asked.body is not None:
+                for name in (name for want in asked.body.wants for name in want.pools):
                     if name in self._created and self._created[name] <= asked.when:
                         yield f"pool {name} was created, but {asked.machine} then responded: {fact.detail}"
             case _:

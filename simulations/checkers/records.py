@@ -39,25 +39,25 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from ring.ring import Peer
-from simulations.checkers.base import Address, PendingRequests, meet, show
+from simulations.checkers.base import Address, PendingRequests, format_address, overlaps
 from simulations.simulator.facts import (
     Asked,
-    Condemned,
     Departed,
     Elected,
-    Emptied,
     Fact,
-    Forgot,
-    Given,
     Holding,
-    RecordAnswered,
+    KeyAllocated,
+    KeyReleased,
+    PowerLost,
     RecordAsked,
     RecordKind,
+    RecordResult,
+    RecordsLost,
+    RemovalRequested,
     Replicated,
-    Taken,
 )
 
-QUORUM_OF_TWO = 3
+REDUNDANT_ELECTORS_MIN = 3
 """The smallest number of electors for which every quorum includes at least two disks."""
 QUIET_S = 1.0
 """Seconds after a response during which a key's listings are not checked, because a name may be moving."""
@@ -78,7 +78,7 @@ class _Key:
     """The identity of the daemon that made the statement."""
     asked: RecordAsked | None = None
     """The pending request for the key, if any."""
-    is_crossed: bool = False
+    overlaps_loss: bool = False
     """Whether a disk was lost during the pending request, so that the response may come from that disk."""
     quiet_at: float = 0.0
     """The time from which the daemons' listings of the key can be checked."""
@@ -116,17 +116,17 @@ class Records:
         match fact:
             case RecordAsked():
                 self._start_request(fact)
-            case RecordAnswered():
+            case RecordResult():
                 yield from self._check_response(fact)
             case Replicated():
                 yield from self._audit(fact)
-            case Asked(give=True, durable=True, wish=wish) if wish and not (wish.name or wish.ttl_s):
+            case Asked(is_allocation=True, durable=True, body=body) if body and not (body.name or body.ttl_s):
                 self._other_durable.add(fact.key)
                 self._keys.pop(fact.key, None)
-            case Given() if asked is not None:
-                key = asked.wish.name if asked.wish is not None and asked.wish.sticky else asked.key
+            case KeyAllocated() if asked is not None:
+                key = asked.body.name if asked.body is not None and asked.body.sticky else asked.key
                 yield from self._check_taken(key, asked.machine, fact.addresses)
-            case Taken() if asked is not None and asked.key in self._other_durable and fact.addresses:
+            case KeyReleased() if asked is not None and asked.key in self._other_durable and fact.addresses:
                 yield from self._release_other(asked, fact)
             case _:
                 self._follow_cluster(fact)
@@ -141,13 +141,13 @@ class Records:
                 if identities and fact.life not in identities:
                     self._end_identity(fact.machine)
                 identities.add(fact.life)
-            case Forgot():
-                self._served_stale = self._served_stale or fact.apart
+            case RecordsLost():
+                self._served_stale = self._served_stale or fact.isolated
                 self._apply_loss(fact.machine, fact.cause or ("rolled-back" if fact.older else "replaced"))
-            case Emptied(for_good=True, lost=True) | Departed():
+            case PowerLost(permanently=True, lost=True) | Departed():
                 self._apply_loss(fact.machine, "removed")
-            case Condemned():
-                for life in fact.lives:
+            case RemovalRequested():
+                for life in fact.identities:
                     if life not in self._lost:
                         self._apply_loss(life.name, "removed")
             case _:
@@ -163,7 +163,7 @@ class Records:
         """Records a loss at a machine, and drops the statements that the loss excuses."""
         self._lost |= self._identities.get(machine, set())
         for key in self._keys.values():
-            key.is_crossed = key.asked is not None
+            key.overlaps_loss = key.asked is not None
             if not self._is_redundant or (machine in key.holders and not key.is_replicated):
                 key.addresses = None
         self._is_redundant, self._cause = False, cause
@@ -172,13 +172,13 @@ class Records:
 
     def _start_request(self, asked: RecordAsked) -> None:
         key = self._keys.setdefault(asked.key, _Key(asked.kind))
-        key.asked, key.is_crossed, key.quiet_at = asked, False, math.inf
+        key.asked, key.overlaps_loss, key.quiet_at = asked, False, math.inf
         key.holders.add(asked.machine)
         # A request for the opposite of the latest statement ends that statement.
-        if asked.give != bool(key.addresses):
+        if asked.is_allocation != bool(key.addresses):
             key.addresses = None
 
-    def _check_response(self, response: RecordAnswered) -> Iterator[str]:
+    def _check_response(self, response: RecordResult) -> Iterator[str]:
         """Checks a response against the key's latest statement, and makes it the new statement."""
         key = self._keys[response.key]
         asked, key.asked, key.quiet_at = key.asked, None, response.when + QUIET_S
@@ -195,20 +195,22 @@ class Records:
             yield from self._report("changed", key, text)
         yield from self._check_taken(response.key, asked.machine, new)
         if old != new:
-            waits_for_quorum = key.kind == "sticky" or (key.kind == "cluster" and asked.give)
-            has_two_disks = response.is_healthy or min(self._electors.values(), default=0) >= QUORUM_OF_TWO
-            key.addresses = None if key.is_crossed else new
+            waits_for_quorum = key.kind == "sticky" or (key.kind == "cluster" and asked.is_allocation)
+            has_two_disks = (
+                response.is_healthy or min(self._electors.values(), default=0) >= REDUNDANT_ELECTORS_MIN
+            )
+            key.addresses = None if key.overlaps_loss else new
             key.life = max(self._identities.get(asked.machine, ()), default=None)
             key.stated_at, key.is_replicated = response.when, waits_for_quorum and has_two_disks
 
-    def _release_other(self, asked: Asked, response: Taken) -> Iterator[str]:
+    def _release_other(self, asked: Asked, response: KeyReleased) -> Iterator[str]:
         """Checks and records the release of one of the keys in `_other_durable`."""
         key = self._keys.setdefault(asked.key, _Key("ordinary"))
         if key.addresses == () and key.is_replicated:
             addresses = _format(response.addresses)
             text = f"{asked.key} was released, but {asked.machine} had {addresses} for it again"
             yield from self._report("revived", key, text)
-        if not any(other.give and other.key == asked.key for other in self._pending):
+        if not any(other.is_allocation and other.key == asked.key for other in self._pending):
             key.addresses, key.stated_at, key.is_replicated = (), response.when, False
             key.holders.add(asked.machine)
 
@@ -216,7 +218,7 @@ class Records:
 
     def _check_taken(self, new_key: str, machine: str, addresses: Sequence[Address]) -> Iterator[str]:
         for name, key in self._keys.items():
-            if key.addresses and name != new_key and meet(key.addresses, addresses):
+            if key.addresses and name != new_key and overlaps(key.addresses, addresses):
                 text = f"{machine} allocated {_format(key.addresses)} to {new_key}, but {name} has it"
                 yield from self._report("taken", key, text)
 
@@ -263,4 +265,4 @@ class Records:
 
 
 def _format(addresses: Sequence[Address]) -> str:
-    return ", ".join(map(show, addresses))
+    return ", ".join(map(format_address, addresses))

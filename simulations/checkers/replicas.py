@@ -13,9 +13,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.checkers.base import Address, show
+from simulations.checkers.base import Address, format_address
 from simulations.checkers.electorate import Electorate
-from simulations.simulator.facts import Asked, Fact, NameAnswered, NameAsked, Observed
+from simulations.simulator.facts import Asked, Fact, NameAsked, NameResult, Observed
 from weaveipam.core.protocol.keys import CLUSTER
 
 
@@ -35,13 +35,13 @@ class Replicas:
         losses = self._electorate.losses_since_replication
         self._electorate.on_fact(fact)
         match fact:
-            case Asked(give=False):
+            case Asked(is_allocation=False):
                 self._release(fact.key)
-            case NameAsked(wish=None):
+            case NameAsked(body=None):
                 self._release(fact.name.removeprefix(CLUSTER))
             case NameAsked(key=str(key)):
                 self._pending[fact.request] = key
-            case NameAnswered():
+            case NameResult():
                 asked = self._pending.pop(fact.request, None)
                 if asked is not None and fact.durable and losses == 0:
                     self._replicated[fact.addresses] = asked
@@ -50,7 +50,8 @@ class Replicas:
                 must_survive = self._replicated if losses <= 1 else {}
                 for held, key in must_survive.items():
                     if held not in present:
-                        yield f"the durable allocation of {key} is lost. It had {', '.join(map(show, held))}"
+                        addresses = ", ".join(map(format_address, held))
+                        yield f"the durable allocation of {key} is lost. It had {addresses}"
                 self._replicated = present
             case _:
                 pass

@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from simulations.checkers.base import Address, PendingRequests, show
-from simulations.simulator.facts import Asked, Changing, Fact, Given, Observed, Taken
+from simulations.checkers.base import Address, PendingRequests, format_address
+from simulations.simulator.facts import Asked, Changing, Fact, KeyAllocated, KeyReleased, Observed
 from weaveipam.core.protocol.values import Order, RingId
 
 
@@ -50,9 +50,11 @@ class Sequential:
             case Asked():
                 self._first_request.setdefault(fact.key, fact.request)
                 self._sole_request = fact.request if len(list(self._pending)) == 1 else None
-            case Changing() | Taken(addresses=(_, *_)):
+            case Changing() | KeyReleased(addresses=(_, *_)):
                 self._pools = frozenset()
-            case Given(addresses=(first, *_)) if asked and self._first_request[asked.key] == asked.request:
+            case KeyAllocated(addresses=(first, *_)) if (
+                asked and self._first_request[asked.key] == asked.request
+            ):
                 yield from self._check_order(_requested_pool(asked), asked, first)
             case _:
                 pass
@@ -64,8 +66,8 @@ class Sequential:
         previous, earlier = self._last_allocated.get((pool, ring), (None, asked))
         if previous is not None and span.start < previous[1].start:
             yield (
-                f"{earlier.machine} allocated {show(previous)} to {earlier.key} instead of {show(address)}, "
-                f"which was free in pool {pool}"
+                f"{earlier.machine} allocated {format_address(previous)} to {earlier.key} instead of "
+                f"{format_address(address)}, which was free in pool {pool}"
             )
         elif asked.request == self._sole_request:
             self._last_allocated[pool, ring] = (address, asked)
@@ -77,9 +79,9 @@ def _requested_pool(asked: Asked) -> str:
 
     Returns an empty string for all other requests, including those that carry a name.
     """
-    if asked.wish is None or asked.wish.name or len(asked.wish.wants) != 1:
+    if asked.body is None or asked.body.name or len(asked.body.wants) != 1:
         return ""
-    (want,) = asked.wish.wants
+    (want,) = asked.body.wants
     if want.within or want.index is not None or want.prefix_length is not None or want.fallback:
         return ""
     return want.pools[0] if len(want.pools) == 1 else ""

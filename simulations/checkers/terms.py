@@ -3,7 +3,7 @@ Checks that an allocation with a TTL does not expire before the end of its term.
 
 Every request for the key restarts the TTL. Other checkers verify that a renewal returns the same addresses,
 and that no other key gets them. Durable allocations are not checked, because they may be transferred to
-another daemon. If clocks drift or jump, the facts must compensate with a shorter `Given.held_s`.
+another daemon. If clocks drift or jump, the facts must compensate with a shorter `KeyAllocated.guaranteed_s`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import math
 from collections.abc import Iterator
 
 from simulations.checkers.acknowledged import Acknowledged
-from simulations.simulator.facts import Fact, Given, Observed
+from simulations.simulator.facts import Fact, KeyAllocated, Observed
 
 
 class Terms:
@@ -28,8 +28,8 @@ class Terms:
     def on_fact(self, fact: Fact) -> Iterator[str]:
         self._acknowledged.on_fact(fact)
         match fact:
-            case Given():
-                self._has_ttls = self._has_ttls or fact.held_s is not None
+            case KeyAllocated():
+                self._has_ttls = self._has_ttls or fact.guaranteed_s is not None
             case Observed() if self._has_ttls:
                 yield from self._check_views(fact)
             case _:

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from simulations.checkers.acknowledged import Acknowledged, Holder
-from simulations.checkers.base import Address, show
+from simulations.checkers.base import Address, format_address
 from simulations.checkers.spans import Spans
-from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Moved
+from simulations.simulator.facts import Asked, Fact, Moved, PowerLost, RecordsLost
 
 
 class Uniqueness:
@@ -26,14 +26,14 @@ class Uniqueness:
         self._holders: Spans[Holder] = Spans()
 
     def on_fact(self, fact: Fact) -> Iterator[str]:
-        if isinstance(fact, Forgot):
+        if isinstance(fact, RecordsLost):
             return
         tracked = self._acknowledged.on_fact(fact)
         for holder in self._acknowledged.ended:
             yield from self._update(holder)
         if isinstance(fact, Asked):
             yield from self._update((fact.machine, fact.key))
-        elif isinstance(fact, Emptied):
+        elif isinstance(fact, PowerLost):
             for holder in [holder for holder in self._indexed if holder[0] == fact.machine]:
                 yield from self._update(holder)
         elif isinstance(fact, Moved):
@@ -51,7 +51,10 @@ class Uniqueness:
             self._holders.remove(address, holder)
         for address in now:
             for other in self._holders.overlapping(address):
-                yield f"{show(address)} was allocated to {_describe(holder)}, but {_describe(other)} has it"
+                yield (
+                    f"{format_address(address)} was allocated to {_describe(holder)}, but "
+                    f"{_describe(other)} has it"
+                )
             self._holders.put(address, holder)
         if now:
             self._indexed[holder] = now

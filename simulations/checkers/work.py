@@ -15,6 +15,7 @@ from collections.abc import Iterable, Iterator
 
 from simulations.checkers.base import PendingRequests
 from simulations.simulator.facts import (
+    Abandoned,
     Asked,
     Began,
     Changed,
@@ -23,9 +24,8 @@ from simulations.simulator.facts import (
     Fact,
     Observed,
     Refused,
-    Vanished,
 )
-from simulations.simulator.pools import is_mixed
+from simulations.simulator.pools import is_dual_stack
 from weaveipam.core.protocol.values import Pool
 
 MARGIN = 4
@@ -63,13 +63,13 @@ class Work:
             self._changes.add(fact.request)
             self._changed = True
             self._note_limits([] if fact.wanted is None else [fact.wanted])
-        elif isinstance(fact, Changed | Refused | Vanished):
+        elif isinstance(fact, Changed | Refused | Abandoned):
             self._changes.discard(fact.request)
         match fact:
             case Began():
-                self._are_counts_usable = not any(map(is_mixed, fact.pools))
+                self._are_counts_usable = not any(map(is_dual_stack, fact.pools))
                 self._note_limits(fact.pools)
-            case Asked(give=True):
+            case Asked(is_allocation=True):
                 self._wanted += fact.size
             case Refused(reason="exhausted") if asked is not None and self._is_checked(asked):
                 self._refused.append((asked, fact))
@@ -86,9 +86,9 @@ class Work:
 
     def _is_checked(self, asked: Asked) -> bool:
         """Returns whether any single address satisfies a request, and no pool has a per-node limit."""
-        if not asked.give or asked.size > 1:
+        if not asked.is_allocation or asked.size > 1:
             return False
-        request = asked.wish
+        request = asked.body
         if request is None:
             return True
         is_specific = request.name or any(want.within or want.index is not None for want in request.wants)
@@ -96,7 +96,7 @@ class Work:
 
     def _check_refusals(self, now: Observed) -> Iterator[str]:
         """Narrows each request's possible donors, and reports the refusals for which a donor remains."""
-        waiting = [pending for pending in self._pending if pending.give]
+        waiting = [pending for pending in self._pending if pending.is_allocation]
         donors: dict[str, frozenset[str]] = {}
         for request in [*waiting, *(asked for asked, _ in self._refused)]:
             if request.machine not in donors:

@@ -14,7 +14,7 @@ from types import MappingProxyType
 from simulations.explorer import parked, weakened_rules
 from simulations.explorer.catalog import WORLDS
 from simulations.explorer.invariants import Invariant
-from simulations.explorer.worlds import OperatorClaim, World, promised
+from simulations.explorer.worlds import OperatorClaim, World, promise_steps
 from weaveipam.core.rules import Rules
 
 
@@ -52,12 +52,12 @@ _MINORITY_PROPOSAL = World(
     grants_max=1,
     decisions_max=1,
     by_majority=True,
-    beginning=("x grants 0 to b", "x crashes", "d proposes the removal of x", *promised("d", "bc")),
+    beginning=("x grants 0 to b", "x crashes", "d proposes the removal of x", *promise_steps("d", "bc")),
 )
 """Only d has accepted its proposal to reclaim the addresses of x, so a quorum can still decide otherwise."""
 
 _OWNER_UNASKED = replace(
-    WORLDS["owner-away"], beginning=("a proposes no pool", *promised("a", "b"), "a waits no longer")
+    WORLDS["owner-away"], beginning=("a proposes no pool", *promise_steps("a", "b"), "a waits no longer")
 )
 """a proposes to delete the pool, and continues without the promise of c, which owns the only address."""
 

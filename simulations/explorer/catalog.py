@@ -17,7 +17,7 @@ from types import MappingProxyType
 from ring.address import Range
 from simulations.explorer import parked
 from simulations.explorer.old_release import OldProposal
-from simulations.explorer.worlds import SETTLE, OperatorClaim, World, promised
+from simulations.explorer.worlds import SETTLE, OperatorClaim, World, promise_steps
 from weaveipam.core.decisions.unanimous import UnanimousProposal
 
 _SECOND_PROPOSER = World(
@@ -45,7 +45,7 @@ _CHAIN = World(
         "b hears from x: 0",
         "x crashes",
         "a proposes the removal of x",
-        *promised("a", "c"),
+        *promise_steps("a", "c"),
     ),
 )
 """
@@ -61,7 +61,7 @@ _CRASHED_PROPOSER = World(
     beginning=(
         "x crashes",
         "d proposes the removal of x",
-        *promised("d", "bc"),
+        *promise_steps("d", "bc"),
         "d crashes",
     ),
 )
@@ -117,7 +117,7 @@ _PASSED_OVER = World(
         "n asks to be admitted",
         "a hears from n: admit me",
         "a proposes a decision",
-        *promised("a", "bcn"),
+        *promise_steps("a", "bcn"),
         "n hears from a: accept",
         "a crashes",
     ),
@@ -140,11 +140,11 @@ _UNKNOWN_NEWCOMER = World(
         "n asks to be admitted",
         "y hears from n: admit me",
         "y proposes a decision",
-        *promised("y", "bcdefgmn"),
+        *promise_steps("y", "bcdefgmn"),
         *(f"{name} hears from y: accept" for name in "mn"),
         "y crashes",
         "b proposes the removal of y",
-        *promised("b", "cdefgm"),
+        *promise_steps("b", "cdefgm"),
         *(f"{name} hears from b: accept" for name in "cdefgm"),
         *(f"b hears from {name}: I have accepted" for name in "cdefgm"),
     ),
@@ -173,7 +173,7 @@ _ABANDONED_DELETION = World(
     extents=(None, Range(0, 2)),
     crashes_max=0,
     decisions_max=1,
-    beginning=("a proposes no pool", *promised("a", "b")),
+    beginning=("a proposes no pool", *promise_steps("a", "b")),
 )
 """a has accepted its own proposal to delete the pool, and may propose a larger pool before b accepts."""
 
@@ -189,7 +189,7 @@ _REPEATED_DELETION = World(
     idle_decisions_max=1,
     beginning=(
         "a proposes no pool",
-        *promised("a", "bc"),
+        *promise_steps("a", "bc"),
     ),
 )
 """Only a has accepted its proposal to delete the pool. The owner, c, may receive another ballot first."""
@@ -202,7 +202,7 @@ _BOTH_GROW = World(
     decisions_max=1,
     beginning=(
         "a proposes a pool of 0-1",
-        *promised("a", "b"),
+        *promise_steps("a", "b"),
         "b hears from a: accept",
     ),
 )
@@ -233,7 +233,7 @@ _TWO_POOLS = replace(_FAULTLESS, proposers="ab", extents=(Range(0, 2),))
 
 _OUTVOTED = replace(
     _TWO_POOLS,
-    beginning=("a proposes a pool", *promised("a", "c"), "a waits no longer", "b proposes a pool"),
+    beginning=("a proposes a pool", *promise_steps("a", "c"), "a waits no longer", "b proposes a pool"),
 )
 """Only a has accepted its own proposal, and b has started a higher ballot."""
 
@@ -242,7 +242,7 @@ _OWNER_UNREACHABLE = replace(
 )
 """A quorum wants to delete the pool, but the remaining member, c, owns its only address."""
 
-_ALL_WITHHOLD = ("a proposes no pool", *promised("a", "bc"), *promised("a", "bc", asked=2))
+_ALL_WITHHOLD = ("a proposes no pool", *promise_steps("a", "bc"), *promise_steps("a", "bc", asked=2))
 """The steps after which all members withhold the addresses of the pool that a wants to delete."""
 
 _OWNER_LEFT_OUT = replace(_OWNER_UNREACHABLE, beginning=(*_ALL_WITHHOLD, "b hears from a: accept"))
@@ -266,7 +266,7 @@ _NEW_ELECTORS = _by_majority(
             *(f"{name} asks to be admitted" for name in "bcn"),
             SETTLE,
             "a proposes a decision",
-            *promised("a", "bc"),
+            *promise_steps("a", "bc"),
         ),
     )
 )
@@ -308,11 +308,11 @@ _LOST_MAJORITY = _by_majority(
             "n asks to be admitted",
             SETTLE,
             "c proposes a pool",
-            *promised("c", "b"),
+            *promise_steps("c", "b"),
             "c waits no longer",
             "b hears from c: accept",
             "b proposes a pool",
-            *promised("b", "a"),
+            *promise_steps("b", "a"),
             "b waits no longer",
             "a hears from b: accept",
             "b hears from a: I have accepted",
@@ -321,7 +321,7 @@ _LOST_MAJORITY = _by_majority(
             "a crashes",
             "b crashes",
             "n proposes the removal of a and b",
-            *promised("n", "c"),
+            *promise_steps("n", "c"),
             "c hears from n: accept",
         ),
     )
@@ -334,7 +334,7 @@ _UNKNOWN_DECISION = replace(
     crashes_max=2,
     beginning=(
         "a proposes a pool",
-        *promised("a", "b"),
+        *promise_steps("a", "b"),
         "a waits no longer",
         "b hears from a: accept",
         "a hears from b: I have accepted",
@@ -345,10 +345,10 @@ _UNKNOWN_DECISION = replace(
 _NAMES = replace(_FAULTLESS, owners="c", users="ac", proposers="a", names=True)
 """a may take over the unused names of c, while c may start to use its name."""
 
-_NAMES_ASKED = ("a proposes to take the unused names of c", *promised("a", "b"), "a waits no longer")
+_NAMES_ASKED = ("a proposes to take the unused names of c", *promise_steps("a", "b"), "a waits no longer")
 """The steps in which a proposes to take over the unused names of c, and b promises."""
 
-_NAMES_TAKEN = (*promised("a", "b", asked=2), "a waits no longer")
+_NAMES_TAKEN = (*promise_steps("a", "b", asked=2), "a waits no longer")
 """The steps of the second round of that ballot, in which the electors list their names."""
 
 _NAME_CLAIMED = ("c claims 0", "c hears from c: store", "c hears from c: I have stored")
@@ -410,9 +410,9 @@ _END_FORGOTTEN = replace(
     beginning=(
         *_END_MISSED,
         "b proposes to take the unused names of a",
-        *promised("b", "c"),
+        *promise_steps("b", "c"),
         "b waits no longer",
-        *promised("b", "c", asked=2),
+        *promise_steps("b", "c", asked=2),
         "b waits no longer",
         "c hears from b: accept",
         "b hears from c: I have accepted",
@@ -522,7 +522,7 @@ _UNANIMOUS: Mapping[str, World] = MappingProxyType(
             grants_max=1,
             decisions_max=1,
             idle_decisions_max=1,
-            calls_max=3,
+            prepares_max=3,
         ),
         "handed-over": World(
             seeds="abx",

@@ -18,7 +18,7 @@ from ring.ring import Peer
 from simulations.explorer.member import POOL, Member, Step
 from simulations.explorer.old_release import OldProposal
 from simulations.explorer.shell import Shell
-from simulations.explorer.step_labels import names, pools
+from simulations.explorer.step_labels import format_names, format_pools
 from simulations.explorer.worlds import OperatorClaim, World, pool
 from weaveipam.core.decisions.acceptor import AcceptorState
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
@@ -45,7 +45,7 @@ class Scene(NamedTuple):
 def choices(world: World, shell: Shell, member: Member, scene: Scene) -> Iterator[Choice]:
     """Yields all spontaneous steps of one member, including operator commands, in a fixed order."""
     me = member.me.name
-    # In this module, `me in (names or me)` treats an empty list of names as "all members".
+    # In this module, `me in (members or me)` treats an empty list of names as "all members".
     if len(world.peers) - len(scene.running) < world.crashes_max and me in (world.crashing or me):
         yield f"{me} crashes", partial(_crash, member)
     if world.restarts and (member.proposal or member.admitted_by):
@@ -97,8 +97,11 @@ def _ballot_steps(world: World, shell: Shell, member: Member, scene: Scene) -> I
     if member.proposal is not None:
         for more in _subsets(removable):
             if not member.proposal.fenced.issuperset(more):
-                yield f"{me} is told that {names(more)} is gone too", partial(shell.widen, member, more)
-        if member.proposal.asked < world.calls_max:
+                yield (
+                    f"{me} is told that {format_names(more)} is gone too",
+                    partial(shell.widen, member, more),
+                )
+        if member.proposal.asked < world.prepares_max:
             yield f"{me} asks again", partial(shell.repeat_prepare, member)
         yield f"{me} waits no longer", partial(shell.stop_waiting, member)
     if acceptor.promised is not None and acceptor.promised.round >= world.rounds_max:
@@ -136,7 +139,7 @@ def _proposals(
             if world.claim is OperatorClaim.APART
             else _names(scene.known_to_operators.difference(victims)),
         )
-        yield f"the removal of {names(victims)}" if victims else "a decision", wanted
+        yield f"the removal of {format_names(victims)}" if victims else "a decision", wanted
     if world.names:
         for owner in sorted(set(world.peers) - {acceptor.me}):
             yield f"to take the unused names of {owner.name}", DecisionRequest(names_of=frozenset((owner,)))
@@ -144,7 +147,7 @@ def _proposals(
     for after in (*(None if extent is None else pool(extent) for extent in world.extents), *excluding):
         change = request_for(ChangePool(POOL, next(iter(acceptor.pools), None), after), acceptor.config)
         if isinstance(change, DecisionRequest):
-            yield pools(change.put), replace(change, survivors=_names(scene.known_to_operators))
+            yield format_pools(change.put), replace(change, survivors=_names(scene.known_to_operators))
 
 
 def _names(peers: Collection[Peer]) -> frozenset[str]:

@@ -72,7 +72,7 @@ class Graph:
         self._turn_cache: dict[tuple[int, int, Scene], list[_Turn]] = {}
         self._spontaneous_cache: dict[tuple[int, Scene], list[_Turn]] = {}
         self._arrival_cache: dict[tuple[int, int, Shell], _Turn] = {}
-        self.first: State = (tuple(map(self._numbered, world.members())), 0)
+        self.first: State = (tuple(map(self._member_number, world.members())), 0)
         """The initial state, after the world's scripted steps."""
         for label in world.beginning:
             self.first = (
@@ -103,10 +103,10 @@ class Graph:
         members, sent = state
         scene = self._scene(state)
         shell = self._shell(scene)
-        acting = [(index, number) for index, number in enumerate(members) if self.members[number].is_running]
+        running = [(index, number) for index, number in enumerate(members) if self.members[number].is_running]
         arrivals: list[tuple[int, Callable[[], _Turn]]] = []
         spontaneous: list[tuple[int, Callable[[], _Turn]]] = []
-        for index, number in acting:
+        for index, number in running:
             pending = sent & (self._inboxes[self._peers[index]] | self._broadcast)
             arrivals += [(index, partial(self._arrival_turn, number, bit, shell)) for bit in _bits(pending)]
             for label, step in choices(self.world, shell, self.members[number], scene):
@@ -212,7 +212,7 @@ class Graph:
         bits = 0
         for message in messages:
             bits |= 1 << self._message_number(message)
-        return _Turn(label, self._numbered(after), bits, arrival)
+        return _Turn(label, self._member_number(after), bits, arrival)
 
     def _shell(self, scene: Scene) -> Shell:
         """
@@ -234,7 +234,7 @@ class Graph:
     def _peers_in(self, bits: int) -> frozenset[Peer]:
         return frozenset(peer for index, peer in enumerate(self._peers) if bits >> index & 1)
 
-    def _numbered(self, member: Member) -> int:
+    def _member_number(self, member: Member) -> int:
         """Interns a member state, and returns its number."""
         key = _key(member)
         found = self._member_numbers.setdefault(key, len(self.members))

@@ -17,7 +17,7 @@ from ring.address import Range, subtract
 from ring.merge import merge
 from ring.ring import EMPTY, Token
 from simulations.explorer.graph import Graph, State
-from simulations.explorer.member import RING, Member, indexed
+from simulations.explorer.member import RING, Member, pool_index
 from simulations.explorer.names import revived_record
 from simulations.explorer.worlds import OperatorClaim
 from weaveipam.core.protocol.decisions import SURVIVORS_SKIP
@@ -134,14 +134,14 @@ class Checker:
     def _check_nothing_lost(self, members: Sequence[Member]) -> str:
         """Checks that running members own the whole pool once all other members are removed."""
         gone = {member.me for member in members if not member.is_running}
-        acting = [member for member in members if member.is_running]
-        removed = {past.peer for member in acting for past in member.acceptor.config.removed}
-        if not acting or not gone <= removed:
+        running = [member for member in members if member.is_running]
+        removed = {past.peer for member in running for past in member.acceptor.config.removed}
+        if not running or not gone <= removed:
             return ""
         known = EMPTY
-        for member in acting:
+        for member in running:
             known = merge(known, member.ring).ring
-        domain = _domain(_latest(acting))
+        domain = _domain(_latest(running))
         # A removal without the promise of a member that is marked as absent misses the addresses that this
         # member has transferred. The next decision reclaims them, so they do not count as lost.
         world = self._graph.world
@@ -155,13 +155,13 @@ class Checker:
         return f"{unowned[0].start} is lost: it has no owner" if unowned else ""
 
     def _check_inside(self, members: Sequence[Member]) -> str:
-        acting = [member for member in members if member.is_running]
-        latest = _domain(_latest(acting)) if acting else ()
-        for member in acting:
+        running = [member for member in members if member.is_running]
+        latest = _domain(_latest(running)) if running else ()
+        for member in running:
             for used in sorted(member.in_use):
                 if not any(used in addresses for addresses in latest):
                     return f"{used} is in use at {member.me.name}, and in no pool"
-            if excluded := sorted(filter(_latest(acting).excludes, member.in_use)):
+            if excluded := sorted(filter(_latest(running).excludes, member.in_use)):
                 return f"{excluded[0]} is in use at {member.me.name}, and excluded"
             known = [Range(run.start, run.stop) for run in member.ring]
             outside = subtract(known, _domain(member))
@@ -207,16 +207,16 @@ class Checker:
 
     def _check_admitted(self, members: Sequence[Member]) -> str:
         """Checks that the remaining electors know all admitted members whenever they form a quorum."""
-        acting = [member for member in members if member.is_running]
-        if not acting:
+        running = [member for member in members if member.is_running]
+        if not running:
             return ""
-        electors = _latest(acting).acceptor.electors
-        remaining = [member for member in acting if member.me in electors]
+        electors = _latest(running).acceptor.electors
+        remaining = [member for member in running if member.me in electors]
         if not RULES.electors_suffice(electors.difference(member.me for member in remaining), electors):
             return ""
         known = {peer for member in remaining for peer in member.acceptor.roster}
         overlooked = next(
-            (member for member in acting if member.acceptor.admitted and member.me not in known), None
+            (member for member in running if member.acceptor.admitted and member.me not in known), None
         )
         return f"{overlooked.me.name} is admitted, and no elector knows it" if overlooked else ""
 
@@ -252,4 +252,4 @@ def _latest(members: Sequence[Member]) -> Member:
 
 def _domain(member: Member) -> tuple[Range, ...]:
     """Returns the addresses of the pools that a member knows."""
-    return indexed(member.acceptor.pools).whole(RING)
+    return pool_index(member.acceptor.pools).whole(RING)

@@ -129,7 +129,7 @@ class Member:
 
 
 @lru_cache(maxsize=1 << 10)
-def indexed(pools: tuple[Pool, ...]) -> Pools:
+def pool_index(pools: tuple[Pool, ...]) -> Pools:
     """Returns the daemon's index over the given pools."""
     return Pools(pools, 0.0)
 
@@ -146,7 +146,7 @@ def digest(ring_runs: RingRuns) -> int:
     )
 
 
-def statements(me: Peer, runs: Iterable[Run]) -> tuple[SentMessage, ...]:
+def ownership_messages(me: Peer, runs: Iterable[Run]) -> tuple[SentMessage, ...]:
     """
     Returns the gossip messages that announce the owners of some runs.
 

@@ -20,7 +20,7 @@ from weaveipam.core.rules import RULES, Rules
 from weaveipam.core.state.name_store import NameList, NameStore
 
 
-def requests(member: Member, address: int, action: NameAction) -> tuple[SentMessage, ...]:
+def build_requests(member: Member, address: int, action: NameAction) -> tuple[SentMessage, ...]:
     """Returns the messages that ask every elector to store a name or its end."""
     config = member.acceptor.config
     request = NameRequest(config.number, (_entry(member, address, action),))
@@ -53,7 +53,7 @@ def with_names(promise: Promise, member: Member) -> Promise:
     return replace(promise, names=(*names, *own), ended=ended, listed=listed)
 
 
-def accepted(member: Member, request: Accept, rules: Rules) -> Member:
+def after_accept(member: Member, request: Accept, rules: Rules) -> Member:
     """Returns an elector's state after it has stored the names in a proposal that it accepted."""
     store = _store(member, rules)
     if request.lists_names:

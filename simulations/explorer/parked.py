@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from simulations.explorer.worlds import World, promised
+from simulations.explorer.worlds import World, promise_steps
 
 
 def _decision_steps(proposer: str, members: str) -> tuple[str, ...]:
@@ -37,7 +37,7 @@ def _catch_up_steps(member: str, number: int = 1) -> tuple[str, ...]:
 
 _MARKED = (
     "a proposes a decision",
-    *promised("a", "b"),
+    *promise_steps("a", "b"),
     *_decision_steps("a", "b"),
     "b hears from a: decision 1",
 )
@@ -88,7 +88,7 @@ THIRD_NODE = replace(
     decisions_max=2,
     beginning=(
         "a proposes a decision",
-        *promised("a", "bc"),
+        *promise_steps("a", "bc"),
         *_decision_steps("a", "bc"),
         *(f"{member} hears from a: decision 1" for member in "bc"),
         *_catch_up_steps("x"),

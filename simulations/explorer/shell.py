@@ -22,7 +22,15 @@ from ring.changes import coalesce, grant
 from ring.merge import merge
 from ring.ring import Peer, Ring, Run
 from simulations.explorer import names
-from simulations.explorer.member import RING, Member, SentMessage, Step, digest, indexed, statements
+from simulations.explorer.member import (
+    RING,
+    Member,
+    SentMessage,
+    Step,
+    digest,
+    ownership_messages,
+    pool_index,
+)
 from weaveipam.core.decisions.acceptor import promise_reply, still_running
 from weaveipam.core.decisions.ballot import DecisionRequest, Proposal
 from weaveipam.core.protocol.decisions import Ballot, ClusterConfig, RingRanges
@@ -104,7 +112,7 @@ class Shell:
     def claim(self, member: Member, address: int) -> Step | None:
         """Asks the electors to store the name that a free address stands for."""
         is_free = self._may_use(member, address) and address not in member.used
-        return (member, names.requests(member, address, NameAction.STORE)) if is_free else None
+        return (member, names.build_requests(member, address, NameAction.STORE)) if is_free else None
 
     def _may_use(self, member: Member, address: int) -> bool:
         """Returns whether a member may use an address: it is admitted, has it, and is not withholding it."""
@@ -125,7 +133,7 @@ class Shell:
         member = replace(member, used=member.used - {address})
         if not self.has_names or not self._may_use(member, address):
             return member, ()
-        tombstones = names.requests(member, address, NameAction.END)
+        tombstones = names.build_requests(member, address, NameAction.END)
         member, gossip = self._publish(
             member, grant(member.ring, Range(address, address + 1), member.me, member.me)
         )
@@ -167,7 +175,7 @@ class Shell:
         ):
             wanted = replace(wanted, survivors=None)  # a quorum remains, so no list is needed
         if self.has_names:
-            whole = RingRanges(RING, indexed(member.acceptor.pools).whole(RING))
+            whole = RingRanges(RING, pool_index(member.acceptor.pools).whole(RING))
             wanted = replace(wanted, name_space=(whole,))
         proposal = kind.begin(member.acceptor, {RING: member.ring}, wanted, ballot_round, more)
         if member.me in proposal.fenced:
@@ -450,7 +458,7 @@ class Shell:
     # Decisions
 
     def _apply_accepted(self, member: Member, request: Accept) -> Step:
-        member = names.accepted(member, request, self.rules)
+        member = names.after_accept(member, request, self.rules)
         takes_effect = self.rules.takes_effect(complete=False)
         return self._install(member, request.command.statements if takes_effect else ())
 
@@ -478,7 +486,7 @@ class Shell:
         for received in decided:
             content = _clip_to_pools(Ring.of(received.runs), member.acceptor.pools)
             member = replace(member, ring=merge(member.ring, content).ring)
-            messages += statements(member.me, content)
+            messages += ownership_messages(member.me, content)
         return member, messages
 
     def _merge(self, member: Member, runs: Iterable[Run]) -> Member:
@@ -493,7 +501,7 @@ class Shell:
 
     def _publish(self, member: Member, delta: Ring) -> Step:
         """Applies the member's own change to its ring, and gossips the change."""
-        return replace(member, ring=merge(member.ring, delta).ring), statements(member.me, delta)
+        return replace(member, ring=merge(member.ring, delta).ring), ownership_messages(member.me, delta)
 
 
 def _removed(member: Member) -> frozenset[Peer]:
@@ -503,7 +511,7 @@ def _removed(member: Member) -> frozenset[Peer]:
 
 def _clip_to_pools(ring: Ring, pools: tuple[Pool, ...]) -> Ring:
     """Returns the parts of a ring that lie inside the given pools."""
-    index = indexed(pools)
+    index = pool_index(pools)
     return Ring.of(part for run in ring for part in index.clip(RING, run))
 
 

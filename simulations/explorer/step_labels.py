@@ -41,24 +41,24 @@ def arrival_label(receiver: Peer, message: SentMessage) -> str:
     return f"{receiver.name} hears from {message.sender.name}: {_content_text(message)}"
 
 
-def names(peers: Iterable[Peer]) -> str:
+def format_names(peers: Iterable[Peer]) -> str:
     """Formats peers as a sorted list of names, or as `nobody` if there are none."""
     return " and ".join(sorted(peer.name for peer in peers)) or "nobody"
 
 
-def pools(definitions: Iterable[Pool]) -> str:
+def format_pools(definitions: Iterable[Pool]) -> str:
     """Formats the address ranges of pools, or returns `no pool` if there are none."""
     parts = (part for pool in definitions for part in pool.ranges)
     extents = [" without ".join(map(_range, (part.range, *part.excluded))) for part in parts]
     return f"a pool of {' and '.join(extents)}" if extents else "no pool"
 
 
-def owned(runs: Iterable[Run]) -> str:
+def format_runs(runs: Iterable[Run]) -> str:
     """
     Formats runs with their owners, tokens and authors.
 
     >>> from ring.ring import Token
-    >>> owned([Run(0, 2, Token(1, 3), Peer("a", 1), Peer("b", 1))])
+    >>> format_runs([Run(0, 2, Token(1, 3), Peer("a", 1), Peer("b", 1))])
     "0-1 is a's at (1, 3), says b"
     """
     return ", ".join(
@@ -84,15 +84,15 @@ def _content_text(message: SentMessage) -> str:  # noqa: C901  # one case per me
             demands = f", keep back {_spans(spans)}" if spans else ""
             demands += ", list the names" if wants_names else ""
             ask = f"promise ballot {_ballot(ballot)} of decision {number}"
-            return f"{ask} without {names(fenced)}{again}{demands}"
+            return f"{ask} without {format_names(fenced)}{again}{demands}"
         case Promise(
             number, ballot, _, _, statements, vote, roster, uses, owned=owned_spans, names=listed, ended=ended
         ):
-            known = "; ".join(owned(statement.runs) for statement in statements) or "what you know"
+            known = "; ".join(format_runs(statement.runs) for statement in statements) or "what you know"
             accepted = (
                 "" if vote is None else f", have accepted in {_ballot(vote.ballot)}: {_command(vote.command)}"
             )
-            admitted = f", have admitted {names(roster)}" if roster else ""
+            admitted = f", have admitted {format_names(roster)}" if roster else ""
             used = (
                 f", {', '.join(_range(address_use.range) for address_use in uses)} is in use" if uses else ""
             )
@@ -116,15 +116,15 @@ def _content_text(message: SentMessage) -> str:  # noqa: C901  # one case per me
         case ConfigShare(config):
             return f"{config.number} decisions are made"
         case RemovalNotice(closed):
-            return f"removed are {names(closed)}"
+            return f"removed are {format_names(closed)}"
 
 
 def _transfer_text(content: Ownership | Grant | GrantAck) -> str:
     match content:
         case Ownership(_, runs):
-            return owned(runs)
+            return format_runs(runs)
         case Grant(runs=runs):
-            return f"{owned(runs)}, and in use"
+            return f"{format_runs(runs)}, and in use"
         case GrantAck():
             return "I have what you gave"
 
@@ -143,12 +143,12 @@ def _ballot(ballot: Ballot) -> str:
 
 
 def _command(command: Command) -> str:
-    taken = "; ".join(owned(statement.runs) for statement in command.statements) or "all owners stay"
-    changed = f", {pools(command.put)}" if command.put or command.drop else ""
-    closed = f", closing {names(command.closes)}" if command.closes else ""
-    electors = f", with the electors {names(command.electors)}" if command.by_majority else ""
-    marks = f", {names(absence.peer for absence in command.absent)} absent" if command.absent else ""
-    return f"without {names(command.removes)}, {taken}{changed}{closed}{electors}{marks}"
+    taken = "; ".join(format_runs(statement.runs) for statement in command.statements) or "all owners stay"
+    changed = f", {format_pools(command.put)}" if command.put or command.drop else ""
+    closed = f", closing {format_names(command.closes)}" if command.closes else ""
+    electors = f", with the electors {format_names(command.electors)}" if command.by_majority else ""
+    marks = f", {format_names(absence.peer for absence in command.absent)} absent" if command.absent else ""
+    return f"without {format_names(command.removes)}, {taken}{changed}{closed}{electors}{marks}"
 
 
 def _spans(spans: Iterable[RingRanges]) -> str:

@@ -75,7 +75,7 @@ class World:
     """The members that may transfer addresses that are in use, as a leaving daemon does."""
     retiring: str = ""
     """The electors whose hosts are about to be shut down, so that decisions choose fewer electors."""
-    calls_max: int = 1
+    prepares_max: int = 1
     """How often a proposer may send `Prepare` in one ballot, which it repeats while addresses are in use."""
     names: bool = False
     """Whether the addresses stand for names, which the electors must store before they are used."""
@@ -113,7 +113,7 @@ SETTLE = "everything arrives"
 """A step in `World.beginning` that delivers all messages, in a fixed order, until nothing changes."""
 
 
-def promised(proposer: str, members: str, asked: int = 1) -> tuple[str, ...]:
+def promise_steps(proposer: str, members: str, asked: int = 1) -> tuple[str, ...]:
     """
     Returns the scripted steps in which members promise for a proposer's first ballot.
 

@@ -22,7 +22,7 @@ from simulations.scale.traffic import CountingNetwork
 from simulations.simulator.disk import Disk, Opened, commit_s
 from simulations.simulator.machine import Machine
 from simulations.simulator.network import Quality
-from simulations.simulator.settled_cluster import ACQUAINTANCES, SteadyState
+from simulations.simulator.settled_cluster import KNOWN_PEERS, SteadyState
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
 from weaveipam.config.pools import parse_pools
@@ -229,7 +229,7 @@ class Fleet:
             host.configure(self._policy, settled.rumours)
             host.start()
             host.configure(self._policy, ())
-            disk.own = (*own, *rng.sample(settled.known, min(ACQUAINTANCES, len(members))))
+            disk.own = (*own, *rng.sample(settled.known, min(KNOWN_PEERS, len(members))))
         self.run(SETTLE_S)
 
     def _host(self, name: str, endpoint: Endpoint, join: tuple[Endpoint, ...]) -> Host:

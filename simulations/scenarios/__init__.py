@@ -38,7 +38,7 @@ def load(name: str) -> ModuleType:
     return importlib.import_module(f"{__name__}.{name.replace('-', '_')}")
 
 
-def sentence(scenario: ModuleType) -> str:
+def description_of(scenario: ModuleType) -> str:
     """Returns a scenario's description, which is the first line of its docstring."""
     return (scenario.__doc__ or "").strip().partition("\n")[0]
 
@@ -48,7 +48,7 @@ def pool(scenario: ModuleType) -> str:
     return str(getattr(scenario, "POOL", POOL))
 
 
-def missing(scenario: ModuleType) -> str | None:
+def missing_feature(scenario: ModuleType) -> str | None:
     """Returns the missing feature that prevents a scenario from running (its `UNTIL`), or None."""
     until = getattr(scenario, "UNTIL", None)
     return None if until is None else str(until)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 3
@@ -17,7 +17,7 @@ The interval can be this long because the scenario only needs the daemons to det
 DAYS = 7
 PODS_A_DAY = 1000
 ADDS_PER_S_MAX = 4.0
-CUT_S = 1800.0
+PARTITION_S = 1800.0
 """The duration of a partition in seconds, long enough for each side to declare the other dead."""
 
 
@@ -41,9 +41,9 @@ def play(stage: Stage) -> None:
         stage.run(day_s / 4)
         others = [other for other in stage.names if other != name]
         stage.split([name], others)
-        stage.run(min(CUT_S, day_s / 20))
+        stage.run(min(PARTITION_S, day_s / 20))
         sides = [name, others[0]]
-        stage.claim(f"both sides of the partition on day {day} keep allocating", serve(stage, sides))
+        stage.claim(f"both sides of the partition on day {day} keep allocating", try_allocate(stage, sides))
         stage.heal()
         stage.load(adds_per_s / 10, hold_s=day_s / 10)
         if day == DAYS - 1:

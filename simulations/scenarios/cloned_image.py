@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
@@ -22,11 +22,11 @@ def play(stage: Stage) -> None:
     )
     stage.run(stage.seconds / 6)
     stage.claim("the clone allocates nothing", not stage.burst(count, [copy]))
-    stage.claim("the original keeps allocating", serve(stage, [original]))
+    stage.claim("the original keeps allocating", try_allocate(stage, [original]))
     stage.scrap(copy)
     stage.run(stage.seconds / 6)
     stage.claim(
         "all daemons allocate after the clone is gone",
-        serve(stage, [name for name in stage.names if name != copy]),
+        try_allocate(stage, [name for name in stage.names if name != copy]),
     )
     stage.run(stage.seconds / 6)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import share
+from simulations.simulator.expected_addresses import minimum_share
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -13,7 +13,7 @@ POOL = "10.32.0.0/22"
 def play(stage: Stage) -> None:
     """Cuts the power of all hosts, restarts them without a network, and later heals the network."""
     names = stage.names
-    count = share(stage) * len(names)
+    count = minimum_share(stage) * len(names)
     stage.load(adds_per_s=1.0, hold_s=5.0)
     stage.run(stage.seconds / 5)
     stage.power_cut(*names)

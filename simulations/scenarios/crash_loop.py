@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
@@ -21,5 +21,5 @@ def play(stage: Stage) -> None:
         stage.run(turn_s / 3)
         stage.start(victim)
         stage.run(turn_s * 2 / 3)
-    stage.claim("the daemon allocates again after the crash loop", serve(stage, [victim]))
+    stage.claim("the daemon allocates again after the crash loop", try_allocate(stage, [victim]))
     stage.run(stage.seconds * 3 / 10)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import UNDECRYPTABLE_EVENTS, Stage
 from weaveipam.core.protocol.keyring import PLAIN, UNSEALED, Key
 
@@ -29,4 +29,4 @@ def play(stage: Stage) -> None:
         stage.run(step_s / 2)
         stage.claim("no packet is rejected", stage.reported(UNDECRYPTABLE_EVENTS) == 0)
     stage.run(step_s)
-    stage.claim("all daemons allocate with encryption enabled", serve(stage, names))
+    stage.claim("all daemons allocate with encryption enabled", try_allocate(stage, names))

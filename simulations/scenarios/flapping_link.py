@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -20,5 +20,5 @@ def play(stage: Stage) -> None:
         stage.run(stage.seconds * 3 / 10 / FLAPS)
         stage.heal()
         stage.run(stage.seconds * 3 / 10 / FLAPS)
-    stage.claim("the daemon allocates after its link stops flapping", serve(stage, [flapping]))
+    stage.claim("the daemon allocates after its link stops flapping", try_allocate(stage, [flapping]))
     stage.run(stage.seconds * 3 / 10)

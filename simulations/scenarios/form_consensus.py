@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -37,6 +37,6 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 20)
     stage.start(*names)
     stage.run(stage.seconds * 3 / 20)
-    stage.claim("all daemons allocate", serve(stage, names))
+    stage.claim("all daemons allocate", try_allocate(stage, names))
     stage.load(adds_per_s=2.0, hold_s=5.0)
     stage.run(stage.seconds / 5)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
@@ -16,7 +16,7 @@ def play(stage: Stage) -> None:
     stage.load(adds_per_s=4.0, hold_s=10.0)
     stage.run(stage.seconds / 5)
     for wave in range(WAVES):
-        fresh = stage.join(first * (wave + 1) // WAVES - first * wave // WAVES)
-        stage.claim("new daemons allocate as soon as they receive requests", serve(stage, fresh))
+        joined = stage.join(first * (wave + 1) // WAVES - first * wave // WAVES)
+        stage.claim("new daemons allocate as soon as they receive requests", try_allocate(stage, joined))
         stage.run(stage.seconds * 3 / 10)
     stage.run(stage.seconds / 5)

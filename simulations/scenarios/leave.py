@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -22,7 +22,7 @@ def play(stage: Stage) -> None:
     stage.load(adds_per_s=0.0, hold_s=10.0)
     stage.release()
     stage.run(stage.seconds / 5)
-    given = stage.burst(stage.pool_size, staying)
-    stage.claim("the remaining daemons can allocate the whole pool", given == stage.pool_size)
+    allocated = stage.burst(stage.pool_size, staying)
+    stage.claim("the remaining daemons can allocate the whole pool", allocated == stage.pool_size)
     stage.release()
-    stage.claim("the remaining daemons keep allocating", serve(stage, staying))
+    stage.claim("the remaining daemons keep allocating", try_allocate(stage, staying))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 6
@@ -16,9 +16,9 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     stage.impair(names, loss=0.1)
     stage.run(stage.seconds * 2 / 5)
-    stage.claim("all daemons allocate with 10% packet loss", serve(stage, names))
+    stage.claim("all daemons allocate with 10% packet loss", try_allocate(stage, names))
     stage.impair(names, loss=0.3)
     stage.run(stage.seconds / 5)
-    stage.claim("all daemons allocate with 30% packet loss", serve(stage, names))
+    stage.claim("all daemons allocate with 30% packet loss", try_allocate(stage, names))
     stage.heal()
     stage.run(stage.seconds / 5)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import share
+from simulations.simulator.expected_addresses import minimum_share
 from simulations.simulator.stage import Stage
 
 NODES = 9
@@ -18,7 +18,7 @@ def play(stage: Stage) -> None:
     """
     survivors = stage.names[::3]
     dead = [name for name in stage.names if name not in survivors]
-    size, count = stage.pool_size, share(stage) * len(survivors)
+    size, count = stage.pool_size, minimum_share(stage) * len(survivors)
     stage.load(adds_per_s=1.0, hold_s=5.0)
     stage.run(stage.seconds / 5)
     stage.lose(*dead)

@@ -28,9 +28,9 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     stage.heal()
     stage.run(stage.seconds / 5)
-    fresh = stage.join(1)
+    joined = stage.join(1)
     stage.run(stage.seconds / 5)
-    stage.claim("a new daemon gets a block too", stage.burst(USED, fresh) == USED)
+    stage.claim("a new daemon gets a block too", stage.burst(USED, joined) == USED)
     gone, *remaining = names
     stage.lose(gone)
     stage.remove([gone], remaining[0], stage.seconds / 10, force=True)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 100
@@ -13,7 +13,7 @@ CLOCKS_SET = True
 """
 The wall clocks must be right, because the newest daemons are recognized by the time in their identities.
 """
-OFF_MAX = 5
+DOWN_MAX = 5
 """The maximum number of nodes that stay down."""
 SEEDS = 3
 """The number of daemons that bootstrap the cluster, and so are electors."""
@@ -26,7 +26,7 @@ REMOVAL_S = 60.0
 def play(stage: Stage) -> None:
     """Powers off a few nodes, replaces all other nodes one by one, and finally removes the failed nodes."""
     initial = stage.names
-    count = min(OFF_MAX, (len(initial) - 1) // 2)
+    count = min(DOWN_MAX, (len(initial) - 1) // 2)
     descending = sorted(initial, reverse=True)  # additional electors are chosen in name order
     down = [*initial[: min(count, SEEDS)], *descending[: max(0, count - SEEDS)]]
     staying = [name for name in initial if name not in down]
@@ -38,7 +38,7 @@ def play(stage: Stage) -> None:
     steps = len(staying)
     for step in range(steps):
         staying = [*staying[1:], _replace(stage, step, staying, stage.seconds * 0.8 / steps)]
-    stage.claim("the new nodes allocate", serve(stage, staying))
+    stage.claim("the new nodes allocate", try_allocate(stage, staying))
     stage.run(stage.seconds / 10)
     stage.claim(
         "the removals complete when the last node is removed", stage.remove(down, staying[0], REMOVAL_S)

@@ -17,7 +17,7 @@ The average number of pods per node, which fills three quarters of the pool.
 
 All pods start on half of the nodes, so those nodes must request transfers.
 """
-CALM_TIMES_IDLE = 4.5
+RECOVERED_CPU_FACTOR = 4.5
 """
 The highest CPU usage that counts as recovered, as a multiple of the idle usage.
 
@@ -30,7 +30,7 @@ def play(stage: Stage) -> None:
     names, tenth_s = stage.names, stage.seconds / 10
     stage.run(tenth_s)
     stage.slow_down(names, SLOWNESS)
-    recovered_s = CALM_TIMES_IDLE * _measure_cpu_s(stage, tenth_s)
+    recovered_s = RECOVERED_CPU_FACTOR * _measure_cpu_s(stage, tenth_s)
     for number in range(POOLS):
         stage.set_pool(f"new-{number}", [f"10.{90 + number}.0.0/16"], names[-1])
     stage.run(3 * tenth_s)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
@@ -51,5 +51,5 @@ def play(stage: Stage) -> None:
         lost <= stage.pool_size / 10,
     )
     stage.settle()
-    stage.claim("the parked node allocates again", serve(stage, [parked]))
+    stage.claim("the parked node allocates again", try_allocate(stage, [parked]))
     stage.claim("there are no duplicate IPs", not stage.used_twice())

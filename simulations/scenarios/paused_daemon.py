@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -19,8 +19,8 @@ def play(stage: Stage) -> None:
         others = [other for other in names if other != name]
         stage.pause(name)
         stage.run(stage.seconds * number / 20)
-        stage.claim(f"the other daemons keep allocating while {name} is paused", serve(stage, others))
+        stage.claim(f"the other daemons keep allocating while {name} is paused", try_allocate(stage, others))
         stage.resume(name)
         stage.run(stage.seconds / 10)
-    stage.claim("all daemons allocate again", serve(stage, names))
+    stage.claim("all daemons allocate again", try_allocate(stage, names))
     stage.run(stage.seconds * 3 / 10)

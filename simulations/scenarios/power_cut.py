@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -22,5 +22,5 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 20)
     stage.start(*names)
     stage.run(stage.seconds * 2 / 10)
-    stage.claim("all daemons allocate again", serve(stage, names))
+    stage.claim("all daemons allocate again", try_allocate(stage, names))
     stage.run(stage.seconds * 3 / 10)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -18,7 +18,7 @@ def play(stage: Stage) -> None:
     stage.split([isolated], others)
     stage.run(stage.seconds / 5)
     stage.claim("the removal waits for the isolated daemon", not stage.remove([victim], others[0], 0.0))
-    fresh = stage.join(2)
+    joined = stage.join(2)
     stage.run(stage.seconds / 10)
     stage.kill(others[-1])
     stage.run(stage.seconds / 20)
@@ -28,5 +28,5 @@ def play(stage: Stage) -> None:
     done = stage.remove([victim], others[0], stage.seconds / 5)
     stage.claim("the removal completes after the isolated daemon reconnects", done)
     stage.run(stage.seconds / 5)
-    stage.claim("the new daemons allocate", serve(stage, fresh))
+    stage.claim("the new daemons allocate", try_allocate(stage, joined))
     stage.run(stage.seconds / 5)

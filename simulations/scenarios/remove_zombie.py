@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -17,13 +17,13 @@ def play(stage: Stage) -> None:
     stage.pause(zombie)
     stage.run(stage.seconds / 5)
     stage.claim("the paused daemon is removed", stage.remove([zombie], others[0], stage.seconds / 5))
-    given = stage.burst(size, others)
-    stage.claim("the other daemons allocate the whole pool", given == size)
+    allocated = stage.burst(size, others)
+    stage.claim("the other daemons allocate the whole pool", allocated == size)
     stage.run(stage.seconds / 5)
     stage.resume(zombie)
     stage.run(stage.seconds / 10)
     stage.claim("the removed daemon has nothing left to allocate", stage.burst(1, [zombie]) == 0)
     stage.release(others)
     stage.run(stage.seconds / 10)
-    stage.claim("the removed daemon allocates again with a new identity", serve(stage, [zombie]))
+    stage.claim("the removed daemon allocates again with a new identity", try_allocate(stage, [zombie]))
     stage.run(stage.seconds / 5)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -14,7 +14,7 @@ CLOCKS_SET = True
 """
 The wall clocks must be right, because the newest daemons are recognized by the time in their identities.
 """
-PARTS = 8
+BATCHES = 8
 """The approximate number of batches for a large cluster. A small cluster is replaced node by node."""
 
 
@@ -23,7 +23,7 @@ def play(stage: Stage) -> None:
     stage.load(adds_per_s=2.0, hold_s=10.0)
     old = stage.names
     new: list[str] = []
-    size = max(1, len(old) // PARTS)
+    size = max(1, len(old) // BATCHES)
     parts = [old[start : start + size] for start in range(0, len(old), size)]
     for part in parts:
         new += _replace(stage, part, stage.seconds * 2 / 3 / len(parts))
@@ -38,5 +38,5 @@ def _replace(stage: Stage, old: Sequence[str], seconds: float) -> Sequence[str]:
     stage.run(seconds / 4)
     stage.delete(*old)
     stage.run(seconds / 2)
-    stage.claim("the new nodes allocate", serve(stage, new))
+    stage.claim("the new nodes allocate", try_allocate(stage, new))
     return new

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
@@ -23,15 +23,15 @@ def play(stage: Stage) -> None:
     stage.burst(stage.pool_size * 3 // 4, others)
     stage.release(others)
     stage.split([restored, outdated], others)
-    stage.roll_back(restored, apart=True)
+    stage.roll_back(restored, isolated=True)
     stage.start(outdated)
     stage.run(stage.seconds / 5)
     stage.burst(stage.pool_size // 2, [outdated])
     stage.heal()
     stage.run(stage.seconds / 5)
-    stage.claim("all daemons keep allocating during the conflict", serve(stage, stage.names))
+    stage.claim("all daemons keep allocating during the conflict", try_allocate(stage, stage.names))
     stage.run(stage.seconds / 5)
     stage.release()
     stage.run(stage.seconds * 3 / 10)
     stage.claim("no duplicate IPs remain after the clients release them", stage.used_twice() == 0)
-    stage.claim("all daemons allocate after the conflict is resolved", serve(stage, stage.names))
+    stage.claim("all daemons allocate after the conflict is resolved", try_allocate(stage, stage.names))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 6
@@ -23,6 +23,6 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 20)
     stage.start(*both)
     stage.run(stage.seconds * 3 / 20)
-    stage.claim("both restarted daemons allocate during the partition", serve(stage, both))
+    stage.claim("both restarted daemons allocate during the partition", try_allocate(stage, both))
     stage.heal()
     stage.run(stage.seconds * 2 / 5)

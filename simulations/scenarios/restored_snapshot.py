@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 4
@@ -24,4 +24,4 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     stage.release(others)
     stage.run(stage.seconds / 5)
-    stage.claim("the restored daemon allocates again", serve(stage, [restored]))
+    stage.claim("the restored daemon allocates again", try_allocate(stage, [restored]))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 5
@@ -18,8 +18,8 @@ def play(stage: Stage) -> None:
     for name, next_name in zip(names, [*names[1:], names[0]], strict=True):
         stage.stop(name)
         stage.run(turn_s / 3)
-        stage.claim(f"{next_name} keeps allocating while {name} is down", serve(stage, [next_name]))
+        stage.claim(f"{next_name} keeps allocating while {name} is down", try_allocate(stage, [next_name]))
         stage.start(name)
         stage.run(turn_s * 2 / 3)
-    stage.claim("all daemons allocate again", serve(stage, names))
+    stage.claim("all daemons allocate again", try_allocate(stage, names))
     stage.run(stage.seconds / 10)

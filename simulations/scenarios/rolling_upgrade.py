@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.releases import Release
 from simulations.simulator.stage import Stage
 
@@ -31,11 +31,11 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 10)
     for batch, tenths in zip(batches, (2, 1, 1), strict=True):
         _switch_release(stage, "newer", batch, stage.seconds * tenths / 10)
-    stage.claim("all nodes allocate after the upgrade", serve(stage, stage.names))
+    stage.claim("all nodes allocate after the upgrade", try_allocate(stage, stage.names))
     stage.run(stage.seconds / 10)
     for batch in reversed(batches):
         _switch_release(stage, "older", batch, stage.seconds / 10)
-    stage.claim("all nodes allocate after the downgrade", serve(stage, stage.names))
+    stage.claim("all nodes allocate after the downgrade", try_allocate(stage, stage.names))
     stage.run(stage.seconds / 10)
 
 
@@ -55,10 +55,10 @@ def _switch_release(stage: Stage, release: Release, batch: Sequence[str], turn_s
     stage.run(turn_s / 4)
     stage.claim(
         f"the remaining nodes keep allocating while a batch switches to the {release} release",
-        serve(stage, remaining),
+        try_allocate(stage, remaining),
     )
     stage.start(*batch)
     stage.load(adds_per_s=2.0, hold_s=10.0)
     stage.run(turn_s * 3 / 4)
-    stage.claim(f"the batch allocates with the {release} release", serve(stage, batch))
+    stage.claim(f"the batch allocates with the {release} release", try_allocate(stage, batch))
     stage.settle()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 6
@@ -16,9 +16,9 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     stage.impair(site, delay_s=0.5)
     stage.run(stage.seconds * 2 / 5)
-    stage.claim("the remote site allocates despite high latency", serve(stage, site))
+    stage.claim("the remote site allocates despite high latency", try_allocate(stage, site))
     stage.impair(site, delay_s=0.5, bytes_per_s=20_000.0)
     stage.run(stage.seconds / 5)
-    stage.claim("the remote site allocates despite low bandwidth", serve(stage, site))
+    stage.claim("the remote site allocates despite low bandwidth", try_allocate(stage, site))
     stage.heal()
     stage.run(stage.seconds / 5)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 7
@@ -22,5 +22,5 @@ def play(stage: Stage) -> None:
     stage.delete(*lost)
     new = stage.join(1)
     stage.run(stage.seconds * 3 / 4)
-    stage.claim("the new node and the surviving node allocate", serve(stage, [*new, last]))
+    stage.claim("the new node and the surviving node allocate", try_allocate(stage, [*new, last]))
     stage.use_name("db", new[0])

@@ -15,12 +15,12 @@ def play(stage: Stage) -> None:
     stage.run(stage.seconds / 5)
     stage.pause(zombie)
     stage.run(stage.seconds * 3 / 10)
-    given = stage.burst(size, others)
+    allocated = stage.burst(size, others)
     stage.resume(zombie)
     stage.run(stage.seconds / 5)
-    given += stage.burst(size - given, [zombie])
+    allocated += stage.burst(size - allocated, [zombie])
     stage.claim(
-        "the returning daemon allocates exactly the addresses that the others could not", given == size
+        "the returning daemon allocates exactly the addresses that the others could not", allocated == size
     )
     stage.claim("the pool is then exhausted", stage.burst(len(stage.names), stage.names) == 0)
     stage.run(stage.seconds / 10)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from simulations.simulator.expected_addresses import serve
+from simulations.simulator.expected_addresses import try_allocate
 from simulations.simulator.stage import Stage
 
 NODES = 100
@@ -42,11 +42,11 @@ def play(stage: Stage) -> None:
     # The last node takes minutes to declare all others dead, and new nodes must not have to wait for that.
     new = stage.join(1)
     stage.run(tenth_s)
-    stage.claim("a new node allocates after joining the last remaining node", serve(stage, new))
+    stage.claim("a new node allocates after joining the last remaining node", try_allocate(stage, new))
     stage.use_name(f"new-{len(ZONES)}", new[0])
     new = [*new, *stage.join(len(first) - 2)]
     stage.run(tenth_s)
-    stage.claim("the cluster has grown again", serve(stage, new))
+    stage.claim("the cluster has grown again", try_allocate(stage, new))
     for name in ("first", *(f"new-{number}" for number in range(len(ZONES)))):
         stage.use_name(name, new[-1])
 

@@ -18,21 +18,21 @@ from weaveipam.core.protocol.records import ConfigRecord, Voted
 
 SURVIVORS_MIN = 2
 """The minimum number of machines that survive the faults."""
-PATIENCE_S = 5
+QUORUM_WAIT_S = 5
 """Seconds without a quorum, after the faults have ended, before an operator removes the lost daemons."""
 
 
-def switch_off(state: FaultState, rng: Random) -> str:
+def power_off_machines(state: FaultState, rng: Random) -> str:
     """Starts the `off` fault, and returns a description of its intensity."""
     mean_s, limit = rng.choice((2.0, 8.0)), rng.choice((1, 1, 2, 3))
 
     def lose(machine: Machine) -> None:
         survivors = state.world.machines.keys() - state.gone
         is_needed = machine.name in state.seeds[:1] or len(survivors) <= SURVIVORS_MIN
-        if state.is_formed and not is_needed and len(state.off) < limit:
+        if state.is_formed and not is_needed and len(state.never_removed) < limit:
             state.observer.mark("crash", f"{machine.name} is powered off, and is not removed", [machine.name])
             state.count("off")
-            state.off.add(machine.name)
+            state.never_removed.add(machine.name)
             state.lose([machine])
 
     state.every_on_random_machine(mean_s, rng, lose)
@@ -71,10 +71,10 @@ def has_all_electors(world: World) -> bool:
 
 
 def remove_if_no_quorum(state: FaultState, remove_all: Callable[[], None], waited_s: int = 0) -> None:
-    """Polls every second, and calls `remove_all` once there has been no quorum for `PATIENCE_S`."""
-    if waited_s >= PATIENCE_S:
-        state.off.clear()
+    """Polls every second, and calls `remove_all` once there has been no quorum for `QUORUM_WAIT_S`."""
+    if waited_s >= QUORUM_WAIT_S:
+        state.never_removed.clear()
         remove_all()
-    elif state.off:
+    elif state.never_removed:
         waited_s = 0 if has_majority(state.world) else waited_s + 1
         state.world.timeline.after(1.0, remove_if_no_quorum, state, remove_all, waited_s)

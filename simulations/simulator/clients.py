@@ -88,7 +88,7 @@ class ClientBehaviour:
     """The TTL of temporary allocations."""
     lapse: float = 0.5
     """The probability that a client lets its temporary allocation expire instead of releasing it."""
-    choosy: float = 0.0
+    random_options: float = 0.0
     """The probability of sending a request from `policies.random_request` instead of a plain one."""
     sticky: float = 0.0
     """The probability of using one of a few sticky names, which keep their addresses between clients."""
@@ -126,7 +126,7 @@ class Clients:
         self.world = world
         self.counters: Counter[str] = Counter()
         """The counts of client events, such as `repeated`, `vanished`, `crossed`, `retried` and `renewed`."""
-        self.here: dict[str, Client] = {}
+        self.active: dict[str, Client] = {}
         """The clients that hold or may hold an allocation, by key, in order of arrival."""
         self.ttl_s_max = 0
         """The longest TTL that any client has requested, or 0 if none has requested a TTL."""
@@ -135,7 +135,7 @@ class Clients:
         self.other_keys: list[str] = []
         """The keys that belong to other kinds of clients, which garbage collection must keep."""
         self._rng = rng
-        self._habits = ClientBehaviour()
+        self._behaviour = ClientBehaviour()
         self._machine_names: tuple[str, ...] = ()
         self._generation = 0
         """Incremented by each call to `load`, which invalidates the arrival that was already scheduled."""
@@ -143,42 +143,42 @@ class Clients:
         """Whether clients keep their allocations beyond their hold time. See `stay`."""
         self._numbers = count(1)
 
-    def load(self, habits: ClientBehaviour, at: Sequence[str] = ()) -> None:
+    def load(self, behaviour: ClientBehaviour, at: Sequence[str] = ()) -> None:
         """Starts a stream of new clients on the machines in `at`, or on all. A rate of 0 stops arrivals."""
-        self._habits, self._machine_names = habits, tuple(at)
+        self._behaviour, self._machine_names = behaviour, tuple(at)
         self._generation += 1
-        if habits.adds_per_s > 0:
+        if behaviour.adds_per_s > 0:
             self._schedule_arrival(self._generation)
 
-    def add(self, machine: Machine, habits: ClientBehaviour, pool: str = "") -> Client:
+    def add(self, machine: Machine, behaviour: ClientBehaviour, pool: str = "") -> Client:
         """Adds a client on a machine with a running daemon. The client stays until `leave` is called."""
         rng = self._rng
         key = f"k{next(self._numbers)}"
-        durable = rng.random() < habits.durable
-        pools = {pool.name: pool for pool in self.open_pools()}
+        durable = rng.random() < behaviour.durable
+        pools = {pool.name: pool for pool in self.client_pools()}
         pool = pool or rng.choice(list(pools))
         network = pools[pool].network if pool in pools else DEFAULT_NETWORK
         client = Client(machine, key, durable, pool, network)
-        self.here[key] = client
+        self.active[key] = client
         wants: tuple[Want, ...] = (Want(pools=(client.pool,), kind=kind_for(pools.get(pool))),)
-        if rng.random() < habits.block:
+        if rng.random() < behaviour.block:
             family = self._family(client.pool)
             length = family.bits - rng.randint(1, BLOCK_BITS_MAX)
             wants = (Want(family=family, pools=(client.pool,), prefix_length=length),)
-        elif rng.random() < habits.pair:
+        elif rng.random() < behaviour.pair:
             in_network = [candidate for candidate in pools.values() if candidate.network == network]
             wants = tuple(Want(pools=(candidate.name,), kind=kind_for(candidate)) for candidate in in_network)
         if self.world.layout.subnet_length:
             wants = (self._subnet_want(machine, pools[pool]),)
         options = RequestOptions(network, wants)
-        if habits.choosy and rng.random() < habits.choosy:
+        if behaviour.random_options and rng.random() < behaviour.random_options:
             options = random_request(tuple(pools.values()), rng)
-        if habits.sticky and rng.random() < habits.sticky:
+        if behaviour.sticky and rng.random() < behaviour.sticky:
             options = self._sticky_request(rng.randrange(NAMES_COUNT))
-        if habits.ttl and rng.random() < habits.ttl:
-            client.ttl_s, client.lapses = habits.ttl_s, rng.random() < habits.lapse
-            self.ttl_s_max = max(self.ttl_s_max, habits.ttl_s)
-        return self._send_first_request(client, options, habits)
+        if behaviour.ttl and rng.random() < behaviour.ttl:
+            client.ttl_s, client.lapses = behaviour.ttl_s, rng.random() < behaviour.lapse
+            self.ttl_s_max = max(self.ttl_s_max, behaviour.ttl_s)
+        return self._send_first_request(client, options, behaviour)
 
     def _subnet_want(self, machine: Machine, pool: Pool) -> Want:
         """Returns a `Want` for a machine's own subnet. Subnets are assigned downwards from the pool's end."""
@@ -189,12 +189,12 @@ class Clients:
 
     def _sticky_request(self, number: int) -> RequestOptions:
         """Returns the request for a sticky name. The same number always gives the same name."""
-        pools = self.open_pools()
+        pools = self.client_pools()
         pool = pools[number % len(pools)]
         wants = (Want(pools=(pool.name,), kind=kind_for(pool)),)
         return RequestOptions(pool.network, wants, f"s{number}", sticky=True)
 
-    def open_pools(self) -> list[Pool]:
+    def client_pools(self) -> list[Pool]:
         """Returns the pools that serve clients, which excludes the internal pools that index sticky names."""
         return [pool for pool in self.world.pools if not is_for_names(pool)]
 
@@ -226,7 +226,7 @@ class Clients:
             if not isinstance(listing, Allocations):
                 continue
             for allocation in listing.allocations:
-                client = self.here.get(allocation.key)
+                client = self.active.get(allocation.key)
                 is_used = allocation.cluster_wide or (client is not None and client.machine is machine)
                 if KEPT_FROM_LABEL in dict(allocation.labels) and not is_used and machine.running:
                     self.counters["inherited-released"] += 1
@@ -234,20 +234,22 @@ class Clients:
                     self.world.ask(machine, release, lambda _response: None)
         return self.counters["inherited-released"] > before
 
-    def wish(self, machine: Machine, wish: RequestOptions) -> Client:
+    def add_with_options(self, machine: Machine, options: RequestOptions) -> Client:
         """Adds a client like `add`, but with the given request instead of a random one."""
-        client = Client(machine, f"k{next(self._numbers)}", durable=False, pool="", network=wish.network)
-        self.here[client.key] = client
-        return self._send_first_request(client, wish, ClientBehaviour())
+        client = Client(machine, f"k{next(self._numbers)}", durable=False, pool="", network=options.network)
+        self.active[client.key] = client
+        return self._send_first_request(client, options, ClientBehaviour())
 
-    def _send_first_request(self, client: Client, options: RequestOptions, habits: ClientBehaviour) -> Client:
+    def _send_first_request(
+        self, client: Client, options: RequestOptions, behaviour: ClientBehaviour
+    ) -> Client:
         client.network = options.network
         request = Allocate(
             client.key,
             options.network,
             options.wants,
             client.durable,
-            wait_s=habits.wait_s,
+            wait_s=behaviour.wait_s,
             ttl_s=client.ttl_s,
             name=options.name,
             sticky=options.sticky,
@@ -255,7 +257,7 @@ class Clients:
             routed=options.routed,
             at=1 + int(self.world.timeline.now),
         )
-        self._request(client, request, habits)
+        self._request(client, request, behaviour)
         return client
 
     def stay(self) -> None:
@@ -277,7 +279,7 @@ class Clients:
 
     def follow(self) -> None:
         """Moves each client whose allocation was transferred to its new daemon, if that can be found now."""
-        for client in self.here.values():
+        for client in self.active.values():
             is_missing = (client.size or client.durable) and not self._has_key(client.machine, client.key)
             if is_missing and not self._may_have_expired(client):
                 client.tags.add(TRANSFERRED)
@@ -309,7 +311,7 @@ class Clients:
             self.world.timeline.after(EXPIRED_TTLS * ttl_s, self._forget, client)
 
     def _forget(self, client: Client) -> None:
-        self.here.pop(client.key, None)
+        self.active.pop(client.key, None)
 
     def leave(self, client: Client) -> None:
         """Releases a client's key, and retries until the release succeeds."""
@@ -318,20 +320,19 @@ class Clients:
         client.leaving = True
         self._release(client)
 
-    def emptied(self, machine: Machine, *, for_good: bool = False) -> None:
-        """Forgets the pods of a host that lost power. Durable clients survive, unless `for_good` is set."""
-        for client in [client for client in self.here.values() if client.machine is machine]:
-            transferred = (
-                client.durable and TRANSFERRED in client.tags
-            )  # its allocation is on another machine
-            if not transferred and (for_good or not client.durable):
+    def forget_pods(self, machine: Machine, *, permanently: bool = False) -> None:
+        """Forgets the pods of a host that lost power, and its durable clients if `permanently` is set."""
+        for client in [client for client in self.active.values() if client.machine is machine]:
+            # A transferred allocation is on another machine, so its client is not affected.
+            transferred = client.durable and TRANSFERRED in client.tags
+            if not transferred and (permanently or not client.durable):
                 client.leaving = True
-                del self.here[client.key]
+                del self.active[client.key]
 
-    def rebooted(self, machine: Machine) -> None:
+    def collect_after_boot(self, machine: Machine) -> None:
         """Garbage-collects the allocations of vanished pods once a rebooted host's daemon is running."""
         if not machine.running:
-            self.world.timeline.after(RETRY_S, self.rebooted, machine)
+            self.world.timeline.after(RETRY_S, self.collect_after_boot, machine)
             return
         for network in sorted({ring.network for ring in self.world.rings}):
             self._collect(machine, network)
@@ -343,7 +344,7 @@ class Clients:
             return
         # A runtime collects only the allocations of its own pods. Durable allocations are claims that may
         # have been transferred to this machine, so all of them are kept.
-        pods = (client.key for client in self.here.values() if client.machine is machine or client.durable)
+        pods = (client.key for client in self.active.values() if client.machine is machine or client.durable)
         keep = (*pods, *self.other_keys)
         number = self.world.next_request()
 
@@ -357,7 +358,7 @@ class Clients:
     # Arrivals
 
     def _schedule_arrival(self, generation: int) -> None:
-        delay_s = self._rng.expovariate(self._habits.adds_per_s)
+        delay_s = self._rng.expovariate(self._behaviour.adds_per_s)
         self.world.timeline.after(delay_s, self._arrive, generation)
 
     def _arrive(self, generation: int) -> None:
@@ -369,25 +370,25 @@ class Clients:
             if not self._machine_names or host.name in self._machine_names
         ]
         candidates = [host for host in candidates if host.name not in self.cordoned]
-        if candidates and self.open_pools():
-            client = self.add(self._rng.choice(candidates), self._habits)
-            self.hold(client, self._rng.expovariate(1 / self._habits.hold_s))
+        if candidates and self.client_pools():
+            client = self.add(self._rng.choice(candidates), self._behaviour)
+            self.hold(client, self._rng.expovariate(1 / self._behaviour.hold_s))
         self._schedule_arrival(generation)
 
     def _family(self, pool: str) -> Family:
         ranges = next(candidate.ranges for candidate in self.world.pools if candidate.name == pool)
         return ranges[0].family
 
-    def _request(self, client: Client, request: Allocate, habits: ClientBehaviour) -> None:
+    def _request(self, client: Client, request: Allocate, behaviour: ClientBehaviour) -> None:
         """Sends a client's first request, and randomly schedules a duplicate, a disconnect or a release."""
         rng, timeline = self._rng, self.world.timeline
         number = self._send(client, request)
-        if rng.random() < habits.repeat:
+        if rng.random() < behaviour.repeat:
             self.counters["repeated"] += 1
             timeline.after(rng.choice((0.0, 0.001, 1.0)), self._repeat_request, client, request)
-        if rng.random() < habits.vanish:
+        if rng.random() < behaviour.vanish:
             timeline.after(rng.choice((0.0, 0.01, 0.3)), self._disconnect, client, number)
-        elif rng.random() < habits.cross:
+        elif rng.random() < behaviour.cross:
             timeline.after(rng.choice((0.0, 0.001, 0.1)), self._release_early, client)
 
     def _send(self, client: Client, request: Allocate) -> int:
@@ -421,8 +422,8 @@ class Clients:
             client.allocated_at = self.world.now
             client.size = sum(assigned.range.size for assigned in response.allocation.given)
             client.life = client.machine.life
-            if client.key not in self.here:  # the client has already left, but still got an allocation
-                self.here[client.key] = client
+            if client.key not in self.active:  # the client has already left, but still got an allocation
+                self.active[client.key] = client
                 self._release(client)
         elif client.leaving or client.size:
             self._handle_failed_renewal(client, response)
@@ -454,7 +455,7 @@ class Clients:
 
     def _renew(self, client: Client, request: Allocate, ttl_s: int) -> None:
         """Renews an allocation periodically. The client gives up if it cannot find a transferred one."""
-        if client.leaving or client.key not in self.here:
+        if client.leaving or client.key not in self.active:
             return
         if self._follow(client) and client.machine.running:
             self.counters["renewed"] += 1
@@ -473,7 +474,7 @@ class Clients:
 
     def _release(self, client: Client) -> None:
         """Sends a client's release to the daemon that has its key, or retries later if that is impossible."""
-        if client.key not in self.here:
+        if client.key not in self.active:
             return
         if self._is_lost(client) and not self._follow(client):
             self._forget(client)
@@ -489,7 +490,7 @@ class Clients:
 
     def _handle_release_response(self, client: Client, response: Response | None) -> None:
         if isinstance(response, Released):
-            self.here.pop(client.key, None)
+            self.active.pop(client.key, None)
             client.size = 0
         else:
             if isinstance(response, Refusal) and response.reason is Reason.NOT_OWNER:
@@ -502,7 +503,7 @@ class Clients:
         """Evicts the pods of a machine, except durable clients, and sends no new clients there."""
         self.cordoned.add(machine.name)
         for client in [
-            client for client in self.here.values() if client.machine is machine and not client.durable
+            client for client in self.active.values() if client.machine is machine and not client.durable
         ]:
             self.leave(client)
 
@@ -523,7 +524,7 @@ class Clients:
         for machine in self.world.running():
             if self._has_key(machine, client.key):  # this may be the same machine with a new identity
                 self.counters["followed"] += 1
-                self.world.moved(client.machine, client.key, machine)
+                self.world.report_move(client.machine, client.key, machine)
                 client.machine, client.life = machine, machine.life
                 client.tags.discard(TRANSFERRED)
                 return True

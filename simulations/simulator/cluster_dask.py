@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from simulations.simulator.outcome import Outcome
-from simulations.simulator.parallel import Runner, attempt, failed
+from simulations.simulator.parallel import Runner, attempt, failed_outcome
 from simulations.simulator.plan import Plan
 from simulations.sources import commit, identity
 
@@ -24,7 +24,7 @@ REQUIREMENT = "distributed>=2024.8"
 """The requirement for the optional dependency. It must match pyproject.toml."""
 
 CONNECT_TIMEOUT_S = 5
-PATIENCE_S = 60.0
+WORKER_WAIT_S = 60.0
 """Seconds to wait while the cluster has no workers, because an autoscaling cluster starts without any."""
 
 _POLL_S = 1.0
@@ -37,7 +37,12 @@ class ClusterError(Exception):
 
 
 def run_on(
-    scheduler: str, plans: Sequence[Plan], run: Runner, *, draw: bool = False, patience_s: float = PATIENCE_S
+    scheduler: str,
+    plans: Sequence[Plan],
+    run: Runner,
+    *,
+    keep_chart: bool = False,
+    worker_wait_s: float = WORKER_WAIT_S,
 ) -> Generator[Outcome]:
     """
     Runs plans on a Dask cluster, and yields each outcome as soon as it is available.
@@ -48,8 +53,8 @@ def run_on(
         scheduler: The scheduler's address, such as `tcp://10.0.0.1:8786`.
         plans: The plans, in order of submission.
         run: A module-level function that the workers can import.
-        draw: Whether to keep the chart data in the outcomes.
-        patience_s: Seconds to wait while there are no workers. The remaining runs then count as failed.
+        keep_chart: Whether to keep the chart data in the outcomes.
+        worker_wait_s: Seconds to wait while there are no workers. The remaining runs then count as failed.
 
     Raises:
         ClusterError: the scheduler is unreachable, no worker ever appears, or the source code differs.
@@ -57,7 +62,9 @@ def run_on(
     client = _connect(scheduler)
     try:
         _check_sources(client)
-        yield from _collect_outcomes(client, plans, partial(attempt, run=run, draw=draw), patience_s)
+        yield from _collect_outcomes(
+            client, plans, partial(attempt, run=run, keep_chart=keep_chart), worker_wait_s
+        )
     finally:
         client.close()
 
@@ -94,7 +101,7 @@ def _check_sources(client: Any) -> None:
 
 
 def _collect_outcomes(
-    client: Any, plans: Sequence[Plan], job: Runner, patience_s: float
+    client: Any, plans: Sequence[Plan], job: Runner, worker_wait_s: float
 ) -> Generator[Outcome]:
     finished: queue.SimpleQueue[Any] = queue.SimpleQueue()
     pending = {client.submit(_run_on_worker, plan, job, identity(), pure=False): plan for plan in plans}
@@ -103,7 +110,7 @@ def _collect_outcomes(
         for future in list(pending):
             future.add_done_callback(finished.put)
         idle_s = 0.0
-        while pending and idle_s < patience_s:
+        while pending and idle_s < worker_wait_s:
             try:
                 future = finished.get(timeout=_POLL_S)
             except queue.Empty:
@@ -115,14 +122,14 @@ def _collect_outcomes(
             else:
                 yield _outcome(future, plan)
         if len(pending) == len(plans):
-            raise ClusterError(f"the Dask cluster has had no worker for {patience_s:g} s")
+            raise ClusterError(f"the Dask cluster has had no worker for {worker_wait_s:g} s")
         for plan in pending.values():
-            yield failed(plan, f"the Dask cluster had no worker for {patience_s:g} s")
+            yield failed_outcome(plan, f"the Dask cluster had no worker for {worker_wait_s:g} s")
     finally:
         client.cancel(list(pending))
     # Retry each of these runs alone, so that only a run that kills its own worker is reported as failed.
     for plan in to_retry:
-        yield from _collect_outcomes(client, (plan,), job, patience_s)
+        yield from _collect_outcomes(client, (plan,), job, worker_wait_s)
 
 
 def _lost_its_worker(future: Any) -> bool:
@@ -151,12 +158,12 @@ def _outcome(future: Any, plan: Plan) -> Outcome:
         if future.status == "error"
         else f"the task was {future.status}, which can happen when the scheduler exits"
     )
-    return failed(plan, f"the Dask cluster returned no result: {reason}")
+    return failed_outcome(plan, f"the Dask cluster returned no result: {reason}")
 
 
 def _run_on_worker(plan: Plan, job: Runner, sources: str) -> Outcome:
     """Runs one plan on a worker. It checks the source code again, because the worker may have joined late."""
     if sources != identity():
-        return failed(plan, f"the Dask worker had {identity()}, but the run requires {sources}")
+        return failed_outcome(plan, f"the Dask worker had {identity()}, but the run requires {sources}")
     with _run_lock:  # a worker may have several threads, but runs in one process share cached values
         return job(plan)

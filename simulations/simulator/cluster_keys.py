@@ -17,7 +17,7 @@ from itertools import count
 from random import Random
 
 from simulations.simulator.clients import RETRY_S, Clients
-from simulations.simulator.facts import NameAnswered, NameAsked
+from simulations.simulator.facts import NameAsked, NameResult
 from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.policies import RequestOptions, kind_for
 from simulations.simulator.views import addresses_of
@@ -43,13 +43,13 @@ ACTIONS_PER_S = 8.0
 """The mean rate of the clients' random actions."""
 WAITS_S = (0.05, 1.0, 8.0)
 """The possible timeouts of a request. The shortest often expires before another member has replied."""
-STAY_S = 3.0
+HOLD_S = 3.0
 """The mean time for which containers, and clients that request a specific address, hold their addresses."""
 IDLE_S = 6.0
 """The mean time for which an idle key gets no requests."""
-DURABLE = 1 / 2
+DURABLE_CHANCE = 1 / 2
 """The probability that a request for a key is durable."""
-RETIRED = 0.2
+RETIRE_CHANCE = 0.2
 """The probability that a released key is never used again."""
 
 
@@ -101,12 +101,12 @@ class NameClients:
 
     # Cluster-wide keys
 
-    def ask_for(self, key: str, machine: Machine) -> None:
+    def request_volatile_key(self, key: str, machine: Machine) -> None:
         """Requests a key that is not durable, and therefore disappears when its daemon is removed."""
         self._clients.other_keys.append(key)
         self._allocate(machine, Allocate(key, wants=self._wants(0), cluster_wide=True))
 
-    def ask_for_durable(self, key: str, machine: Machine, pool: str) -> Callable[[], bool]:
+    def request_durable_key(self, key: str, machine: Machine, pool: str) -> Callable[[], bool]:
         """Requests a durable key, and returns a function that tells whether the key has got its address."""
         self._clients.other_keys.append(key)
         self._allocate(machine, Allocate(key, wants=(Want(pools=(pool,)),), durable=True, cluster_wide=True))
@@ -119,13 +119,13 @@ class NameClients:
 
     def _wants(self, number: int) -> tuple[Want, ...]:
         """Returns a `Want` for the pool that `number` selects, or nothing if there are no pools."""
-        pools = [pool for pool in self._clients.open_pools() if pool.network == DEFAULT_NETWORK]
+        pools = [pool for pool in self._clients.client_pools() if pool.network == DEFAULT_NETWORK]
         chosen = [pools[number % len(pools)]] if pools else []
         return tuple(Want(pools=(pool.name,), kind=kind_for(pool)) for pool in chosen)
 
     def _request_key(self, slot: int, key: str = "") -> None:
         """Requests `key`, or else the slot's current key, from a random daemon."""
-        durable, wait_s = self._rng.random() < DURABLE, self._rng.choice(WAITS_S)
+        durable, wait_s = self._rng.random() < DURABLE_CHANCE, self._rng.choice(WAITS_S)
         key, wants = key or self._keys[slot], self._wants(slot)
         if wants and self._world.running() and not self._stopped:
             request = Allocate(key, wants=wants, durable=durable, wait_s=wait_s, cluster_wide=True)
@@ -146,7 +146,7 @@ class NameClients:
         for second in range(1, int(idle_s) + 1):
             self._world.timeline.after(second, self._request_old_address, key)
         self._world.timeline.after(idle_s, self._request_key_twice, slot, key)
-        self._world.timeline.after(idle_s + STAY_S, self._release, slot, key)
+        self._world.timeline.after(idle_s + HOLD_S, self._release, slot, key)
 
     def _release(self, slot: int, key: str = "") -> None:
         """Releases a key on all members through a random daemon. Another client then requests its address."""
@@ -161,10 +161,10 @@ class NameClients:
             complete = isinstance(response, MemberResponses) and not response.silent
             if complete:
                 self._clients.counters["released-elsewhere"] += 1
-                self._world.emit(NameAnswered(self._world.now, number))
+                self._world.emit(NameResult(self._world.now, number))
                 self._world.timeline.after(0.0, self._request_old_address, key)
             # Retire the key if a member has not responded, as the release could still reach it at any time.
-            if self._keys[slot] == key and (not complete or self._rng.random() < RETIRED):
+            if self._keys[slot] == key and (not complete or self._rng.random() < RETIRE_CHANCE):
                 self._keys[slot] = self._new_key()
 
         self._send(machine, AskMembers(Release(key)), on_response)
@@ -172,7 +172,7 @@ class NameClients:
     def _request_old_address(self, key: str) -> None:
         """Adds an ordinary client that requests exactly the address that a key last had."""
         previous = self._last_allocations.get(key)
-        pools = {pool.name: pool for pool in self._clients.open_pools()}
+        pools = {pool.name: pool for pool in self._clients.client_pools()}
         machines = [host for host in self._world.running() if host.name not in self._clients.cordoned]
         if self._stopped or previous is None or not machines:
             return
@@ -180,8 +180,8 @@ class NameClients:
         want = Want(
             assigned.family, (assigned.pool,), (assigned.range,), kind=kind_for(pools.get(assigned.pool))
         )
-        client = self._clients.wish(self._rng.choice(machines), RequestOptions(wants=(want,)))
-        self._clients.hold(client, self._rng.expovariate(1 / STAY_S))
+        client = self._clients.add_with_options(self._rng.choice(machines), RequestOptions(wants=(want,)))
+        self._clients.hold(client, self._rng.expovariate(1 / HOLD_S))
 
     # Shared addresses
 
@@ -192,7 +192,7 @@ class NameClients:
         request = Allocate(f"s{next(self._numbers)}", wants=wants, sticky=True, sticky_name=name, shared=True)
         self._allocate(machine, request)
         self._world.timeline.after(
-            self._rng.expovariate(1 / STAY_S), self._delete_container, machine, request
+            self._rng.expovariate(1 / HOLD_S), self._delete_container, machine, request
         )
 
     def _delete_container(self, machine: Machine, request: Allocate) -> None:
@@ -218,12 +218,12 @@ class NameClients:
 
         def on_response(response: Response | None) -> None:
             if not isinstance(response, Allocated):
-                world.emit(NameAnswered(world.now, number))
+                world.emit(NameResult(world.now, number))
                 return
             allocation = self._last_allocations[request.key] = response.allocation
             self._clients.counters["key-elsewhere"] += response.node is not None
             self._clients.counters["address-shared"] += request.shared
-            world.emit(NameAnswered(world.now, number, addresses_of(allocation), allocation.durable))
+            world.emit(NameResult(world.now, number, addresses_of(allocation), allocation.durable))
 
         self._send(machine, request, on_response)
 

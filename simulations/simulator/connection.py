@@ -45,7 +45,7 @@ Four of them count connections by the reason why they ended:
 their connection.
 """
 
-REPEAT_S = 0.2
+RETRANSMIT_S = 0.2
 """The initial retransmission timeout, which is the minimum on Linux. It doubles after each attempt."""
 REDIAL_S = 1.0
 """Seconds until the second attempt to connect. The delay doubles after each attempt."""
@@ -72,7 +72,7 @@ class Connection:
     """A connection from one process to one endpoint. It starts to connect as soon as it is created."""
 
     def __init__(self, medium: Medium, source: Listener, target: Endpoint, limits: StreamLimits) -> None:
-        self.over = False
+        self.is_closed = False
         """Whether the connection has ended. Any packets that are offered afterwards are lost."""
         self.used_at = medium.timeline.now
         """The time at which the latest packet was offered."""
@@ -133,15 +133,15 @@ class Connection:
         else:
             self._medium.timeline.after(self._limits.close_s, self._drop_queue)
 
-    def abandon(self, *, powerless: bool = False) -> None:
+    def abandon(self, *, lost_power: bool = False) -> None:
         """
         Closes the connection because its process has exited. Queued and partly sent packets are lost.
 
         Args:
-            powerless: Whether the machine has lost power, so that its kernel cannot retransmit either.
+            lost_power: Whether the machine has lost power, so that its kernel cannot retransmit either.
         """
         self._closing = True
-        self._powerless = powerless
+        self._powerless = lost_power
         now = self._medium.timeline.now
         while self._in_flight and self._in_flight[-1].left_at > now:
             self._in_flight.pop()
@@ -162,11 +162,11 @@ class Connection:
         self._end_if_done()
 
     def _receive_reset(self) -> None:
-        if not self.over:
+        if not self.is_closed:
             self._end("" if self.idle else "stream.reset")
 
     def _time_out_connect(self) -> None:
-        if self._peer is None and not self.over:
+        if self._peer is None and not self.is_closed:
             self._end("stream.unreachable")
 
     def _end_if_done(self) -> None:
@@ -174,7 +174,7 @@ class Connection:
             self._end()
 
     def _end(self, counter: str = "") -> None:
-        self.over = True
+        self.is_closed = True
         if counter:
             self._medium.counters[counter] += 1
         self._medium.counters["stream.lost"] += len(self._queue) + len(self._in_flight)
@@ -204,14 +204,14 @@ class Connection:
     def _dial(self, wait_s: float) -> None:
         """Starts an attempt to connect, which takes one round trip."""
         medium = self._medium
-        if not self.over:
+        if not self.is_closed:
             round_trip_s = medium.delay_s(self._forward_link()) + medium.delay_s(self._reverse_link())
             medium.timeline.after(round_trip_s, self._finish_dial, medium.timeline.now + wait_s, wait_s)
 
     def _finish_dial(self, redial_at: float, wait_s: float) -> None:
         """Completes an attempt to connect, or schedules another attempt if the handshake was lost."""
         medium = self._medium
-        if self.over:
+        if self.is_closed:
             return
         if not self._reaches_receiver() or not self._reaches_sender() or self._loses_segment():
             medium.timeline.at(redial_at, self._dial, 2 * wait_s)
@@ -272,7 +272,7 @@ class Connection:
         if link.loss:
             random = self._medium.rng.random
             for _ in range(ceil(size_bytes / SEGMENT_BYTES)):
-                wait_s = REPEAT_S
+                wait_s = RETRANSMIT_S
                 while total_s <= self._limits.packet_s and random() < link.loss:
                     self._medium.counters["stream.repeated"] += 1
                     total_s += wait_s
@@ -283,11 +283,11 @@ class Connection:
 
     def _await_arrival(self) -> None:
         first = self._in_flight[0]
-        self._medium.timeline.at(min(first.arrives_at, first.deadline), self._arrive, REPEAT_S)
+        self._medium.timeline.at(min(first.arrives_at, first.deadline), self._arrive, RETRANSMIT_S)
 
     def _arrive(self, wait_s: float) -> None:
         """Tries to deliver the oldest packet in flight, which is now due."""
-        if self.over or not self._in_flight:
+        if self.is_closed or not self._in_flight:
             return
         medium, peer, first = self._medium, self._peer, self._in_flight[0]
         assert peer is not None
@@ -330,14 +330,14 @@ class Connection:
             self._receive_ack()
         elif self._ack_deadline == inf:
             self._ack_deadline = arrived.deadline
-            self._await_ack(REPEAT_S)
+            self._await_ack(RETRANSMIT_S)
 
     def _await_ack(self, wait_s: float) -> None:
         timeline, deadline = self._medium.timeline, self._ack_deadline
         timeline.at(min(timeline.now + wait_s, deadline), self._retry_ack, deadline, 2 * wait_s)
 
     def _retry_ack(self, deadline: float, wait_s: float) -> None:
-        if self.over or self._ack_deadline != deadline:
+        if self.is_closed or self._ack_deadline != deadline:
             return
         if self._medium.timeline.now >= deadline:
             self._end("stream.broken")

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from simulations.simulator.stage import Stage
 
 BURST_DIVISOR = 5
-"""The divisor that limits `serve` to a fraction of the pool, as some addresses are in use or cooling."""
+"""The divisor that limits a burst to a fraction of the pool, as some addresses are in use or cooling."""
 IMBALANCE_MAX = 16
 """
 The greatest factor by which a daemon's addresses can fall short of an even share.
@@ -20,12 +20,12 @@ Shares are uneven because a new daemon gets half of the largest aligned block th
 """
 
 
-def share(stage: Stage) -> int:
+def minimum_share(stage: Stage) -> int:
     """Returns how many addresses even an isolated daemon has free in a nearly empty pool. This can be 0."""
     return stage.pool_size // (IMBALANCE_MAX * len(stage.names))
 
 
-def serve(stage: Stage, at: Sequence[str]) -> bool:
+def try_allocate(stage: Stage, at: Sequence[str]) -> bool:
     """
     Requests an address from each daemon in `at`, and returns whether all requests succeeded.
 

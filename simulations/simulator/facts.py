@@ -33,12 +33,12 @@ class Asked:
     life: Peer
     """The identity of the daemon on that machine."""
     key: str
-    give: bool
+    is_allocation: bool
     """True for an allocation, and False for a release."""
     durable: bool = False
     size: int = 1
     """The number of addresses in the requested aligned block."""
-    wish: Allocate | None = None
+    body: Allocate | None = None
     """The complete request, or None if this is a release or the request is unknown."""
     node_labels: tuple[tuple[str, str], ...] = ()
     """The labels of the daemon's node, sorted."""
@@ -46,7 +46,7 @@ class Asked:
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class KeyAllocated:
     """The response to a successful allocation (`Asked`), with the addresses that the key now holds."""
 
     when: float
@@ -58,12 +58,12 @@ class Given:
     """
     The number of suitable free addresses that the daemon had when the request arrived, or None if unknown.
     """
-    held_s: float | None = None
+    guaranteed_s: float | None = None
     """Seconds from the request for which the allocation is guaranteed without renewal, or None for no TTL."""
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class KeyReleased:
     """The response to a successful release (`Asked`), with the addresses that the key held, if any."""
 
     when: float
@@ -87,7 +87,7 @@ class Refused:
 
 
 @dataclass(frozen=True, slots=True)
-class Vanished:
+class Abandoned:
     """A request will get no response, because its client disconnected or its daemon exited."""
 
     when: float
@@ -95,26 +95,26 @@ class Vanished:
 
 
 @dataclass(frozen=True, slots=True)
-class Emptied:
+class PowerLost:
     """A machine lost power, which ended its pods and those of its allocations that were not durable."""
 
     when: float
     machine: str
-    for_good: bool = False
+    permanently: bool = False
     """Whether the users of its durable allocations are permanently gone too."""
     lost: bool = True
-    """If `for_good` is set: whether the daemon is also permanently lost, rather than only the pods."""
+    """If `permanently` is set: whether the daemon is also permanently lost, rather than only the pods."""
 
 
 @dataclass(frozen=True, slots=True)
-class Forgot:
+class RecordsLost:
     """A daemon lost some or all of its records through a disk failure, but its pods are still running."""
 
     when: float
     machine: str
     older: bool = False
     """Whether a snapshot was restored, so that the daemon has outdated records."""
-    apart: bool = False
+    isolated: bool = False
     """
     Whether no up-to-date member was reachable, so that the daemon may claim ranges that it no longer owns.
     """
@@ -160,7 +160,7 @@ class Down:
 
 
 @dataclass(frozen=True, slots=True)
-class Condemned:
+class RemovalRequested:
     """
     An operator requested the removal of some identities.
 
@@ -168,7 +168,7 @@ class Condemned:
     """
 
     when: float
-    lives: tuple[Peer, ...]
+    identities: tuple[Peer, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +176,7 @@ class Removed:
     """An operator was told that some identities have been removed, so their ranges have new owners."""
 
     when: float
-    lives: tuple[Peer, ...]
+    identities: tuple[Peer, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,20 +204,20 @@ class NameAsked:
 
     when: float
     request: int
-    """The request number, which is unique in the run, or 0 if no `NameAnswered` will follow."""
+    """The request number, which is unique in the run, or 0 if no `NameResult` will follow."""
     machine: str
     name: str
     """The sticky name."""
     key: str | None
     """The cluster-wide key or the key of one container, or None for all keys of the name."""
-    wish: Allocate | None = None
+    body: Allocate | None = None
     """The allocation request, or None for a release."""
     remote: bool = False
     """Whether the daemon forwards the release to all members."""
 
 
 @dataclass(frozen=True, slots=True)
-class NameAnswered:
+class NameResult:
     """The result of a `NameAsked`. It is not reported for a release that could still reach a member."""
 
     when: float
@@ -240,12 +240,12 @@ class RecordAsked:
     """The key or the sticky name, which is unique in the run."""
     kind: RecordKind
     machine: str
-    give: bool
+    is_allocation: bool
     """True for an allocation, and False for a release."""
 
 
 @dataclass(frozen=True, slots=True)
-class RecordAnswered:
+class RecordResult:
     """The result of a `RecordAsked`."""
 
     when: float
@@ -320,7 +320,7 @@ class View:
     """The number of its grants that have not been acknowledged yet."""
     conflicts: tuple[str, ...]
     """Descriptions of the conflicts that the following fields count."""
-    twice: int = 0
+    duplicates: int = 0
     """The number of duplicate IPs that the daemon knows about."""
     foreign: int = 0
     """The number of addresses that are in use on this daemon, but owned by other daemons."""
@@ -392,7 +392,7 @@ class Changing:
     """
     An operator asked a daemon to change a pool.
 
-    The result is `Changed`, `Refused` or `Vanished`. After `Vanished`, the change can still take effect.
+    The result is `Changed`, `Refused` or `Abandoned`. After `Abandoned`, the change can still take effect.
     """
 
     when: float
@@ -452,16 +452,16 @@ class Began:
 Fact: TypeAlias = (
     Began
     | Asked
-    | Given
-    | Taken
+    | KeyAllocated
+    | KeyReleased
     | Refused
-    | Vanished
-    | Emptied
-    | Forgot
+    | Abandoned
+    | PowerLost
+    | RecordsLost
     | Owns
     | Elected
     | Down
-    | Condemned
+    | RemovalRequested
     | Removed
     | Quiet
     | Changing
@@ -471,9 +471,9 @@ Fact: TypeAlias = (
     | Departed
     | Moved
     | NameAsked
-    | NameAnswered
+    | NameResult
     | RecordAsked
-    | RecordAnswered
+    | RecordResult
     | Replicated
     | Observed
 )

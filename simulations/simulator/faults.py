@@ -16,7 +16,7 @@ from itertools import count
 from random import Random
 from typing import Any, NamedTuple
 
-from simulations.simulator.absence import SURVIVORS_MIN, switch_off
+from simulations.simulator.absence import SURVIVORS_MIN, power_off_machines
 from simulations.simulator.addresses import readdress
 from simulations.simulator.host_faults import FaultState, HostSnapshot
 from simulations.simulator.machine import Machine
@@ -34,7 +34,7 @@ from weaveipam.core.protocol.requests.settings import GetKeyring, Keyring, SetPr
 
 WITNESSES_MIN = 2
 """The number of peers that must know of all of a daemon's allocations before its disk may be rolled back."""
-CALM_S = 10.0
+PARTITION_FREE_S = 10.0
 """Seconds after a rollback during which no partition starts."""
 RETRY_S = 0.2
 """Seconds until a rollback is retried if its preconditions are not met."""
@@ -46,61 +46,61 @@ class Fault(NamedTuple):
     chance: float
     """The probability that a run has this fault."""
     begin: Callable[[FaultState, Random], str]
-    """Starts the fault, which lasts until `FaultState.over`, and returns a description of its intensity."""
+    """Starts the fault, which lasts until fault injection ends, and describes its intensity."""
 
 
 # The network
 
 
-def _loss(state: FaultState, rng: Random) -> str:
+def _start_loss(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.01, 0.05, 0.2, 0.4))
     _degrade_links(state, loss=chance)
     return f"{chance:.0%} of datagrams"
 
 
-def _delay(state: FaultState, rng: Random) -> str:
+def _start_delay(state: FaultState, rng: Random) -> str:
     delay_s, jitter_s = rng.choice(((0.002, 0.001), (0.02, 0.01), (0.1, 0.05)))
     _degrade_links(state, delay_s=delay_s, jitter_s=jitter_s)
     return f"{1000 * delay_s:g} ms and {1000 * jitter_s:g} ms of jitter"
 
 
-def _far(state: FaultState, rng: Random) -> str:
+def _start_far(state: FaultState, rng: Random) -> str:
     round_trip_s = rng.choice((0.4, 1.0, 2.0))
     _degrade_links(state, delay_s=round_trip_s / 2)
     return f"round trips of {round_trip_s:g} s"
 
 
-def _late(state: FaultState, rng: Random) -> str:
+def _start_late(state: FaultState, rng: Random) -> str:
     chance, late_s = rng.choice((0.02, 0.2)), rng.choice((0.5, 5.0))
     _degrade_links(state, late=chance, late_s=late_s)
     return f"{chance:.0%} of datagrams, by up to {late_s:g} s"
 
 
-def _duplicate(state: FaultState, rng: Random) -> str:
+def _start_duplicate(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
     _degrade_links(state, duplicate=chance)
     return f"{chance:.0%} of datagrams"
 
 
-def _corrupt(state: FaultState, rng: Random) -> str:
+def _start_corrupt(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.001, 0.02))
     _degrade_links(state, corrupt=chance)
     return f"{chance:.1%} of datagrams"
 
 
-def _replay(state: FaultState, rng: Random) -> str:
+def _start_replay(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
     _degrade_links(state, replay=chance)
     return f"{chance:.0%} of datagrams"
 
 
-def _reset(state: FaultState, rng: Random) -> str:
+def _start_reset(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.02, 0.3))
     _degrade_links(state, reset=chance)
     return f"{chance:.0%} of packets on streams"
 
 
-def _narrow(state: FaultState, rng: Random) -> str:
+def _start_narrow(state: FaultState, rng: Random) -> str:
     bytes_per_s = rng.choice((2_000.0, 20_000.0, 200_000.0))
     _degrade_links(state, bytes_per_s=bytes_per_s)
     return f"{bytes_per_s / 1000:g} kB/s on every link"
@@ -111,9 +111,9 @@ def _degrade_links(state: FaultState, **changes: Any) -> None:
     network.quality = replace(network.quality, **changes)
 
 
-def _partition(state: FaultState, rng: Random) -> str:
+def _start_partition(state: FaultState, rng: Random) -> str:
     duration_s, pause_s = rng.choice((0.5, 3.0, 10.0)), rng.choice((1.0, 5.0))
-    kinds = (_halves, _isolate, _one_way, _partial)
+    kinds = (_split_in_halves, _isolate, _block_one_way, _split_partially)
     flaps = rng.random() < 1 / 4
     world = state.world
 
@@ -131,7 +131,7 @@ def _partition(state: FaultState, rng: Random) -> str:
     return "flapping" if flaps else f"for {duration_s:g} s, every {duration_s + pause_s:g} s"
 
 
-def _halves(world: World, names: list[str]) -> str:
+def _split_in_halves(world: World, names: list[str]) -> str:
     """Partitions the machines into two halves, and returns a description of the partition."""
     first, second = names[: len(names) // 2], names[len(names) // 2 :]
     world.network.cut(first, second)
@@ -146,14 +146,14 @@ def _isolate(world: World, names: list[str]) -> str:
     return f"{names[0]} from all others"
 
 
-def _one_way(world: World, names: list[str]) -> str:
+def _block_one_way(world: World, names: list[str]) -> str:
     """Blocks the traffic from one half of the machines to the other, and returns a description."""
     first, second = names[: len(names) // 2], names[len(names) // 2 :]
     world.network.cut(first, second)
     return f"one way, from {', '.join(sorted(first))} to the others"
 
 
-def _partial(world: World, names: list[str]) -> str:
+def _split_partially(world: World, names: list[str]) -> str:
     """Separates the first machine from only some of the others, and returns a description."""
     first, second = names[:1], names[1 : 1 + len(names) // 2]
     world.network.cut(first, second)
@@ -161,7 +161,7 @@ def _partial(world: World, names: list[str]) -> str:
     return f"{names[0]} from {', '.join(sorted(second))} only"
 
 
-def _one_link(state: FaultState, rng: Random) -> str:
+def _start_one_link(state: FaultState, rng: Random) -> str:
     duration_s = rng.choice((8.0, 20.0))
     world = state.world
 
@@ -178,7 +178,7 @@ def _one_link(state: FaultState, rng: Random) -> str:
     return f"for {duration_s:g} s"
 
 
-def _slow_link(state: FaultState, rng: Random) -> str:
+def _start_slow_link(state: FaultState, rng: Random) -> str:
     machine = rng.choice(list(state.world.machines.values()))
     quality = Quality(delay_s=rng.choice((0.05, 0.5)), loss=rng.choice((0.0, 0.3)), jitter_s=0.01)
     state.world.network.impair([machine.name], quality)
@@ -188,14 +188,14 @@ def _slow_link(state: FaultState, rng: Random) -> str:
 # Clocks
 
 
-def _drift(state: FaultState, rng: Random) -> str:
+def _start_drift(state: FaultState, rng: Random) -> str:
     limit = rng.choice((1e-4, 0.01, 0.05))
     for machine in state.world.machines.values():
         machine.clock.drift(1 + rng.uniform(-limit, limit))
     return f"up to {limit:.2%} fast or slow"
 
 
-def _clock_jump(state: FaultState, rng: Random) -> str:
+def _start_clock_jump(state: FaultState, rng: Random) -> str:
     mean_s, max_s = rng.choice((5.0, 20.0)), rng.choice((0.5, 5.0, 60.0))
 
     def jump(machine: Machine) -> None:
@@ -214,7 +214,7 @@ def _clock_jump(state: FaultState, rng: Random) -> str:
 # Machines
 
 
-def _crash(state: FaultState, rng: Random) -> str:
+def _start_crash(state: FaultState, rng: Random) -> str:
     mean_s = rng.choice((1.0, 5.0, 15.0))
 
     def crash(machine: Machine) -> None:
@@ -225,7 +225,7 @@ def _crash(state: FaultState, rng: Random) -> str:
     return f"every {mean_s:g} s"
 
 
-def _stop(state: FaultState, rng: Random) -> str:
+def _start_stop(state: FaultState, rng: Random) -> str:
     mean_s = rng.choice((5.0, 15.0))
 
     def stop(machine: Machine) -> None:
@@ -236,14 +236,14 @@ def _stop(state: FaultState, rng: Random) -> str:
     return f"every {mean_s:g} s"
 
 
-def _mortality(state: FaultState, rng: Random) -> str:
+def _start_mortality(state: FaultState, rng: Random) -> str:
     chance = rng.choice((0.0003, 0.001, 0.005))
     for machine in state.world.machines.values():
         machine.mortality = chance
     return f"{chance:.2%} before each effect"
 
 
-def _power_cut(state: FaultState, rng: Random) -> str:
+def _start_power_cut(state: FaultState, rng: Random) -> str:
     mean_s, all_hosts = rng.choice((5.0, 20.0)), rng.random() < 1 / 3
 
     def cut(machine: Machine) -> None:
@@ -258,7 +258,7 @@ def _power_cut(state: FaultState, rng: Random) -> str:
     return f"{'all hosts' if all_hosts else 'one host'}, every {mean_s:g} s"
 
 
-def _pause(state: FaultState, rng: Random) -> str:
+def _start_pause(state: FaultState, rng: Random) -> str:
     mean_s, duration_s = rng.choice((2.0, 10.0)), rng.choice((0.3, 3.0, 15.0))
 
     def pause(machine: Machine) -> None:
@@ -271,7 +271,7 @@ def _pause(state: FaultState, rng: Random) -> str:
     return f"for {duration_s:g} s, every {mean_s:g} s"
 
 
-def _remove(state: FaultState, rng: Random) -> str:
+def _start_remove(state: FaultState, rng: Random) -> str:
     mean_s, delay_s = rng.choice((3.0, 10.0)), rng.choice((0.1, 2.0, 8.0))
     world = state.world
     limit = rng.randint(1, 3)
@@ -280,7 +280,11 @@ def _remove(state: FaultState, rng: Random) -> str:
         """Loses a machine, sometimes with a second one, and schedules one or two removal commands."""
         survivors = [machine for machine in world.machines.values() if machine.name not in state.gone]
         others = [other for other in survivors if other is not machine and other.name not in state.seeds[:1]]
-        if not state.is_formed or machine.name in state.seeds[:1] or len(state.gone - state.off) >= limit:
+        if (
+            not state.is_formed
+            or machine.name in state.seeds[:1]
+            or len(state.gone - state.never_removed) >= limit
+        ):
             return
         lost = [machine, *rng.sample(others, min(len(others), int(rng.random() < 1 / 4)))]
         if len(survivors) - len(lost) < SURVIVORS_MIN:
@@ -306,7 +310,7 @@ def _remove(state: FaultState, rng: Random) -> str:
     return f"{limit} at most, one every {mean_s:g} s, after {delay_s:g} s"
 
 
-def _leave(state: FaultState, rng: Random) -> str:
+def _start_leave(state: FaultState, rng: Random) -> str:
     mean_s, duration_s, cancel_chance = (
         rng.choice((5.0, 15.0)),
         rng.choice((0.3, 3.0)),
@@ -325,7 +329,7 @@ def _leave(state: FaultState, rng: Random) -> str:
     return f"one every {mean_s:g} s; {cancel_chance:.0%} are told to stay, {duration_s:g} s later"
 
 
-def _cordon(state: FaultState, rng: Random) -> str:
+def _start_cordon(state: FaultState, rng: Random) -> str:
     mean_s, duration_s = rng.choice((3.0, 10.0)), rng.choice((2.0, 15.0))
     scope = rng.choice(("one", "one", "one", "all", "all but one"))
     world = state.world
@@ -343,7 +347,7 @@ def _cordon(state: FaultState, rng: Random) -> str:
 
     def fail(machine: Machine) -> None:
         """Powers off the only node that is not cordoned, as in a node pool upgrade that goes wrong."""
-        if not state.over and machine.name not in state.gone:
+        if not state.is_over and machine.name not in state.gone:
             state.observer.mark("power-cut", "power failure", [machine.name])
             state.keep_off([machine], duration_s)
 
@@ -351,7 +355,7 @@ def _cordon(state: FaultState, rng: Random) -> str:
     return f"of {scope} for {duration_s:g} s, every {mean_s:g} s"
 
 
-def _profiles(state: FaultState, rng: Random) -> str:
+def _start_profiles(state: FaultState, rng: Random) -> str:
     mean_s = rng.choice((0.5, 5.0))
 
     def publish(machine: Machine) -> None:
@@ -363,13 +367,13 @@ def _profiles(state: FaultState, rng: Random) -> str:
     return f"one changes every {mean_s:g} s"
 
 
-def _slow_machine(state: FaultState, rng: Random) -> str:
+def _start_slow_machine(state: FaultState, rng: Random) -> str:
     machine = rng.choice(list(state.world.machines.values()))
     machine.processor.slowness = rng.choice((2.0, 30.0))
     return f"{machine.name} is {machine.processor.slowness:g} times slower"
 
 
-def _join(state: FaultState, rng: Random) -> str:
+def _start_join(state: FaultState, rng: Random) -> str:
     limit, mean_s = rng.randint(1, 4), rng.choice((3.0, 10.0))
     remaining = [limit]
 
@@ -383,7 +387,7 @@ def _join(state: FaultState, rng: Random) -> str:
     return f"{limit}, one every {mean_s:g} s"
 
 
-def _rekey(state: FaultState, rng: Random) -> str:
+def _start_rekey(state: FaultState, rng: Random) -> str:
     mean_s = rng.choice((0.1, 1.0))
     world = state.world
     steps: list[KeyRing] = []
@@ -410,7 +414,7 @@ def _rekey(state: FaultState, rng: Random) -> str:
     return f"at a daemon every {mean_s:g} s"
 
 
-def _readdress(state: FaultState, rng: Random) -> str:
+def _start_readdress(state: FaultState, rng: Random) -> str:
     mean_s, numbers = rng.choice((2.0, 10.0)), count()
 
     def move(machine: Machine) -> None:
@@ -434,7 +438,7 @@ def _uses_keyring(world: World, machine: Machine, ring: KeyRing) -> bool:
 # Disks
 
 
-def _disk_loss(state: FaultState, rng: Random) -> str:
+def _start_disk_loss(state: FaultState, rng: Random) -> str:
     mean_s, damaged = rng.choice((5.0, 15.0)), rng.random() < 1 / 2
 
     def lose(machine: Machine) -> None:
@@ -448,13 +452,13 @@ def _disk_loss(state: FaultState, rng: Random) -> str:
             salvage(machine, Random(f"{machine.seed}/damage/{state.world.now}"))
         else:
             machine.disk.wipe()
-        state.world.forgot(machine, cause="damaged" if damaged else "")
+        state.world.report_lost_records(machine, cause="damaged" if damaged else "")
 
     state.every_on_random_machine(mean_s, rng, lose)
     return f"{'damaged' if damaged else 'replaced'}, every {mean_s:g} s"
 
 
-def _disk_full(state: FaultState, rng: Random) -> str:
+def _start_disk_full(state: FaultState, rng: Random) -> str:
     mean_s, duration_s = rng.choice((5.0, 15.0)), rng.choice((0.5, 5.0))
 
     def fill(machine: Machine) -> None:
@@ -467,14 +471,14 @@ def _disk_full(state: FaultState, rng: Random) -> str:
     return f"for {duration_s:g} s, every {mean_s:g} s"
 
 
-def _slow_disk(state: FaultState, rng: Random) -> str:
+def _start_slow_disk(state: FaultState, rng: Random) -> str:
     slowness = rng.choice((5.0, 50.0, 300.0))
     for machine in state.world.machines.values():
         machine.disk.slowness = slowness
     return f"{slowness:g} times slower than usual"
 
 
-def _roll_back(state: FaultState, rng: Random) -> str:
+def _start_roll_back(state: FaultState, rng: Random) -> str:
     mean_s, age_s = rng.choice((5.0, 15.0)), rng.choice((1.0, 5.0))
     world = state.world
     # Allocations that no other daemon knows about cannot be recovered. See `weaveipam.core.forming.rollback`.
@@ -486,12 +490,12 @@ def _roll_back(state: FaultState, rng: Random) -> str:
             state.world.timeline.after(rng.expovariate(1 / age_s), restore, machine, snapshot)
 
     def restore(machine: Machine, snapshot: HostSnapshot) -> None:
-        if state.over or machine.name in state.gone:
+        if state.is_over or machine.name in state.gone:
             return
         if world.network.is_cut or not machine.running or not is_witnessed(world, machine, WITNESSES_MIN):
             world.timeline.after(RETRY_S, restore, machine, snapshot)
         else:
-            state.no_partition_until = world.now + CALM_S
+            state.no_partition_until = world.now + PARTITION_FREE_S
             state.observer.mark("disk", f"{machine.name} is restored from a snapshot", [machine.name])
             state.roll_back(machine, snapshot)
 
@@ -500,39 +504,39 @@ def _roll_back(state: FaultState, rng: Random) -> str:
 
 
 FAULTS: dict[str, Fault] = {
-    "loss": Fault(0.4, _loss),
-    "delay": Fault(0.3, _delay),
-    "far": Fault(0.15, _far),
-    "late": Fault(0.3, _late),
-    "duplicate": Fault(0.3, _duplicate),
-    "corrupt": Fault(0.15, _corrupt),
-    "replay": Fault(0.2, _replay),
-    "reset": Fault(0.2, _reset),
-    "narrow": Fault(0.1, _narrow),
-    "partition": Fault(0.5, _partition),
-    "one-link": Fault(0.15, _one_link),
-    "slow-link": Fault(0.2, _slow_link),
-    "drift": Fault(0.3, _drift),
-    "clock-jump": Fault(0.15, _clock_jump),
-    "crash": Fault(0.5, _crash),
-    "stop": Fault(0.2, _stop),
+    "loss": Fault(0.4, _start_loss),
+    "delay": Fault(0.3, _start_delay),
+    "far": Fault(0.15, _start_far),
+    "late": Fault(0.3, _start_late),
+    "duplicate": Fault(0.3, _start_duplicate),
+    "corrupt": Fault(0.15, _start_corrupt),
+    "replay": Fault(0.2, _start_replay),
+    "reset": Fault(0.2, _start_reset),
+    "narrow": Fault(0.1, _start_narrow),
+    "partition": Fault(0.5, _start_partition),
+    "one-link": Fault(0.15, _start_one_link),
+    "slow-link": Fault(0.2, _start_slow_link),
+    "drift": Fault(0.3, _start_drift),
+    "clock-jump": Fault(0.15, _start_clock_jump),
+    "crash": Fault(0.5, _start_crash),
+    "stop": Fault(0.2, _start_stop),
     "upgrade": Fault(0.25, change_releases),
-    "mortality": Fault(0.3, _mortality),
-    "power-cut": Fault(0.25, _power_cut),
-    "pause": Fault(0.3, _pause),
-    "leave": Fault(0.3, _leave),
-    "cordon": Fault(0.3, _cordon),
-    "profiles": Fault(0.3, _profiles),
-    "slow-machine": Fault(0.2, _slow_machine),
-    "join": Fault(0.4, _join),
-    "remove": Fault(0.35, _remove),
-    "off": Fault(0.3, switch_off),
-    "rekey": Fault(0.2, _rekey),
-    "readdress": Fault(0.15, _readdress),
-    "disk-loss": Fault(0.2, _disk_loss),
-    "disk-full": Fault(0.15, _disk_full),
-    "slow-disk": Fault(0.2, _slow_disk),
-    "roll-back": Fault(0.1, _roll_back),
+    "mortality": Fault(0.3, _start_mortality),
+    "power-cut": Fault(0.25, _start_power_cut),
+    "pause": Fault(0.3, _start_pause),
+    "leave": Fault(0.3, _start_leave),
+    "cordon": Fault(0.3, _start_cordon),
+    "profiles": Fault(0.3, _start_profiles),
+    "slow-machine": Fault(0.2, _start_slow_machine),
+    "join": Fault(0.4, _start_join),
+    "remove": Fault(0.35, _start_remove),
+    "off": Fault(0.3, power_off_machines),
+    "rekey": Fault(0.2, _start_rekey),
+    "readdress": Fault(0.15, _start_readdress),
+    "disk-loss": Fault(0.2, _start_disk_loss),
+    "disk-full": Fault(0.15, _start_disk_full),
+    "slow-disk": Fault(0.2, _start_slow_disk),
+    "roll-back": Fault(0.1, _start_roll_back),
     "pools": Fault(0.25, change_pools),
     "new-pools": Fault(0.15, use_new_pools),
     "names": Fault(0.25, churn_names),
@@ -562,7 +566,7 @@ def begin(names: Sequence[str], state: FaultState, seed: str) -> dict[str, str]:
 def end(state: FaultState) -> None:
     """Repairs links, clocks and disks, and ends pauses, leaves and cordons. It restarts no daemons."""
     world = state.world
-    state.kept_off.clear()
+    state.powered_off_until.clear()
     world.network.heal()
     world.network.quality = Quality()
     world.network.impair(list(world.machines), None)

@@ -29,7 +29,7 @@ from weaveipam.core.protocol.requests.pools import ChangePool, PoolChanged
 from weaveipam.core.state.settings import AllocationSettings
 
 LAST_RANGES = ("10.60.0.0/26", "10.60.1.0/26")
-"""The ranges of the pool that `grow` creates and then widens."""
+"""The ranges of the pool that `grow_with_quorum` creates and then widens."""
 SPREAD_S = 0.5
 """Seconds within which a decision reaches all connected members."""
 REPLICATION_S = 10.0
@@ -44,7 +44,7 @@ NOTICE_CHECKS = 3
 """The wait for the electors to adapt to zones or to an announced scale-down, in units of `member_check_s`."""
 
 
-def grow(stage: SimulatedStage, rng: Random) -> None:
+def grow_with_quorum(stage: SimulatedStage, rng: Random) -> None:
     """
     Checks that a quorum can create a pool, admit a member and serve a name while other members are down.
 
@@ -62,7 +62,7 @@ def grow(stage: SimulatedStage, rng: Random) -> None:
         stage.use_name("last", at, "last")
     world.emit(Connected(world.now, holds=False))
     stage.fault_state.count("served-by-majority")
-    stage.fault_state.off.clear()
+    stage.fault_state.never_removed.clear()
     stage.lose(new)
     lost = sorted(stage.fault_state.gone - stage.fault_state.removed)
     stage.claim("all lost daemons can be removed", stage.remove(lost, rng.choice(names), REMOVAL_S))
@@ -81,7 +81,7 @@ def use_new_pool(stage: SimulatedStage, rng: Random) -> None:
     def use(response: Response | None) -> None:
         if isinstance(response, PoolChanged):
             stage.fault_state.count("used-new-pool")
-            stage.clients.wish(busy, RequestOptions(wants=(Want(pools=("fresh",)),)))
+            stage.clients.add_with_options(busy, RequestOptions(wants=(Want(pools=("fresh",)),)))
         waiting.clear()
 
     _expect_reachable(stage, 0.0)
@@ -100,7 +100,7 @@ def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
         return
     stage.run(BUSY_S)  # let the cluster's pending requests finish before the partition starts
     outdated, *others = rng.sample(world.running(), len(world.running()))
-    names, changes_before = [machine.name for machine in others], state.changing
+    names, changes_before = [machine.name for machine in others], state.changes_in_progress
     world.network.cut([outdated.name], names)
     world.network.cut(names, [outdated.name])
     for machine, change in (
@@ -108,11 +108,11 @@ def ask_outdated(stage: SimulatedStage, rng: Random) -> None:
         (outdated, ChangePool("missed", None, None, wait_s=BUSY_S)),
     ):
         state.change_pool(machine, change)
-        stage.wait(lambda: state.changing <= changes_before, 2 * decision_s(0.0))
+        stage.wait(lambda: state.changes_in_progress <= changes_before, 2 * decision_s(0.0))
     stage.settle()
 
 
-def compete(stage: SimulatedStage, rng: Random) -> None:
+def propose_concurrently(stage: SimulatedStage, rng: Random) -> None:
     """Makes all daemons propose a decision concurrently, on a network with long round trips."""
     round_trip_s = rng.choice(ROUND_TRIPS_S[stage.world.layout.preset])
     stage.world.network.quality = Quality(delay_s=round_trip_s / 2)
@@ -171,7 +171,7 @@ def lose_disk(stage: SimulatedStage, rng: Random) -> None:
     stage.use_name("record", lost.name, "records")
     stage.run(REPLICATION_S)
     stage.observer.observe(replicated=True)
-    has_address = NameClients(stage.clients, rng).ask_for_durable("record", lost, "records")
+    has_address = NameClients(stage.clients, rng).request_durable_key("record", lost, "records")
     stage.claim("a durable cluster-wide key is allocated", stage.wait(has_address, REPLICATION_S, 0.001))
     stage.lose(lost.name)
     stage.claim("the lost daemon can be removed", stage.remove([lost.name], other.name, REMOVAL_S))
@@ -192,7 +192,7 @@ def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_tr
 
     The pools are named `PREFIX-INDEX`, and their ranges are `10.OCTET.INDEX.0/29`.
     """
-    world, changes_before = stage.world, stage.fault_state.changing
+    world, changes_before = stage.world, stage.fault_state.changes_in_progress
     machines: Sequence[Machine] = world.running()
     wait_s = len(machines) * decision_s(round_trip_s)
     _expect_reachable(stage, round_trip_s)
@@ -200,7 +200,8 @@ def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_tr
         change = new_pool(world, f"{prefix}-{index}", f"10.{octet}.{index}.0/29")
         stage.fault_state.change_pool(machine, replace(change, wait_s=wait_s))
     stage.wait(
-        lambda: stage.fault_state.changing <= changes_before or bool(stage.checkers.violations), wait_s
+        lambda: stage.fault_state.changes_in_progress <= changes_before or bool(stage.checkers.violations),
+        wait_s,
     )
     world.emit(Reachable(world.now, holds=False))
 
@@ -208,7 +209,7 @@ def _propose_everywhere(stage: SimulatedStage, prefix: str, octet: int, round_tr
 TRIALS: dict[str, Callable[[SimulatedStage, Random], None]] = {
     "new-pools": use_new_pool,
     "pools": ask_outdated,
-    "far": compete,
+    "far": propose_concurrently,
     "zones": lose_zone,
     "scale-down": shrink_and_grow,
     "remove": lose_disk,

@@ -34,14 +34,16 @@ AGE_S = 3.0
 
 
 class HistoryQueries:
-    """Queries the history until the time `until`, and calls `complain` for each wrong result."""
+    """Queries the history until the time `until`, and calls `report_violation` for each wrong result."""
 
-    def __init__(self, clients: Clients, rng: Random, until: float, complain: Callable[[str], None]) -> None:
+    def __init__(
+        self, clients: Clients, rng: Random, until: float, report_violation: Callable[[str], None]
+    ) -> None:
         self._counters = clients.counters
         self._world = clients.world
         self._rng = rng
         self._until = until
-        self._complain = complain
+        self._report_violation = report_violation
         self._files: dict[str, list[HistoryEntry]] = {}
         """The contents of each machine's history file, by machine name."""
 
@@ -101,7 +103,7 @@ class HistoryQueries:
                 self._counters["history-shown"] += 1
                 found = [(entry.allocation.key, entry.allocation.given) for entry in member.response.entries]
                 if (expected.key, expected.given) not in found:
-                    self._complain(f"the history of {machine.name} lacks key {expected.key}")
+                    self._report_violation(f"the history of {machine.name} lacks key {expected.key}")
 
 
 def _matches(allocation: Allocation, query: GetHistory) -> bool:

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from ring.ring import Peer
 from simulations.simulator.clients import Client, Clients
 from simulations.simulator.disk import Snapshot
-from simulations.simulator.facts import Condemned, Emptied
+from simulations.simulator.facts import PowerLost, RemovalRequested
 from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.observer import Observer
 from simulations.simulator.pool_changes import pool_of_block
@@ -39,7 +39,7 @@ RETURN_S = 3.0
 """The mean time between the removal of a lost machine and its return, if it returns."""
 RETURN_WAIT_S = 86_400.0
 """Seconds for which the daemon of a returned machine waits for other members before it serves alone."""
-PATIENCE_S = 120.0
+SYNC_WAIT_S = 120.0
 """Seconds for which a restarted daemon waits for other members in runs that restore snapshots."""
 
 
@@ -67,7 +67,7 @@ class FaultState:
     """The lost machines, which must not be restarted."""
     removed: set[str] = field(default_factory=set)
     """The lost machines whose daemons have been removed."""
-    off: set[str] = field(default_factory=set)
+    never_removed: set[str] = field(default_factory=set)
     """The lost machines that no operator removes."""
     removals: list[Removal] = field(default_factory=list)
     """All removals that operators have started."""
@@ -75,7 +75,7 @@ class FaultState:
     """The machines that have lost power and have not booted since."""
     no_partition_until: float = 0.0
     """The virtual time before which no partition may start."""
-    changing: int = 0
+    changes_in_progress: int = 0
     """The number of pool and network changes that are in progress."""
     retired: set[str] = field(default_factory=set)
     """The machines whose daemons were told to leave permanently, and must not be restarted."""
@@ -85,7 +85,7 @@ class FaultState:
     """The machines whose daemons are cordoned, each with its value of `SetCordoned.may_stay`."""
     counts: dict[str, int] = field(default_factory=dict)
     """The counts of the landmarks (rare situations) that only the faults can detect."""
-    kept_off: dict[str, float] = field(default_factory=dict)
+    powered_off_until: dict[str, float] = field(default_factory=dict)
     """The time until which each machine stays powered off, by machine name."""
     phase: int = 0
     """Incrementing this number stops all recurring faults, even if `until` is extended afterwards."""
@@ -103,7 +103,7 @@ class FaultState:
         return served.issuperset(self.seeds)
 
     @property
-    def over(self) -> bool:
+    def is_over(self) -> bool:
         """Whether the period of fault injection has ended."""
         return self.world.now >= self.until
 
@@ -112,7 +112,7 @@ class FaultState:
         phase = self.phase
 
         def repeat() -> None:
-            if not self.over and phase == self.phase:
+            if not self.is_over and phase == self.phase:
                 act()
                 self.world.timeline.after(rng.expovariate(1 / mean_s), repeat)
 
@@ -130,13 +130,15 @@ class FaultState:
 
     def restart_daemon(self, machine: Machine) -> None:
         """Restarts a daemon that is down, as a service manager would, unless it must stay down."""
-        if machine.running or any(machine.name in down for down in (self.gone, self.retired, self.kept_off)):
+        if machine.running or any(
+            machine.name in down for down in (self.gone, self.retired, self.powered_off_until)
+        ):
             return
         self.observer.mark("start", f"{machine.name} starts", [machine.name])
         machine.start()
         if machine.running and machine.name in self.powered_off:
             self.powered_off.discard(machine.name)
-            self.clients.rebooted(machine)
+            self.clients.collect_after_boot(machine)
 
     def join(self) -> Machine:
         """Adds and starts a new machine, which joins through the seeds."""
@@ -149,51 +151,53 @@ class FaultState:
         return machine
 
     def keep_off(self, machines: Sequence[Machine], seconds: float) -> None:
-        """Powers off hosts for a number of seconds, or until `switch_on` is called."""
+        """Powers off hosts for a number of seconds, or until `power_on` is called."""
         until = self.world.now + seconds
-        self.kept_off.update((machine.name, until) for machine in machines)
+        self.powered_off_until.update((machine.name, until) for machine in machines)
         self.cut_power(machines)
 
         def end() -> None:
-            self.switch_on([machine for machine in machines if self.kept_off.get(machine.name) == until])
+            self.power_on(
+                [machine for machine in machines if self.powered_off_until.get(machine.name) == until]
+            )
 
         self.world.timeline.at(until, end)
 
-    def switch_on(self, machines: Sequence[Machine]) -> None:
+    def power_on(self, machines: Sequence[Machine]) -> None:
         """Boots those of the hosts that `keep_off` has powered off."""
         for machine in machines:
-            if self.kept_off.pop(machine.name, None) is not None:
+            if self.powered_off_until.pop(machine.name, None) is not None:
                 self.restart_daemon(machine)
 
     def wait_for_members(self) -> None:
         """Gives all daemons the long `sync_wait` that the manual requires for restoring snapshots."""
-        self.world.allocation = replace(self.world.allocation, sync_wait_s=PATIENCE_S)
+        self.world.allocation = replace(self.world.allocation, sync_wait_s=SYNC_WAIT_S)
         for machine in self.world.machines.values():
-            allocation = replace(machine.settings.allocation, sync_wait_s=PATIENCE_S)
+            allocation = replace(machine.settings.allocation, sync_wait_s=SYNC_WAIT_S)
             machine.settings = replace(machine.settings, allocation=allocation)
 
-    def cut_power(self, machines: Sequence[Machine], *, for_good: bool = False) -> None:
+    def cut_power(self, machines: Sequence[Machine], *, permanently: bool = False) -> None:
         """
         Powers off hosts immediately, which ends their pods. Their runtimes clean up at the next boot.
 
-        If `for_good` is set, the clients of durable allocations disappear as well.
+        If `permanently` is set, the clients of durable allocations disappear as well.
         """
-        if for_good:
+        if permanently:
             self.clients.follow()  # clients with transferred allocations are not lost with the host
         for machine in machines:
             self.powered_off.add(machine.name)
-            self.clients.emptied(machine, for_good=for_good)
-            self.world.emit(Emptied(self.world.now, machine.name, for_good, machine.name in self.gone))
+            self.clients.forget_pods(machine, permanently=permanently)
+            self.world.emit(PowerLost(self.world.now, machine.name, permanently, machine.name in self.gone))
             machine.lose_power()
 
     def lose(self, machines: Sequence[Machine]) -> None:
         """Marks hosts as permanently lost and powers them off, which ends all their clients."""
         self.gone.update(machine.name for machine in machines)
-        self.cut_power(machines, for_good=True)
+        self.cut_power(machines, permanently=True)
 
     def schedule_return(self, machine: Machine, rng: Random) -> None:
         """Boots a lost machine some time after its removal, unless fault injection has ended by then."""
-        if machine.name in self.removed and not self.over:
+        if machine.name in self.removed and not self.is_over:
             self.removed.discard(machine.name)
             self.gone.discard(machine.name)
             self.count("returned")
@@ -201,13 +205,13 @@ class FaultState:
             allocation = replace(machine.settings.allocation, sync_wait_s=RETURN_WAIT_S)
             machine.settings = replace(machine.settings, allocation=allocation)
             self.restart_daemon(machine)
-        elif not self.over:
+        elif not self.is_over:
             self.world.timeline.after(rng.expovariate(1 / RETURN_S), self.schedule_return, machine, rng)
 
-    def empty(self, machine: Machine) -> None:
+    def end_old_pods(self, machine: Machine) -> None:
         """Reboots a host to end all its pods, including those with addresses from an earlier identity."""
         if machine.name not in self.rebooted:
-            self.cut_power([machine], for_good=True)
+            self.cut_power([machine], permanently=True)
         self.restart_daemon(machine)
 
     def remove(self, names: Collection[str], at: str, rng: Random, *, force: bool = False) -> Removal:
@@ -215,8 +219,10 @@ class FaultState:
         self.observer.mark(
             "phase", f"{at} is asked to remove {', '.join(sorted(names))}", [at, *sorted(names)]
         )
-        lives = tuple(self.world.machines[name].life for name in sorted(names) if name in self.world.machines)
-        self.world.emit(Condemned(self.world.now, lives))
+        identities = tuple(
+            self.world.machines[name].life for name in sorted(names) if name in self.world.machines
+        )
+        self.world.emit(RemovalRequested(self.world.now, identities))
         removal = Removal(self, names, at, rng, force=force)
         self.removals.append(removal)
         removal.ask()
@@ -256,10 +262,10 @@ class FaultState:
         callback: Callable[[Response | None], None] | None = None,
     ) -> None:
         """Asks a daemon to create or delete a network."""
-        self.changing += 1
+        self.changes_in_progress += 1
 
         def on_result(result: RequestResult | None) -> None:
-            self.changing -= 1
+            self.changes_in_progress -= 1
             response = None if result is None else result.response
             match response:
                 case NetworkChanged():
@@ -275,10 +281,10 @@ class FaultState:
 
     def _change_pool(self, machine: Machine, request: ChangePool, callback: ResponseCallback) -> None:
         self.observer.mark("phase", f"{machine.name} is asked to change pool {request.name}", [machine.name])
-        self.changing += 1
+        self.changes_in_progress += 1
 
         def on_response(response: Response | None) -> None:
-            self.changing -= 1
+            self.changes_in_progress -= 1
             match response:
                 case PoolChanged():
                     self.count("pool-changed")
@@ -293,7 +299,7 @@ class FaultState:
     def snapshot(self, machine: Machine) -> HostSnapshot:
         """Returns a snapshot of a host's disk and of the clients that hold addresses there."""
         clients = [
-            client for client in self.clients.here.values() if client.machine is machine and client.size
+            client for client in self.clients.active.values() if client.machine is machine and client.size
         ]
         return HostSnapshot(machine.disk.snapshot(), clients)
 
@@ -302,8 +308,8 @@ class FaultState:
         machine: Machine,
         snapshot: HostSnapshot,
         *,
-        apart: bool = False,
-        marked_by: Random | None = None,
+        isolated: bool = False,
+        identity_rng: Random | None = None,
     ) -> None:
         """
         Restores a host from a snapshot, and starts its daemon. Pods that started later disappear.
@@ -311,20 +317,22 @@ class FaultState:
         Args:
             machine: The host.
             snapshot: The result of an earlier call to `snapshot`.
-            apart: Whether the host can reach no daemon that has newer records than the snapshot.
-            marked_by: If given, the operator runs `weaveipam restored` first, and this generator supplies the
-                random bits of the new identity.
+            isolated: Whether the host can reach no daemon that has newer records than the snapshot.
+            identity_rng: If given, the operator runs `weaveipam restored` first, and this generator supplies
+                the random bits of the new identity.
         """
         restored_clients = [client for client in snapshot.clients if not client.leaving]
         self.clients.follow()  # allocations that were transferred here since the snapshot are lost
         self.cut_power([machine])
         machine.disk.roll_back(snapshot.disk)
-        if marked_by is not None:
-            mark_restored(machine, marked_by)
-        self.world.forgot(machine, older=True, apart=apart, cause="" if marked_by is None else "restored")
+        if identity_rng is not None:
+            mark_restored(machine, identity_rng)
+        self.world.report_lost_records(
+            machine, older=True, isolated=isolated, cause="" if identity_rng is None else "restored"
+        )
         for client in restored_clients:
             client.leaving = False
-            self.clients.here[client.key] = client
+            self.clients.active[client.key] = client
         self.restart_daemon(machine)
 
     def tell_to_leave(self, machine: Machine) -> None:

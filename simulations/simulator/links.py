@@ -44,7 +44,7 @@ class Quality:
     """The size above which datagrams are silently dropped."""
 
 
-def worse(one: Quality, other: Quality) -> Quality:
+def worst_of(one: Quality, other: Quality) -> Quality:
     """Returns a quality that has the worse value of the two for each property."""
     return Quality(
         delay_s=max(one.delay_s, other.delay_s),
@@ -121,6 +121,6 @@ class Links:
         ends = (source if source in impaired else "", target if target in impaired else "")
         found = self._cache.get(ends)
         if found is None:
-            found = reduce(worse, (impaired[end] for end in ends if end), self._quality)
+            found = reduce(worst_of, (impaired[end] for end in ends if end), self._quality)
             self._cache[ends] = found
         return found

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from simulations.simulator.clock import WALL_EPOCH_S
-from simulations.simulator.facts import Condemned, Removed
+from simulations.simulator.facts import RemovalRequested, Removed
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine, RequestResult
 from weaveipam.controller.nodes.removal import Bindings, MemberInfo, NodeInfo, RemovalPlan, RemovalPlanner
@@ -58,7 +58,7 @@ class NodePool:
         """Deletes these Nodes, and permanently powers off their hosts."""
         self._register()
         machines = [self._world.machines[name] for name in names]
-        self._world.emit(Condemned(self._world.now, tuple(machine.life for machine in machines)))
+        self._world.emit(RemovalRequested(self._world.now, tuple(machine.life for machine in machines)))
         for name in names:
             del self._nodes[name]
             self._deleted.add(name)

@@ -14,12 +14,12 @@ from ring.ring import Run
 from simulations.simulator.facts import Observed, View
 from simulations.simulator.machine import Machine
 from simulations.simulator.outcome import Chart, Mark
-from simulations.simulator.pools import shown_pools
+from simulations.simulator.pools import reported_pools
 from simulations.simulator.samples import Samples
 from simulations.simulator.views import runs_of, view_of
 from simulations.simulator.world import World
 
-SMALL = 12
+SMALL_CLUSTER_MAX = 12
 """The largest cluster in which rings are compared whenever ownership may have changed."""
 MACHINES_PER_S = 10
 """The average number of machines that are observed per virtual second in a larger cluster."""
@@ -38,7 +38,7 @@ class Observer:
         self.world = world
         self.marks: list[Mark] = []
         self.samples = Samples(world.layout.pools)
-        self.spells: list[float] = []
+        self.divergences_s: list[float] = []
         """The duration in seconds of each completed period in which the rings differed."""
         self._latest: dict[str, View] = {}
         """The latest sampled state of each daemon, by machine name."""
@@ -53,7 +53,7 @@ class Observer:
     def start(self) -> None:
         """Starts the periodic observations. Their interval grows with the number of machines."""
         machine_count = len(self.world.machines)
-        self._is_small = machine_count <= SMALL
+        self._is_small = machine_count <= SMALL_CLUSTER_MAX
         base_interval_s = 1.0 if self._is_small else machine_count / MACHINES_PER_S
         self._interval_s = max(base_interval_s, self._seconds / OBSERVATIONS_MAX)
         self._sample_s = max(self._interval_s, self._seconds / SAMPLES_MAX)
@@ -65,7 +65,7 @@ class Observer:
     ) -> dict[str, View]:
         """Reports the current state of all daemons to the checkers, and returns it by machine name."""
         views = self.views()
-        self.world.pools = shown_pools(views, self.world.pools)
+        self.world.pools = reported_pools(views, self.world.pools)
         reach = self._reachability()
         stable_reach = {name: reach[name] & self._reach.get(name, frozenset()) for name in reach}
         self._reach = reach
@@ -95,7 +95,7 @@ class Observer:
 
     def chart(self) -> Chart:
         """Returns the data for the charts."""
-        return self.samples.chart(self.world.machines, self.marks, self.spells)
+        return self.samples.chart(self.world.machines, self.marks, self.divergences_s)
 
     # Observing
 
@@ -119,9 +119,11 @@ class Observer:
         }
         rings = [view.rings for view in states.values() if view is not None and view.serving]
         # Draw only one daemon's rings, because there can be thousands of daemons and they rarely differ.
-        drawn = max(rings, key=lambda ring_runs: sum(map(len, ring_runs.values())), default={})
+        largest_rings = max(rings, key=lambda ring_runs: sum(map(len, ring_runs.values())), default={})
         refused = sum(world.failures.values())
-        self.samples.take(world.now, states, [drawn], world.network.sent_bytes, world.given_count, refused)
+        self.samples.take(
+            world.now, states, [largest_rings], world.network.sent_bytes, world.allocation_count, refused
+        )
 
     def _reachability(self) -> dict[str, frozenset[str]]:
         """Returns, for each running machine, the running machines that it can reach in both directions."""
@@ -150,7 +152,7 @@ class Observer:
             self._diverged_since = now if self._diverged_since is None else self._diverged_since
             self.world.timeline.after(delay_s, self._compare, max(delay_s, min(1.2 * delay_s, COMPARE_S_MAX)))
         elif self._diverged_since is not None:
-            self.spells.append(now - self._diverged_since)
+            self.divergences_s.append(now - self._diverged_since)
             self._diverged_since = None
 
     def agree(self) -> bool:

@@ -74,8 +74,10 @@ def use_new_pools(state: FaultState, rng: Random) -> str:
             others = [
                 host for host in world.running() if host.name not in {machine.name, *state.clients.cordoned}
             ]
-            if isinstance(response, PoolChanged) and others and not state.over:
-                client = state.clients.wish(rng.choice(others), RequestOptions(wants=(Want(pools=(name,)),)))
+            if isinstance(response, PoolChanged) and others and not state.is_over:
+                client = state.clients.add_with_options(
+                    rng.choice(others), RequestOptions(wants=(Want(pools=(name,)),))
+                )
                 state.clients.hold(client, rng.expovariate(1 / mean_s))
 
         if number < NEW_POOLS_MAX:

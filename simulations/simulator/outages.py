@@ -28,7 +28,11 @@ def churn_names(state: FaultState, rng: Random) -> str:
     is_fatal = rng.random() < 1 / 2
 
     def lose(machine: Machine) -> None:
-        if not state.over and "lost-with-name" not in state.counts and _lose_and_remove(state, machine, rng):
+        if (
+            not state.is_over
+            and "lost-with-name" not in state.counts
+            and _lose_and_remove(state, machine, rng)
+        ):
             state.count("lost-with-name")
 
     def on_name_served(machine: Machine) -> None:
@@ -50,7 +54,7 @@ def long_absence(state: FaultState, rng: Random) -> str:
     down_s = state.until * rng.choice((0.2, 0.4))
 
     def power_off(machine: Machine) -> None:
-        if not state.is_formed or state.kept_off:
+        if not state.is_formed or state.powered_off_until:
             return
         state.observer.mark("power-cut", f"{machine.name} is down", [machine.name], down_s)
         state.count("away")
@@ -59,7 +63,7 @@ def long_absence(state: FaultState, rng: Random) -> str:
 
     def lose_another(returned: Machine) -> None:
         others = [machine for machine in state.world.running() if machine is not returned]
-        if others and not state.over:
+        if others and not state.is_over:
             _lose_and_remove(state, rng.choice(others), rng)
 
     state.every_on_random_machine(down_s / 2, rng, power_off)
@@ -73,7 +77,7 @@ def late_return(state: FaultState, rng: Random) -> str:
 
     def lose(machine: Machine) -> None:
         keys = state.stateful.pods_at(machine)
-        if keys and not state.gone - state.off and _lose_and_remove(state, machine, rng):
+        if keys and not state.gone - state.never_removed and _lose_and_remove(state, machine, rng):
             state.clients.other_keys += keys
             state.schedule_return(machine, rng)
             for key in keys:
@@ -89,10 +93,10 @@ def late_return(state: FaultState, rng: Random) -> str:
         def ask() -> None:
             if machine.running:
                 world.ask(machine, Release(key), on_response)
-            elif not state.over or machine.name not in state.gone:
+            elif not state.is_over or machine.name not in state.gone:
                 delete(machine, key)
 
-        world.timeline.after(RETRY_S if state.over else rng.expovariate(1 / delay_s), ask)
+        world.timeline.after(RETRY_S if state.is_over else rng.expovariate(1 / delay_s), ask)
 
     state.every_on_random_machine(2.0, rng, lose)
     return f"after a removal, and pods are deleted {delay_s:g} s later"
@@ -125,7 +129,12 @@ def fail_zones(state: FaultState, rng: Random) -> str:
     def fail() -> None:
         zone = rng.choice(ZONES)
         inside = [name for name in world.machines if world.zones.get(name) == zone and name not in state.gone]
-        if not inside or state.kept_off or world.network.is_cut or world.now < state.no_partition_until:
+        if (
+            not inside
+            or state.powered_off_until
+            or world.network.is_cut
+            or world.now < state.no_partition_until
+        ):
             return
         state.count("zone-failed")
         if rng.random() < 1 / 2:

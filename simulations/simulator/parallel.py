@@ -31,7 +31,7 @@ SIMULATOR = "simulator"
 _STACK_LINES = 30
 
 
-def failed(plan: Plan, text: str, tail: Sequence[str] = ()) -> Outcome:
+def failed_outcome(plan: Plan, text: str, tail: Sequence[str] = ()) -> Outcome:
     """Returns the outcome for a run that could not finish: one `SIMULATOR` violation and no measurements."""
     return Outcome(
         seed=plan.seed,
@@ -56,25 +56,25 @@ def failed(plan: Plan, text: str, tail: Sequence[str] = ()) -> Outcome:
     )
 
 
-def attempt(plan: Plan, run: Runner, *, draw: bool = True) -> Outcome:
+def attempt(plan: Plan, run: Runner, *, keep_chart: bool = True) -> Outcome:
     """
     Runs a plan and returns its outcome. An exception becomes a failed outcome with the traceback.
 
     Args:
         plan: The plan to run.
         run: The function that runs it.
-        draw: Whether to keep the chart data, which is by far the largest part of an outcome.
+        keep_chart: Whether to keep the chart data, which is by far the largest part of an outcome.
     """
     try:
         outcome = run(plan)
     except Exception as error:  # noqa: BLE001 - the outcome must name the seed of any error
         stack = traceback.format_exc().splitlines()[-_STACK_LINES:]
-        return failed(plan, f"the simulator raised {type(error).__name__}: {error}", stack)
+        return failed_outcome(plan, f"the simulator raised {type(error).__name__}: {error}", stack)
     return replace(
         outcome,
         replay=outcome.replay or plan.command(),
         commit=outcome.commit or commit(),
-        chart=outcome.chart if draw else None,
+        chart=outcome.chart if keep_chart else None,
     )
 
 
@@ -83,7 +83,7 @@ def cores() -> int:
     return len(os.sched_getaffinity(0))
 
 
-def run_all(plans: Sequence[Plan], run: Runner, jobs: int, *, draw: bool = False) -> Generator[Outcome]:
+def run_all(plans: Sequence[Plan], run: Runner, jobs: int, *, keep_chart: bool = False) -> Generator[Outcome]:
     """
     Runs plans in parallel, and yields each outcome as soon as it is available.
 
@@ -93,10 +93,10 @@ def run_all(plans: Sequence[Plan], run: Runner, jobs: int, *, draw: bool = False
         plans: The plans, in the order in which they are started.
         run: The function that runs one plan.
         jobs: The number of worker processes, at least 1.
-        draw: Whether to keep the chart data in the outcomes.
+        keep_chart: Whether to keep the chart data in the outcomes.
     """
     waiting = list(reversed(plans))
-    job = partial(attempt, run=run, draw=draw)
+    job = partial(attempt, run=run, keep_chart=keep_chart)
     workers = [_Worker(job) for _ in range(min(jobs, len(plans)))]
     try:
         for worker in workers:
@@ -143,7 +143,7 @@ class _Worker:
             outcome = self.pipe.recv()
         except (EOFError, OSError):
             self.process.join()
-            return failed(plan, f"the process that ran it {_describe_exit(self.process.exitcode)}")
+            return failed_outcome(plan, f"the process that ran it {_describe_exit(self.process.exitcode)}")
         assert isinstance(outcome, Outcome)
         return outcome
 

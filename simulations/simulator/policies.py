@@ -30,11 +30,11 @@ from weaveipam.core.protocol.values import (
     Preallocation,
 )
 
-CHANCE = 1 / 3
+POLICIES_CHANCE = 1 / 3
 """The probability that the pools of a run have policies."""
-RESTRICTED = 1 / 3
+RESTRICTED_CHANCE = 1 / 3
 """The probability, in a run with policies, that selectors also apply to pods that request a pool by name."""
-DERIVED = 1 / 2
+DERIVED_CHANCE = 1 / 2
 """
 The probability, in a run with policies, that all pools but the first are marked as derived.
 
@@ -82,17 +82,17 @@ def random_policies(pool: Pool, rng: Random) -> Pool:
     )
 
 
-def restricting(pool: Pool) -> Pool:
+def make_restricted(pool: Pool) -> Pool:
     """Returns a copy of a pool whose selectors also apply to pods that request the pool by name."""
     return replace(pool, labels=tuple(sorted((*pool.labels, (RESTRICTED_LABEL, "true")))))
 
 
-def derived(pool: Pool) -> Pool:
+def make_derived(pool: Pool) -> Pool:
     """Returns a copy of a pool that is marked as derived from NADs, so it serves overlapping ranges."""
     return replace(pool, manual=True, labels=tuple(sorted((*pool.labels, (NAD_NAMESPACE_LABEL, "x")))))
 
 
-def draining(pool: Pool) -> Pool:
+def reserve_ipv6(pool: Pool) -> Pool:
     """Returns a copy of a pool with all its IPv6 addresses reserved, as they are while being removed."""
     ranges = (
         replace(part, reserved=_usable_ranges(part)) if part.family is Family.V6 else part
@@ -101,7 +101,7 @@ def draining(pool: Pool) -> Pool:
     return replace(pool, ranges=tuple(ranges))
 
 
-def trimmed(pool: Pool) -> Pool:
+def trim_reservations(pool: Pool) -> Pool:
     """Returns a copy of a resized pool without the reservations and pre-allocations that are outside it."""
     ranges = tuple(
         replace(addresses, reserved=subtract(_reserved_inside(addresses), addresses.excluded))
@@ -171,8 +171,10 @@ def random_request(pools: Sequence[Pool], rng: Random) -> RequestOptions:
     """Returns a random, possibly unsatisfiable, request for one of the pools. There must be a pool."""
     pool = rng.choice(pools)
     named = (pool.name,) if rng.random() < 1 / 2 else ()
-    draw = _request_spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(REQUEST_GENERATORS)
-    options = draw(pool, named, rng)
+    generate = (
+        _request_spanning if pool.is_derived and rng.random() < 1 / 2 else rng.choice(REQUEST_GENERATORS)
+    )
+    options = generate(pool, named, rng)
     subject = _random_subject(rng)
     if options == RequestOptions(wants=(Want(),)) and not subject.labels:
         # Simulate a host that has routes for only one pool.
@@ -192,10 +194,10 @@ def _random_subject(rng: Random) -> Subject:
 
 def _request_any(pool: Pool, named: tuple[str, ...], rng: Random) -> RequestOptions:
     """Returns a request for any permitted address, sometimes from a range that all nodes share."""
-    draw, first = rng.random(), pool.ranges[0]
-    if draw < 1 / 4:
+    roll, first = rng.random(), pool.ranges[0]
+    if roll < 1 / 4:
         return RequestOptions(wants=())
-    if draw > 3 / 4 and named:
+    if roll > 3 / 4 and named:
         within = Range(first.range.stop - max(1, first.range.size // 4), first.range.stop)
         return RequestOptions(wants=(Want(first.family, named, (within,), ranged=True, shared=True),))
     return RequestOptions(wants=(Want(pools=named, fallback=bool(named)),))

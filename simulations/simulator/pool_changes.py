@@ -12,7 +12,7 @@ from dataclasses import replace
 from random import Random
 
 from ring.address import Range, parse_range, subtract
-from simulations.simulator.policies import random_policies, trimmed
+from simulations.simulator.policies import random_policies, trim_reservations
 from simulations.simulator.pools import rings_of
 from simulations.simulator.world import World
 from weaveipam.config.pools import parse_pool
@@ -39,9 +39,9 @@ STOCK = {
 """The ranges that are available for new pools, by network. Each network is a separate address space."""
 NESTED = "nest"
 """The network whose pools have prefix kinds, and are nested if their random kinds allow it."""
-OWN = 0.8
+OWN_POOL_CHANCE = 0.8
 """The probability of choosing only among the operator's own pools, if there are any, for a change."""
-DRAIN = 0.4
+DRAIN_CHANCE = 0.4
 """The probability that a change waits until the addresses that it removes have been released."""
 WAITS_S = (0.5, 3.0, 10.0)
 """The possible timeouts of a change."""
@@ -53,9 +53,9 @@ DELETE_NETWORK_CHANCE = 0.1
 """
 The probability that a change is accompanied by an attempt to delete a network, which may still have pools.
 """
-SMALLEST = 2
+POOL_SIZE_MIN = 2
 """The size of the smallest pool that is created in a free block."""
-NEAR_FULL = 3
+MANY_POOLS = 3
 """The number of operator-created pools at which new pools become rare."""
 
 
@@ -95,14 +95,14 @@ def random_change(
     own = [pool for pool in pools if pool.name in NAMES]
     unused_names = [name for name in NAMES if name not in {pool.name for pool in pools}]
     if not name:
-        creates = not own or (unused_names and rng.random() < (1 / 3 if len(own) < NEAR_FULL else 0.1))
-        candidates = own if own and rng.random() < OWN else list(pools)
+        creates = not own or (unused_names and rng.random() < (1 / 3 if len(own) < MANY_POOLS else 0.1))
+        candidates = own if own and rng.random() < OWN_POOL_CHANCE else list(pools)
         name = rng.choice(unused_names) if creates or not candidates else rng.choice(candidates).name
     base = next((pool for pool in pools if pool.name == name), None)
     wanted = _random_pool(name, rng) if base is None else rng.choice(KINDS)(base, rng)
     if base is None and wanted is not None and policies:
         wanted = random_policies(wanted, rng)
-    return ChangePool(name, base, wanted, drain=rng.random() < DRAIN, wait_s=rng.choice(WAITS_S))
+    return ChangePool(name, base, wanted, drain=rng.random() < DRAIN_CHANCE, wait_s=rng.choice(WAITS_S))
 
 
 def new_pool(world: World, name: str, addresses: str) -> ChangePool:
@@ -119,13 +119,13 @@ def random_block_request(pools: Sequence[Pool], rng: Random) -> Allocate | None:
         (pool.name, addresses)
         for pool in pools
         for addresses in pool.ranges
-        if pool.kind in PARENTS[PrefixKind.POOL] and addresses.range.size > SMALLEST
+        if pool.kind in PARENTS[PrefixKind.POOL] and addresses.range.size > POOL_SIZE_MIN
     ]
     if not parents or not unused_names:
         return None
     parent, pool_range = rng.choice(parents)
-    # Halve the parent's size a random number of times, but not below `SMALLEST`.
-    size = pool_range.range.size >> rng.randint(1, (pool_range.range.size // SMALLEST).bit_length() - 1)
+    # Halve the parent's size a random number of times, but not below `POOL_SIZE_MIN`.
+    size = pool_range.range.size >> rng.randint(1, (pool_range.range.size // POOL_SIZE_MIN).bit_length() - 1)
     want = Want(
         pool_range.family,
         (parent,),
@@ -195,7 +195,7 @@ def _toggle_exclusion(pool: Pool, rng: Random) -> Pool:
 
 
 def _with_ranges(pool: Pool, ranges: Sequence[PoolRange]) -> Pool:
-    return trimmed(replace(pool, ranges=_pool(pool.name, pool.network, ranges).ranges))
+    return trim_reservations(replace(pool, ranges=_pool(pool.name, pool.network, ranges).ranges))
 
 
 def _toggle_disabled(pool: Pool, _rng: Random) -> Pool:

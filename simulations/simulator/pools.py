@@ -35,7 +35,7 @@ def hulls_of(pools: Iterable[Pool]) -> dict[RingId, Range]:
     return {ring: Range(domain[0].start, domain[-1].stop) for ring, domain in domains_of(pools).items()}
 
 
-def shown_pools(views: Mapping[str, View], before: tuple[Pool, ...]) -> tuple[Pool, ...]:
+def reported_pools(views: Mapping[str, View], before: tuple[Pool, ...]) -> tuple[Pool, ...]:
     """Returns the pools of the first serving daemon that reports them, or `before` if no daemon does."""
     reported = (view.pools for view in views.values() if view.serving and view.pools is not None)
     return next(reported, before)
@@ -54,7 +54,7 @@ def pools_at(pools: Iterable[Pool], address: tuple[RingId, Range]) -> list[Pool]
     ]
 
 
-def is_mixed(pool: Pool) -> bool:
+def is_dual_stack(pool: Pool) -> bool:
     """Returns whether a pool is dual-stack. Its counters cover both families, but a client wants one."""
     return len({addresses.family for addresses in pool.ranges}) > 1
 

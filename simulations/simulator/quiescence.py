@@ -16,7 +16,7 @@ from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.protocol.messages.voting import Candidacy
 from weaveipam.core.protocol.records import ConfigRecord, RosterEntry
 
-PATIENCE_CHECKS = 16
+ADAPTATION_CHECKS = 16
 """The time allowed for noticing an absence and making the decisions, in units of `member_check_s`."""
 
 
@@ -31,7 +31,7 @@ def wait_for_adaptation(stage: SimulatedStage) -> None:
         return quiet is None or not any(weaknesses(quiet))
 
     check_s = world.allocation.member_check_s
-    stage.wait(is_adapted, PATIENCE_CHECKS * check_s, check_s)
+    stage.wait(is_adapted, ADAPTATION_CHECKS * check_s, check_s)
     if (quiet := _quiet_fact(state)) is not None:
         world.emit(quiet)
 

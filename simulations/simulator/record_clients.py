@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 from simulations.checkers.base import Address
 from simulations.simulator.clients import RETRY_S
-from simulations.simulator.facts import RecordAnswered, RecordAsked, RecordKind
+from simulations.simulator.facts import RecordAsked, RecordKind, RecordResult
 from simulations.simulator.health import HealthMonitor
 from simulations.simulator.host_faults import FaultState
 from simulations.simulator.machine import Machine
@@ -74,7 +74,7 @@ class RecordClients:
 
     def allocate(self, client: RecordClient, machine: Machine, address: Address | None = None) -> None:
         """Requests the client's addresses from a running daemon, or specifically `address` if it is given."""
-        want = Want(pools=(self._state.clients.open_pools()[0].name,))
+        want = Want(pools=(self._state.clients.client_pools()[0].name,))
         if address is not None:
             want = replace(want, family=address[0].family, within=(address[1],))
         request = Allocate(client.key, wants=(want,), wait_s=WAIT_S, at=1 + int(self._world.now))
@@ -85,7 +85,7 @@ class RecordClients:
             request = replace(request, durable=True, cluster_wide=client.kind == "cluster")
         if client.is_held and self._monitor.unremoved():
             self._state.count("repeated-before-removal")
-        report_result = self._report_request(client, machine, give=True)
+        report_result = self._report_request(client, machine, is_allocation=True)
 
         def on_response(response: Response | None) -> None:
             if isinstance(response, Allocated):
@@ -120,7 +120,7 @@ class RecordClients:
         """Releases the client's record on one running daemon or, if `everywhere` is set, on all members."""
         request = Release(kept_key(client.key) if client.kind == "sticky" else client.key)
         client.is_held, client.is_releasing = False, True
-        report_result = self._report_request(client, machine, give=False)
+        report_result = self._report_request(client, machine, is_allocation=False)
         # Releasing a name has no effect on a pod that still uses it, such as a pod from a restored snapshot.
         has_pod = client.kind == "sticky" and any(not allocation.waits for _, allocation in self.find(client))
 
@@ -161,19 +161,19 @@ class RecordClients:
         found = [(client, *each) for client in self.by_key.values() for each in self.find(client)]
         for client, machine, allocation in found:
             if not client.is_busy and machine.running:
-                report_result = self._report_request(client, machine, give=False)
+                report_result = self._report_request(client, machine, is_allocation=False)
                 report_result(None, set(), None)
                 self._send(machine, Release(allocation.key), lambda _response: None)
         return is_complete and not found
 
     def _report_request(
-        self, client: RecordClient, machine: Machine, *, give: bool
+        self, client: RecordClient, machine: Machine, *, is_allocation: bool
     ) -> Callable[[tuple[Address, ...] | None, set[str], Response | None], None]:
-        """Reports a request to the checkers, and returns a function that reports its `RecordAnswered`."""
+        """Reports a request to the checkers, and returns a function that reports its `RecordResult`."""
         assert not client.is_busy
         world, was_healthy = self._world, self._monitor.is_healthy
         client.is_busy = True
-        world.emit(RecordAsked(world.now, client.key, client.kind, machine.name, give))
+        world.emit(RecordAsked(world.now, client.key, client.kind, machine.name, is_allocation))
 
         def report_result(
             addresses: tuple[Address, ...] | None, holders: set[str], response: Response | None
@@ -181,9 +181,7 @@ class RecordClients:
             client.is_busy = False
             is_healthy = was_healthy and self._monitor.is_healthy
             detail = response.detail if isinstance(response, Refusal) else ""
-            world.emit(
-                RecordAnswered(world.now, client.key, addresses, frozenset(holders), is_healthy, detail)
-            )
+            world.emit(RecordResult(world.now, client.key, addresses, frozenset(holders), is_healthy, detail))
 
         return report_result
 

@@ -32,9 +32,9 @@ KINDS: tuple[RecordKind, ...] = ("ordinary", "ordinary", "cluster", "sticky")
 CLIENTS_MAX = 32
 REQUESTS_PER_S = (1.0, 4.0, 10.0)
 """The possible request rates of a run."""
-OUTAGE, DOWNGRADE = 0.4, 0.15
+OUTAGE_CHANCE, DOWNGRADE_CHANCE = 0.4, 0.15
 """The probabilities that one host is down, or runs the previous release, during a period of faults."""
-RECOVERED = 0.8
+RECOVERY_CHANCE = 0.8
 """The probability that the cluster can recover from the faults before a disk is lost."""
 WITNESSES_MAX = 2
 """
@@ -135,7 +135,7 @@ class _Rounds:
         victim, loss = rng.choice(self._stage.world.running()), rng.choice(LOSSES)
         records.snapshot(victim.name)
         self._inject_faults(rng.uniform(2.0, 10.0), may_downgrade=True)
-        if rng.random() < RECOVERED and not records.recover():
+        if rng.random() < RECOVERY_CHANCE and not records.recover():
             return False
         if loss == "rolled-back" and not self._stage.wait(
             lambda: self._is_detectable(victim), WITNESS_S, 0.05
@@ -192,10 +192,10 @@ class _Rounds:
         state.until = world.now + seconds
         faults.begin(self._faults, state, f"{self._seed}/{state.phase}")
         machine = rng.choice([host for name, host in world.machines.items() if name not in state.gone])
-        if rng.random() < OUTAGE:
+        if rng.random() < OUTAGE_CHANCE:
             state.observer.mark("power-cut", "power failure", [machine.name], seconds)
             state.keep_off([machine], seconds)
-        elif may_downgrade and rng.random() < DOWNGRADE:
+        elif may_downgrade and rng.random() < DOWNGRADE_CHANCE:
             self._records.downgrade(machine.name)
         self._records.monitor.is_disturbed = True
         self._stage.run(seconds)

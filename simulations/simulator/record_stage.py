@@ -99,7 +99,7 @@ class RecordStage:
         """Boots a host from its snapshot. If `marked` is set, runs `weaveipam restored` first."""
         machine = self._prepare(name, "is restored from a snapshot")
         snapshot = HostSnapshot(self._snapshots[name], [])
-        self._state.roll_back(machine, snapshot, marked_by=self._rng if marked else None)
+        self._state.roll_back(machine, snapshot, identity_rng=self._rng if marked else None)
 
     def replace_disk(self, name: str) -> None:
         """Boots a host with an empty disk. This also brings back a host that was lost and removed."""
@@ -108,7 +108,7 @@ class RecordStage:
         self._state.cut_power([machine])
         machine.disk.wipe()
         if not was_lost:
-            self._world.forgot(machine)
+            self._world.report_lost_records(machine)
         self._world.has_lost_records = True
         self.bring_back(name)
 
@@ -117,7 +117,7 @@ class RecordStage:
         machine = self._prepare(name, "is damaged")
         self._state.cut_power([machine])
         salvage(machine, self._rng, kinds)
-        self._world.forgot(machine, cause="damaged")
+        self._world.report_lost_records(machine, cause="damaged")
         self._state.restart_daemon(machine)
 
     def lose_host(self, name: str) -> None:

@@ -24,9 +24,9 @@ from weaveipam.daemon.salvage import Row, Salvage
 
 PAGE_ROWS_MAX = 30
 """The most rows that are lost with one database page."""
-UNREADABLE = 0.1
+UNREADABLE_CHANCE = 0.1
 """The probability that a damaged store is completely unreadable."""
-LOST_PAGE = 0.4
+LOST_PAGE_CHANCE = 0.4
 """The probability that the damage destroys a whole page rather than individual rows."""
 
 
@@ -40,7 +40,7 @@ def salvage(machine: Machine, rng: Random, kinds: tuple[str, ...] | None = None)
         kinds: The values of `RecordKey.kind` whose records are corrupted, or None for random damage.
     """
     snapshot = machine.disk.snapshot()
-    if snapshot.damaged or (kinds is None and rng.random() < UNREADABLE):
+    if snapshot.damaged or (kinds is None and rng.random() < UNREADABLE_CHANCE):
         machine.disk.damage()
         return
     owner = identity_text(map(decode_record, snapshot.records.values())).encode()
@@ -52,7 +52,7 @@ def salvage(machine: Machine, rng: Random, kinds: tuple[str, ...] | None = None)
     unread_pages = 0
     if kinds is not None:
         rows = [_corrupt(row) if row[0].decode() in kinds else row for row in rows]
-    elif rng.random() < LOST_PAGE:
+    elif rng.random() < LOST_PAGE_CHANCE:
         first, unread_pages = rng.randint(0, len(rows)), 1
         del rows[first : first + rng.randint(1, PAGE_ROWS_MAX)]
     else:

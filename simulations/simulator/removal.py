@@ -38,13 +38,13 @@ class OperatorContext(Protocol):
     """The machines that are permanently lost. All others survive."""
     removed: set[str]
     """The lost machines whose removal has been confirmed."""
-    off: set[str]
+    never_removed: set[str]
     """The lost machines that no operator removes."""
 
     removals: list[Removal]
     """All removals that operators have started."""
 
-    def empty(self, machine: Machine) -> None:
+    def end_old_pods(self, machine: Machine) -> None:
         """Ends all pods that use allocations from the machine's earlier identities."""
         ...
 
@@ -57,9 +57,9 @@ class OperatorContext(Protocol):
         ...
 
 
-COMMAND = re.compile(r"weaveipam peer remove ([^;]*?)(?= --survivors|;|$)")
+REMOVE_COMMAND = re.compile(r"weaveipam peer remove ([^;]*?)(?= --survivors|;|$)")
 """Extracts the names from a removal command that a daemon recommends."""
-PATIENCE = 5
+WAIT_CHECKS_MAX = 5
 """The number of checks after which lost electors are removed, even if a daemon also waits for live ones."""
 
 
@@ -89,13 +89,13 @@ class AdmissionOperator:
         names = _silent_electors(status.why_not_ready)
         if "run weaveipam check" in status.why_not_ready:
             names = sorted(self._recommended_removals())
-        lost = self._state.gone - self._state.off
+        lost = self._state.gone - self._state.never_removed
         removable = [name for name in names if "#" in name or name in lost]
         if not removable:
             self._wait_counts.pop(machine.name, None)
             return
         self._wait_counts[machine.name] = self._wait_counts.get(machine.name, 0) + 1
-        if len(removable) == len(names) or self._wait_counts[machine.name] >= PATIENCE:
+        if len(removable) == len(names) or self._wait_counts[machine.name] >= WAIT_CHECKS_MAX:
             others = [other.name for other in self._state.world.running() if other is not machine]
             self._state.remove(removable, self._rng.choice(others or [machine.name]), self._rng)
 
@@ -105,7 +105,9 @@ class AdmissionOperator:
         details = [
             problem.detail for check in checks if isinstance(check, Check) for problem in check.problems
         ]
-        return {name for detail in details for names in COMMAND.findall(detail) for name in names.split()}
+        return {
+            name for detail in details for names in REMOVE_COMMAND.findall(detail) for name in names.split()
+        }
 
 
 def _silent_electors(why_not_ready: str) -> list[str]:
@@ -140,7 +142,7 @@ class Removal:
         self._force = force
         self._needs_survivors = False
         """Whether the request must list all surviving daemons, because a daemon has asked for that."""
-        self._lives = {name: self._world.machines[name].life for name in self._names}
+        self._lost_identities = {name: self._world.machines[name].life for name in self._names}
         """The identity that each lost machine had when it was added to the command, by machine name."""
         self._unknown_to: dict[str, set[str]] = {name: set() for name in self._names}
         """For each member to be removed, the daemons that do not know it."""
@@ -150,7 +152,7 @@ class Removal:
     @property
     def is_done_or_stalled(self) -> bool:
         """Whether the removal is done, or is only waiting for lost machines that no operator removes."""
-        return self.done or (bool(self._awaited) and self._awaited <= self._state.off)
+        return self.done or (bool(self._awaited) and self._awaited <= self._state.never_removed)
 
     def ask(self) -> None:
         """Sends the command, and keeps repeating it until the removal is done."""
@@ -223,7 +225,9 @@ class Removal:
             for name in progress.awaited:
                 self._include(name)
             return
-        not_removed = [name for name in self._asked_names if self._lives[name] not in progress.removed]
+        not_removed = [
+            name for name in self._asked_names if self._lost_identities[name] not in progress.removed
+        ]
         removed_names = {identity.partition("#")[0] for identity in self._asked_identities}
         self._state.removed.update(
             removed_names.intersection(self._state.gone).union(self._asked_names).difference(not_removed)
@@ -233,7 +237,7 @@ class Removal:
         # While a daemon appears to be running, its name refers to an earlier identity, and only that one has
         # been removed. So specify the latest identity explicitly.
         self._identities -= self._asked_identities
-        self._identities.update(str(self._lives[name]) for name in not_removed)
+        self._identities.update(str(self._lost_identities[name]) for name in not_removed)
         self._record_unknown(())  # the command may still list members that no remaining daemon knows
         self.done = not self._names and not self._identities
         if not self.done:
@@ -241,19 +245,19 @@ class Removal:
 
     def _include(self, awaited: str) -> None:
         """Adds an awaited member to the command, if it is certain that the member will never respond."""
-        if awaited in self._state.off:
+        if awaited in self._state.never_removed:
             return
         if awaited in self._unknown_to or awaited in self._state.gone:
             self._unknown_to[awaited] = set()  # the daemon that is waiting for this member evidently knows it
         if awaited in self._state.gone:
             if awaited not in self._names:
                 self._names.append(awaited)
-                self._lives[awaited] = self._world.machines[awaited].life
+                self._lost_identities[awaited] = self._world.machines[awaited].life
             return
         name, _, incarnation = awaited.partition("#")
         if incarnation and awaited not in self._identities:
             self._state.count("removed-earlier")
-            self._state.empty(self._world.machines[name])
+            self._state.end_old_pods(self._world.machines[name])
             self._identities.add(awaited)
 
     def _record_unknown(self, names: Sequence[str]) -> None:

@@ -23,7 +23,7 @@ OFF_S = 6.0
 """Seconds for which the members that know of the decision stay powered off."""
 ASK_S = 2.5
 """Seconds from the restore until the second decision is requested."""
-RIVALS = (("before-restore", "10.70.0.0/29"), ("after-restore", "10.70.0.0/28"))
+CONFLICTING_POOLS = (("before-restore", "10.70.0.0/29"), ("after-restore", "10.70.0.0/28"))
 """The name and range of the pool that each decision creates. The ranges overlap."""
 
 
@@ -39,7 +39,7 @@ def restore_elector(state: FaultState, rng: Random) -> str:
             state.world.timeline.after(QUIET_S, begin, machine)
 
     def begin(machine: Machine) -> None:
-        if state.over or not _Restore(state, machine, rng).begin():
+        if state.is_over or not _Restore(state, machine, rng).begin():
             state.clients.cordoned.discard(machine.name)
             chosen.clear()
 
@@ -66,7 +66,7 @@ class _Restore:
         """
         elector, running = self._elector, self._world.running()
         progress = progress_of(elector) if elector.idle and is_ready(elector) else None
-        if progress is None or elector.life not in progress.electors or self._state.kept_off:
+        if progress is None or elector.life not in progress.electors or self._state.powered_off_until:
             return False
         others = [
             machine for machine in running if machine is not elector and machine.life in progress.electors
@@ -79,14 +79,14 @@ class _Restore:
             machine for name, machine in self._world.machines.items() if name not in self._state.gone
         ]
         uninformed = [machine for machine in survivors if machine is not elector and machine not in informed]
-        self._switch_off(uninformed)
-        change = new_pool(self._world, *RIVALS[0])
+        self._power_off(uninformed)
+        change = new_pool(self._world, *CONFLICTING_POOLS[0])
         self._state.change_pool(
             informed[0], change, lambda response: self._restore(response, informed, uninformed)
         )
         return True
 
-    def _switch_off(self, machines: Sequence[Machine]) -> None:
+    def _power_off(self, machines: Sequence[Machine]) -> None:
         self._state.observer.mark("power-cut", "power failure", [machine.name for machine in machines])
         self._state.keep_off(machines, OFF_S)
 
@@ -97,15 +97,15 @@ class _Restore:
         state, elector = self._state, self._elector
         state.clients.cordoned.discard(elector.name)
         is_spared = elector.name in {*state.gone, state.seeds[0]} or elector.life != self._life
-        if isinstance(response, PoolChanged) and not state.over and not is_spared and not elector.unmarked:
-            self._switch_off([machine for machine in informed if machine.name not in state.gone])
+        if isinstance(response, PoolChanged) and not state.is_over and not is_spared and not elector.unmarked:
+            self._power_off([machine for machine in informed if machine.name not in state.gone])
             state.observer.mark("disk", f"{elector.name} is restored from a snapshot", [elector.name])
             state.count("elector-restored")
             state.roll_back(elector, self._snapshot)
             self._world.timeline.after(ASK_S, self._request_conflicting_pool)
-        state.switch_on(uninformed)
+        state.power_on(uninformed)
 
     def _request_conflicting_pool(self) -> None:
         ready = [host for host in self._world.running() if self._world.serving(host) and is_ready(host)]
-        if ready and not self._state.over:
-            self._state.change_pool(self._rng.choice(ready), new_pool(self._world, *RIVALS[1]))
+        if ready and not self._state.is_over:
+            self._state.change_pool(self._rng.choice(ready), new_pool(self._world, *CONFLICTING_POOLS[1]))

@@ -53,9 +53,9 @@ CLOCK_FAULTS = frozenset({"clock-jump"})
 """The faults that make it impossible to check cooldowns and TTLs."""
 TEST_PRESET_MAX = 12
 """The largest cluster that can use the fast `test` preset. Larger clusters use `lan`."""
-STEPWISE = 0.3
+STEPWISE_CHANCE = 0.3
 """The probability that a machine performs its effects one at a time instead of in batches."""
-SEALED = 0.5
+ENCRYPTION_CHANCE = 0.5
 """The probability that a run's gossip is encrypted."""
 CONSENSUS_CHANCE = 0.25
 """The probability that a cluster forms by consensus instead of from seeds, if the run loses no disks."""
@@ -63,9 +63,9 @@ RESTORE_FAULTS = frozenset({"roll-back", "restore"})
 """The faults that restore snapshots, with which a restarted daemon waits a long time for other members."""
 DISK_LOSS_FAULTS = RESTORE_FAULTS | {"disk-loss"}
 """The faults that make a daemon forget its Paxos promises."""
-CHOOSY = (0.2, 0.6)
-"""The possible values of `ClientBehaviour.choosy` in a run whose pools have policies."""
-NAMING = 1 / 3
+RANDOM_OPTIONS_CHANCES = (0.2, 0.6)
+"""The possible values of `ClientBehaviour.random_options` in a run whose pools have policies."""
+STICKY_RUN_CHANCE = 1 / 3
 """The probability that a run's clients use sticky names."""
 NAME_POOL_CHANCE = 0.5
 """
@@ -73,11 +73,11 @@ The probability that a run with sticky names starts with the internal pool that 
 
 Otherwise the daemons create that pool when it is first needed.
 """
-STICKY = 0.3
+STICKY_CLIENT_CHANCE = 0.3
 """The probability that a client uses a name, in a run with sticky names."""
-INSPECTED = 0.1
+INSPECTION_CHANCE = 0.1
 """The probability that operators run network checks and, independently, that they query the history."""
-CLUSTER_KEYS = 2 / 3
+CLUSTER_KEYS_CHANCE = 2 / 3
 """The probability that a run with sticky names also has cluster-wide keys and shared addresses."""
 BLOCKS = (("per_node", 0.1), ("block_size", 0.15))
 """The block settings that a run's first pool can have, each with its probability."""
@@ -95,7 +95,7 @@ CORE = "core"
 """The name of a pseudo-fault: at the end, only some machines are repaired, and the others are lost."""
 RECORDS = "records"
 """The name of a pseudo-fault that selects a record run. See `record_runs`."""
-RECORD_RUNS = 0.25
+RECORD_RUN_CHANCE = 0.25
 """The probability of a record run if the plan lists no faults. Changing it does not alter the other runs."""
 
 
@@ -152,7 +152,7 @@ def _run_scenario(plan: Plan, watch: Callable[[float], None]) -> tuple[Simulated
     stage = _make_stage(
         f"{plan.seed}/{plan.scenario}", layout, seconds, watch, cooldown_s=_cooldown_s(preset)
     )
-    guarded(stage, lambda: _play_scenario(stage, scenario, nodes))
+    run_guarded(stage, lambda: _play_scenario(stage, scenario, nodes))
     return stage, {"seal": _describe_encryption(layout)}
 
 
@@ -166,7 +166,7 @@ def _is_record_run(plan: Plan) -> bool:
     if plan.faults is not None:
         return RECORDS in plan.faults
     has_second_disk = plan.nodes is None or 1 < plan.nodes <= TEST_PRESET_MAX
-    return has_second_disk and Random(f"{plan.seed}/is-record-run").random() < RECORD_RUNS
+    return has_second_disk and Random(f"{plan.seed}/is-record-run").random() < RECORD_RUN_CHANCE
 
 
 def _run_records(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedStage, dict[str, str]]:
@@ -190,7 +190,7 @@ def _run_records(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedS
     choices.update(dict.fromkeys(fault_names, "in phases"))
     losses: list[str] = []
     stage.world.on_end = _service_manager(stage, Random(f"{seed}/caretaker"))
-    guarded(stage, lambda: record_runs.play(stage, seed, nodes, fault_names, losses))
+    run_guarded(stage, lambda: record_runs.play(stage, seed, nodes, fault_names, losses))
     return stage, {**choices, RECORDS: ", ".join(losses) or "no loss"}
 
 
@@ -202,23 +202,23 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
     seconds = rng.uniform(30.0, 60.0)
     pools, size = _random_pools(rng)
     pools = (_with_blocks(pools[0], Random(f"{seed}/blocks")), *pools[1:])
-    habits = _with_ttls(seed, _random_habits(rng, size))
+    behaviour = _with_ttls(seed, _random_behaviour(rng, size))
     node_labels: tuple[policies.Labels, ...] = ()
     policy_rng = Random(f"{seed}/policies")
-    if policy_rng.random() < policies.CHANCE:
+    if policy_rng.random() < policies.POLICIES_CHANCE:
         pools = tuple(policies.random_policies(pool, policy_rng) for pool in pools)
         if Random(f"{seed}/draining").random() < 1 / 3:
-            pools = tuple(map(policies.draining, pools))
-        if Random(f"{seed}/restricted").random() < policies.RESTRICTED:
-            pools = tuple(map(policies.restricting, pools))
-        if Random(f"{seed}/derived").random() < policies.DERIVED:
-            pools = (pools[0], *map(policies.derived, pools[1:]))
+            pools = tuple(map(policies.reserve_ipv6, pools))
+        if Random(f"{seed}/restricted").random() < policies.RESTRICTED_CHANCE:
+            pools = tuple(map(policies.make_restricted, pools))
+        if Random(f"{seed}/derived").random() < policies.DERIVED_CHANCE:
+            pools = (pools[0], *map(policies.make_derived, pools[1:]))
         node_labels = policies.random_node_labels(policy_rng)
-        habits = replace(habits, choosy=policy_rng.choice(CHOOSY))
-    if Random(f"{seed}/names").random() < NAMING:
+        behaviour = replace(behaviour, random_options=policy_rng.choice(RANDOM_OPTIONS_CHANCES))
+    if Random(f"{seed}/names").random() < STICKY_RUN_CHANCE:
         if Random(f"{seed}/pool-for-names").random() < NAME_POOL_CHANCE:
             pools = with_changes(pools, pools_of([("names", "100::/64")]), ())
-        habits = replace(habits, sticky=STICKY)
+        behaviour = replace(behaviour, sticky=STICKY_CLIENT_CHANCE)
     seconds = seconds if plan.minutes is None else 60 * plan.minutes
     nodes = nodes if plan.nodes is None else plan.nodes
     preset = _preset(nodes, preset)
@@ -233,15 +233,15 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
     )
     cooldown_s = 0.0 if CLOCK_FAULTS & set(fault_names) else DRIFT_MARGIN * _cooldown_s(preset)
     stage = _make_stage(seed, layout, seconds, watch, cooldown_s=cooldown_s)
-    if habits.sticky:
+    if behaviour.sticky:
         stage.world.rings = tuple(sorted({*stage.world.rings, RingId(DEFAULT_NETWORK, Family.V6)}))
     stage.world.guaranteed_ttl_fraction = 0.0 if CLOCK_FAULTS & set(fault_names) else DRIFT_MARGIN
     choices: dict[str, str] = {}
-    guarded(stage, lambda: choices.update(_play_swarm(stage, seed, nodes, fault_names, habits, plan)))
+    run_guarded(stage, lambda: choices.update(_play_swarm(stage, seed, nodes, fault_names, behaviour, plan)))
     return stage, {
         "preset": preset,
         "first pools": f"{len(pools)} of {size} addresses" + (", with policies" if node_labels else ""),
-        "clients": _describe_habits(habits),
+        "clients": _describe_behaviour(behaviour),
         "seal": _describe_encryption(layout),
         "birth": "by consensus" if layout.consensus else f"by {layout.seeds} seeds",
         **choices,
@@ -249,36 +249,43 @@ def _run_swarm(plan: Plan, watch: Callable[[float], None]) -> tuple[SimulatedSta
 
 
 def _play_swarm(
-    stage: SimulatedStage, seed: str, nodes: int, fault_names: list[str], habits: ClientBehaviour, plan: Plan
+    stage: SimulatedStage,
+    seed: str,
+    nodes: int,
+    fault_names: list[str],
+    behaviour: ClientBehaviour,
+    plan: Plan,
 ) -> dict[str, str]:
     """Runs a cluster under random faults, then repairs and checks it. Returns the fault intensities."""
     world, state = stage.world, stage.fault_state
     rng = Random(f"{seed}/life")
     names = [f"n{number + 1}" for number in range(nodes)]
-    machines = world.found(names)
+    machines = world.add_founders(names)
     state.seeds = tuple(names[: world.layout.seeds])
     state.downtime_s = rng.choice((0.3, 2.0, 8.0))
     world.on_end = _service_manager(stage, Random(f"{seed}/caretaker"))
     for machine in machines:
-        machine.stepwise = rng.random() < STEPWISE
+        machine.stepwise = rng.random() < STEPWISE_CHANCE
     stage.observer.start()
-    _monitor_health(stage, habits)
+    _monitor_health(stage, behaviour)
     choices = faults.begin(fault_names, state, seed)
     for machine in machines:
         world.timeline.at(rng.choice((0.0, 0.0, rng.uniform(0.0, 5.0))), state.restart_daemon, machine)
-    stage.clients.load(habits)
-    if habits.sticky and Random(f"{seed}/keys").random() < CLUSTER_KEYS:
+    stage.clients.load(behaviour)
+    if behaviour.sticky and Random(f"{seed}/keys").random() < CLUSTER_KEYS_CHANCE:
         name_clients = NameClients(stage.clients, Random(f"{seed}/key-clients"))
         name_clients.start()
         world.timeline.after(stage.seconds, name_clients.stop)
         choices["keys"] = "cluster-wide keys, remote releases and shared addresses"
-    if Random(f"{seed}/inspected").random() < INSPECTED:
+    if Random(f"{seed}/inspected").random() < INSPECTION_CHANCE:
         inspectors = NetworkChecks(stage.clients, Random(f"{seed}/inspectors"))
         inspectors.start()
         world.timeline.after(stage.seconds, inspectors.stop)
-    if Random(f"{seed}/investigated").random() < INSPECTED:
-        complain = partial(stage.claim, held=False)
-        HistoryQueries(stage.clients, Random(f"{seed}/history"), world.now + stage.seconds, complain).start()
+    if Random(f"{seed}/investigated").random() < INSPECTION_CHANCE:
+        report_violation = partial(stage.claim, held=False)
+        HistoryQueries(
+            stage.clients, Random(f"{seed}/history"), world.now + stage.seconds, report_violation
+        ).start()
     stage.run(stage.seconds)
     may_have_core = (plan.faults is None or CORE in plan.faults) and BLOCKING_FAULTS.isdisjoint(fault_names)
     core = _choose_core(stage, Random(f"{seed}/core")) if may_have_core else None
@@ -291,10 +298,10 @@ def _play_swarm(
         _lose_all_but(stage, core)
     faults.end(state)
     remove_all = partial(_remove_all, stage, Random(f"{seed}/removal"))
-    if state.off and (
+    if state.never_removed and (
         RESTORE_FAULTS.intersection(fault_names) or Random(f"{seed}/neglect").random() >= NEVER_REMOVED_CHANCE
     ):
-        state.off.clear()
+        state.never_removed.clear()
         removes = True
     if removes:
         remove_all()
@@ -306,9 +313,9 @@ def _play_swarm(
     return choices
 
 
-def _monitor_health(stage: SimulatedStage, habits: ClientBehaviour) -> None:
+def _monitor_health(stage: SimulatedStage, behaviour: ClientBehaviour) -> None:
     """Lets the checkers know when releases of durable keys are replicated, if the cluster is small."""
-    if habits.durable and len(stage.names) <= TEST_PRESET_MAX:
+    if behaviour.durable and len(stage.names) <= TEST_PRESET_MAX:
         HealthMonitor(stage.fault_state).start()
 
 
@@ -317,7 +324,7 @@ def _run_final_trials(stage: SimulatedStage, seed: str, fault_names: Sequence[st
     world, state = stage.world, stage.fault_state
     has_losses = bool(state.gone - state.removed) or world.has_lost_records
     if has_losses and not stage.checkers.violations and has_majority(world):
-        final_trials.grow(stage, Random(f"{seed}/growth"))
+        final_trials.grow_with_quorum(stage, Random(f"{seed}/growth"))
     for name, trial in final_trials.TRIALS.items():
         if name in fault_names and not stage.checkers.violations and has_all_electors(world):
             trial(stage, Random(f"{seed}/trial/{name}"))
@@ -358,8 +365,8 @@ def _remove_all(stage: SimulatedStage, rng: Random) -> None:
     """Starts the removal of all lost daemons, except those of the `off` fault."""
     state, machines = stage.fault_state, stage.world.machines
     survivors = [name for name in machines if name not in state.gone]
-    if state.gone - state.off:
-        state.remove(state.gone - state.off, rng.choice(survivors), rng)
+    if state.gone - state.never_removed:
+        state.remove(state.gone - state.never_removed, rng.choice(survivors), rng)
 
 
 def _service_manager(stage: SimulatedStage, rng: Random) -> Callable[[Machine, str], None]:
@@ -372,7 +379,7 @@ def _service_manager(stage: SimulatedStage, rng: Random) -> Callable[[Machine, s
     return restart_later
 
 
-def guarded(stage: SimulatedStage, play: Callable[[], None]) -> None:
+def run_guarded(stage: SimulatedStage, play: Callable[[], None]) -> None:
     """Calls `play`, and records a `NodeError` as a violation. Other exceptions propagate."""
     try:
         play()
@@ -397,7 +404,7 @@ def _preset(nodes: int, wanted: str) -> str:
 def _keyring(seed: str) -> KeyRing:
     """Returns one key or none. Only daemons without a key see duplicated packets, as `Seal` rejects them."""
     rng = Random(f"{seed}/keyring")
-    return KeyRing((Key(rng.randbytes(16)),)) if rng.random() < SEALED else UNSEALED
+    return KeyRing((Key(rng.randbytes(16)),)) if rng.random() < ENCRYPTION_CHANCE else UNSEALED
 
 
 def _forms_by_consensus(seed: str, fault_names: Sequence[str]) -> bool:
@@ -436,7 +443,7 @@ def _with_blocks(pool: Pool, rng: Random) -> Pool:
     return pool
 
 
-def _random_habits(rng: Random, size: int) -> ClientBehaviour:
+def _random_behaviour(rng: Random, size: int) -> ClientBehaviour:
     hold_s = rng.choice((0.5, 3.0, 20.0))
     occupancy = rng.choice((0.1, 0.5, 0.9, 1.2))
     return ClientBehaviour(
@@ -452,27 +459,27 @@ def _random_habits(rng: Random, size: int) -> ClientBehaviour:
     )
 
 
-def _with_ttls(seed: str, habits: ClientBehaviour) -> ClientBehaviour:
-    """Returns the habits with random TTL settings, which are independent of all other random choices."""
+def _with_ttls(seed: str, behaviour: ClientBehaviour) -> ClientBehaviour:
+    """Returns the behaviour with random TTL settings, which are independent of all other random choices."""
     rng = Random(f"{seed}/ttl")
-    return replace(habits, ttl=rng.choice((0.0, 0.0, 0.3)), ttl_s=rng.choice((6, 20)))
+    return replace(behaviour, ttl=rng.choice((0.0, 0.0, 0.3)), ttl_s=rng.choice((6, 20)))
 
 
-def _describe_habits(habits: ClientBehaviour) -> str:
+def _describe_behaviour(behaviour: ClientBehaviour) -> str:
     chances = {
-        "repeated": habits.repeat,
-        "vanish": habits.vanish,
-        "cross": habits.cross,
-        "durable": habits.durable,
-        "blocks": habits.block,
-        "from every pool": habits.pair,
-        f"for {habits.ttl_s} s": habits.ttl,
-        "choosy": habits.choosy,
-        "sticky": habits.sticky,
+        "repeated": behaviour.repeat,
+        "vanish": behaviour.vanish,
+        "cross": behaviour.cross,
+        "durable": behaviour.durable,
+        "blocks": behaviour.block,
+        "from every pool": behaviour.pair,
+        f"for {behaviour.ttl_s} s": behaviour.ttl,
+        "choosy": behaviour.random_options,
+        "sticky": behaviour.sticky,
     }
-    shown = ", ".join(f"{chance:.0%} {name}" for name, chance in chances.items() if chance)
-    return f"{habits.adds_per_s:.1f} per second, held for {habits.hold_s:g} s" + (
-        f"; {shown}" if shown else ""
+    details = ", ".join(f"{chance:.0%} {name}" for name, chance in chances.items() if chance)
+    return f"{behaviour.adds_per_s:.1f} per second, held for {behaviour.hold_s:g} s" + (
+        f"; {details}" if details else ""
     )
 
 
@@ -490,10 +497,10 @@ def _build_outcome(plan: Plan, stage: SimulatedStage, choices: Mapping[str, str]
         events=world.timeline.events_count,
         violations=tuple(stage.checkers.violations),
         trace_hash=world.trace.digest(),
-        allocations=world.given_count,
+        allocations=world.allocation_count,
         failures_by_reason=dict(sorted(world.failures.items())),
         gossip_bytes_per_node_per_second=round(sent / max(1, nodes) / max(world.now, 1e-9), 1),
-        convergence_seconds=percentiles(observer.spells),
+        convergence_seconds=percentiles(observer.divergences_s),
         ring_runs_max=observer.samples.runs_max,
         ring_runs_final=observer.samples.runs_final,
         reached=_count_landmarks(stage),

@@ -41,8 +41,8 @@ class Samples:
     def take(
         self,
         at: float,
-        shown: Mapping[str, View | None],
-        drawn: Sequence[Rings],
+        states: Mapping[str, View | None],
+        ring_copies: Sequence[Rings],
         sent_bytes: Mapping[str, int],
         given: int,
         refused: int,
@@ -52,14 +52,14 @@ class Samples:
 
         Args:
             at: The time of the sample.
-            shown: The state of each machine's daemon, or None if it is unavailable. New machines come last.
-            drawn: The rings from which the ownership bands are built. Where they differ, the highest token
+            states: The state of each daemon, or None if it is unavailable. New machines come last.
+            ring_copies: The rings from which the bands are built. Where they differ, the latest version
                 wins.
             sent_bytes: The bytes that each machine has sent so far.
             given: The number of successful allocation requests so far.
             refused: The number of failed allocation requests so far.
         """
-        views = shown.values()
+        views = states.values()
         serving = [view for view in views if view is not None and view.serving]
         runs = _largest_ring_size(serving)
         self.runs_max = max(self.runs_max, runs)
@@ -69,9 +69,9 @@ class Samples:
                 running=tuple(view is not None and view.serving for view in views),
                 free=tuple(0 if view is None else sum(view.free.values()) for view in views),
                 used=tuple(0 if view is None else sum(view.used.values()) for view in views),
-                sent_bytes=tuple(sent_bytes.get(name, 0) for name in shown),
+                sent_bytes=tuple(sent_bytes.get(name, 0) for name in states),
                 bands={
-                    str(ring): tuple(self._band(domain, [rings.get(ring, ()) for rings in drawn]))
+                    str(ring): tuple(self._band(domain, [rings.get(ring, ()) for rings in ring_copies]))
                     for ring, domain in self._domains.items()
                 },
                 opinions=len({tuple(view.rings.items()) for view in serving}),
@@ -85,14 +85,14 @@ class Samples:
         """Records the size of the largest ring. Call it when the cluster has converged."""
         self.runs_final = _largest_ring_size(view for view in views if view.serving)
 
-    def chart(self, machines: Iterable[str], marks: Iterable[Mark], spells: Iterable[float]) -> Chart:
+    def chart(self, machines: Iterable[str], marks: Iterable[Mark], divergences_s: Iterable[float]) -> Chart:
         """
         Returns the chart data of the run.
 
         Args:
             machines: The names of all machines, in the order in which the samples list them.
             marks: The events to show.
-            spells: The duration in seconds of each period in which the rings differed.
+            divergences_s: The duration in seconds of each period in which the rings differed.
         """
         names = tuple(machines)
         return Chart(
@@ -101,7 +101,7 @@ class Samples:
             rings={str(ring): _format_bounds(ring, domain) for ring, domain in self._domains.items()},
             samples=tuple(_padded(sample, len(names)) for sample in self._samples),
             marks=tuple(marks),
-            convergences=tuple(spells),
+            convergences=tuple(divergences_s),
         )
 
     def _band(self, domain: Sequence[Range], rings: Sequence[Sequence[Run]]) -> Iterator[int]:
@@ -126,10 +126,10 @@ def _run_at(runs: Sequence[Run], address: int) -> Run | None:
 
 def _owner_labels(owners: Iterable[Peer]) -> Iterator[str]:
     """Yields a unique label for each identity, in the format of `Chart.owners`."""
-    lives: Counter[str] = Counter()
+    identity_counts: Counter[str] = Counter()
     for peer in owners:
-        lives[peer.name] += 1
-        yield peer.name if lives[peer.name] == 1 else f"{peer.name}'{lives[peer.name]}"
+        identity_counts[peer.name] += 1
+        yield peer.name if identity_counts[peer.name] == 1 else f"{peer.name}'{identity_counts[peer.name]}"
 
 
 def _address_at(domain: Sequence[Range], offset: int) -> int:

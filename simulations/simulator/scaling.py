@@ -37,7 +37,7 @@ def scale_down(state: FaultState, rng: Random) -> str:
 
     def end(survivor: Machine, departing: Sequence[Machine]) -> None:
         names = [machine.name for machine in departing if machine.name not in state.gone]
-        if names and not state.over and _knows_all(survivor, names):
+        if names and not state.is_over and _knows_all(survivor, names):
             state.observer.mark("crash", f"the cluster shrinks by {', '.join(names)}", names)
             state.lose([world.machines[name] for name in names])
             state.remove(names, survivor.name, rng)

@@ -148,11 +148,11 @@ def _run_plans(plans: Sequence[Plan], run: Run, options: SessionOptions) -> _Res
 
 
 def _run_many(plans: Sequence[Plan], run: Run, options: SessionOptions, outcomes: list[Outcome]) -> None:
-    draw = options.html_file is not None
+    keep_chart = options.html_file is not None
     if options.dask is None:
-        results = run_all(plans, run, options.jobs or cores(), draw=draw)
+        results = run_all(plans, run, options.jobs or cores(), keep_chart=keep_chart)
     else:
-        results = run_on(options.dask, plans, run, draw=draw)
+        results = run_on(options.dask, plans, run, keep_chart=keep_chart)
     failed: list[str] = []
     with closing(results), Meter(f"{len(plans)} runs", sys.stderr) as meter:
         for outcome in results:
@@ -174,7 +174,9 @@ def _shrink(plan: Plan, run: Run, options: SessionOptions) -> None:
 
     _print_lines(["", "searching for the smallest run that fails in the same way:"], screen)
     try:
-        smallest = shrink(plan, partial(attempt, run=run, draw=False), show_progress, faults=options.faults)
+        smallest = shrink(
+            plan, partial(attempt, run=run, keep_chart=False), show_progress, faults=options.faults
+        )
     except NotFailingError as error:
         _print_lines([f"{error}: the failure depends on the environment, not on the run itself"], screen)
     except KeyboardInterrupt:

@@ -35,7 +35,7 @@ from weaveipam.core.protocol.records import (
 )
 from weaveipam.core.protocol.values import ClusterGenesis, Endpoint, MemberState, Pool, RingId
 
-ACQUAINTANCES = 4
+KNOWN_PEERS = 4
 """The number of peers on each daemon's disk, through which it can rejoin its cluster."""
 
 
@@ -81,7 +81,7 @@ def start_settled(world: World, machines: Sequence[Machine], rng: Random) -> Non
     member_list = MemberShare(0, PLACES, False, settled.rumours)
     seal = Seal(world.layout.keyring, rng.randbytes(SESSION_BYTES))
     for number, machine in enumerate(machines):
-        neighbours = [(number + 1 + other) % len(machines) for other in range(ACQUAINTANCES)]
+        neighbours = [(number + 1 + other) % len(machines) for other in range(KNOWN_PEERS)]
         known = [settled.known[other] for other in neighbours if other != number]
         machine.disk = _write_records(
             common.copy(Random(rng.random())), [*settled.own(peers[number]), *known]

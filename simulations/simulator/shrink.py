@@ -33,7 +33,7 @@ class _ExhaustedError(Exception):
 
 def shrink(
     plan: Plan,
-    failing: Runner,
+    run: Runner,
     progress: Callable[[str], None],
     *,
     faults: Collection[str],
@@ -44,7 +44,7 @@ def shrink(
 
     Args:
         plan: A plan that fails.
-        failing: The function that runs a plan. It must be deterministic.
+        run: The function that runs a plan. It must be deterministic.
         progress: Called with a line of text for each step.
         faults: The names of the faults that a plan can omit.
         runs_max: The number of runs after which the smallest plan so far is returned. At least 1.
@@ -52,12 +52,12 @@ def shrink(
     Raises:
         NotFailingError: the plan does not fail.
     """
-    runs = _Runs(failing, runs_max)
+    runs = _Runs(run, runs_max)
     if runs.outcome(plan).held:
         raise NotFailingError(f"every invariant held in `{plan.command()}`")
     search = _Search(plan, runs, faults, progress)
     try:
-        while search.smaller():
+        while search.reduce_once():
             pass
     except _ExhaustedError:
         progress(f"stopped at the limit of {runs_max} runs")
@@ -95,7 +95,7 @@ class _Search:
         self._checker = first.violations[0].checker
         progress(f"{self._checker} fails with {self._describe_size(first)}: {plan.command()}")
 
-    def smaller(self) -> bool:
+    def reduce_once(self) -> bool:
         """Performs one round of the search, and returns whether the plan became smaller."""
         before = self.plan
         self._reduce_faults()

@@ -27,7 +27,7 @@ from simulations.simulator.network import Quality
 from simulations.simulator.nodepool import NodePool
 from simulations.simulator.observer import Observer
 from simulations.simulator.policies import RequestOptions, reserved_requests
-from simulations.simulator.pools import is_mixed, rings_of, size_of
+from simulations.simulator.pools import is_dual_stack, rings_of, size_of
 from simulations.simulator.record_stage import RecordStage
 from simulations.simulator.releases import RELEASES, Release
 from simulations.simulator.settled_cluster import start_settled
@@ -108,7 +108,7 @@ class SimulatedStage:
 
     def form(self, nodes: int, *, wait: bool = True) -> None:
         """Starts the initial daemons. If `wait` is set, they must converge in time, as in `settle`."""
-        machines = self.world.found([f"n{number + 1}" for number in range(nodes)])
+        machines = self.world.add_founders([f"n{number + 1}" for number in range(nodes)])
         if nodes > FORMED_MAX:
             start_settled(self.world, machines, self._rng)
         else:
@@ -133,7 +133,7 @@ class SimulatedStage:
     def burst(self, count: int, at: Sequence[str]) -> int:
         self.observer.mark("load", f"{count} concurrent ADDs", at)
         running = [self.world.machines[name] for name in at if self.world.machines[name].running]
-        pools = self.clients.open_pools()
+        pools = self.clients.client_pools()
         clients = [
             self.clients.add(
                 running[number % len(running)], ClientBehaviour(), pools[number % len(pools)].name
@@ -145,33 +145,33 @@ class SimulatedStage:
         return sum(bool(client.size) for client in clients)
 
     def release(self, at: Sequence[str] = ()) -> None:
-        for client in list(self.clients.here.values()):
+        for client in list(self.clients.active.values()):
             if not at or client.machine.name in at:
                 self.clients.leave(client)
         self.run(SLICE_S)
 
     def use_name(self, name: str, at: str, pool: str = "default") -> bool:
         options = RequestOptions(wants=(Want(pools=(pool,)),), name=name, sticky=True)
-        client = self.clients.wish(self.world.machines[at], options)
+        client = self.clients.add_with_options(self.world.machines[at], options)
         self.wait(partial(_all_done, [client]), RESPONSE_S, RESPONSE_POLL_S)
         is_served = bool(client.size)
         self.clients.leave(client)
-        self.wait(lambda: client.key not in self.clients.here, RESPONSE_S, RESPONSE_POLL_S)
+        self.wait(lambda: client.key not in self.clients.active, RESPONSE_S, RESPONSE_POLL_S)
         return is_served
 
     def use_key(self, key: str, at: str) -> None:
         self._name_clients = self._name_clients or NameClients(self.clients, self._rng)
-        self._name_clients.ask_for(key, self.world.machines[at])
+        self._name_clients.request_volatile_key(key, self.world.machines[at])
         self.run(SLICE_S)
 
     def set_pool(self, name: str, ranges: Sequence[str], at: str) -> None:
-        machine, changes_before = self.world.machines[at], self.fault_state.changing
+        machine, changes_before = self.world.machines[at], self.fault_state.changes_in_progress
         self.wait(lambda: machine.idle, RESPONSE_S, RESPONSE_POLL_S)
         base = next((pool for pool in pools_of(machine) if pool.name == name), None)
         wanted = parse_pool({"name": name, "ranges": list(ranges), "manual": True})
         self.world.rings = tuple(sorted({*self.world.rings, *rings_of([wanted])}))
         self.fault_state.change_pool(machine, ChangePool(name, base, wanted))
-        self.wait(lambda: self.fault_state.changing <= changes_before, RESPONSE_S, RESPONSE_POLL_S)
+        self.wait(lambda: self.fault_state.changes_in_progress <= changes_before, RESPONSE_S, RESPONSE_POLL_S)
 
     # The network
 
@@ -303,9 +303,9 @@ class SimulatedStage:
         self.observer.mark("disk", "a snapshot", [name])
         self._snapshots[name] = self.fault_state.snapshot(self.world.machines[name])
 
-    def roll_back(self, name: str, *, apart: bool = False) -> None:
+    def roll_back(self, name: str, *, isolated: bool = False) -> None:
         self.observer.mark("disk", "restored from the snapshot", [name])
-        self.fault_state.roll_back(self.world.machines[name], self._snapshots[name], apart=apart)
+        self.fault_state.roll_back(self.world.machines[name], self._snapshots[name], isolated=isolated)
 
     def clone(self, name: str) -> str:
         machine = self.world.machines[name]
@@ -321,7 +321,7 @@ class SimulatedStage:
     # Conflicts
 
     def used_twice(self) -> int:
-        return sum(view.twice for view in self.observer.views().values())
+        return sum(view.duplicates for view in self.observer.views().values())
 
     def unreachable(self, at: str) -> int:
         self.wait(lambda: self.world.machines[at].idle, RESPONSE_S, RESPONSE_POLL_S)
@@ -364,7 +364,7 @@ class SimulatedStage:
         self.clients.forget_names()
 
     def _are_gone(self, clients: Sequence[Client]) -> bool:
-        return not any(client.key in self.clients.here for client in clients)
+        return not any(client.key in self.clients.active for client in clients)
 
     def settle(self) -> None:
         """Ends all faults, and waits up to `SETTLE_ROUNDS` after slow links have drained for convergence."""
@@ -402,9 +402,8 @@ class SimulatedStage:
         if self._name_clients is not None:
             self._name_clients.stop()
         self.settle()
-        self.run(
-            EXPIRED_TTLS * self.clients.ttl_s_max
-        )  # let the allocations that are no longer renewed expire
+        # Let the allocations that are no longer renewed expire.
+        self.run(EXPIRED_TTLS * self.clients.ttl_s_max)
         self.recall_names()
         self.clients.release_inherited()
         # An owner *lends* an address that is in use on another daemon. If the owner has missed the release of
@@ -434,10 +433,10 @@ class SimulatedStage:
             return
         # A client that never got its response may have two allocations, if its daemon left before the retry.
         may_be_duplicated = {
-            key for key, client in self.clients.here.items() if client.durable and self.world.departed
+            key for key, client in self.clients.active.items() if client.durable and self.world.departed
         }
         for name, view in views.items():
-            keys = {client.key for client in self.clients.here.values() if client.machine.name == name}
+            keys = {client.key for client in self.clients.active.values() if client.machine.name == name}
             leaked = sorted(view.keys - keys - may_be_duplicated)
             if leaked:
                 self.checkers.report(
@@ -447,7 +446,7 @@ class SimulatedStage:
             if missing:
                 self.checkers.report("durability", self.world.now, f"{name} has lost the keys {missing[:5]}")
         first = next(iter(views.values()))
-        pools = [pool.name for pool in self.clients.open_pools()]
+        pools = [pool.name for pool in self.clients.client_pools()]
         used = sum(view.used.get(name, 0) for view in views.values() for name in pools)
         fenced = sum(min(view.withheld, view.lent) for view in views.values())
         reserved = sum(view.reserved for view in views.values())
@@ -457,7 +456,7 @@ class SimulatedStage:
         if (
             expected > EXHAUST_MAX
             or self.checkers.violations
-            or not all(map(_is_usable, self.clients.open_pools()))
+            or not all(map(_is_usable, self.clients.client_pools()))
         ):
             return
         names = self._rng.sample(list(views), min(len(views), FINAL_DAEMONS_MAX))
@@ -474,7 +473,7 @@ class SimulatedStage:
         """Returns the keys of the clients that hold an allocation from a daemon's current identity."""
         return {
             client.key
-            for client in self.clients.here.values()
+            for client in self.clients.active.values()
             if client.machine.name == name
             and client.size
             and not client.leaving
@@ -491,7 +490,7 @@ class SimulatedStage:
     def _allocate_sequentially(self, names: list[str]) -> int:
         """Requests a few addresses, one at a time, from each sequential pool. Returns how many it got."""
         allocated = 0
-        for pool in self.clients.open_pools():
+        for pool in self.clients.client_pools():
             if pool.order is not Order.SEQUENTIAL:
                 continue
             for _ in range(SEQUENTIAL_REQUESTS):
@@ -505,7 +504,7 @@ class SimulatedStage:
     def _exhaust_pools(self, names: list[str]) -> int:
         """Allocates from the named daemons until all pools are exhausted, and returns the count."""
         allocated = 0
-        for pool in self.clients.open_pools():
+        for pool in self.clients.client_pools():
             clients: list[Client] = []
             while True:
                 batch = [
@@ -524,7 +523,7 @@ class SimulatedStage:
     def _allocate_reserved(self, names: list[str]) -> int:
         """Requests each reserved or pre-allocated address as an entitled client. Returns how many it got."""
         clients = [
-            self.clients.wish(self.world.machines[self._rng.choice(names)], options)
+            self.clients.add_with_options(self.world.machines[self._rng.choice(names)], options)
             for pool in self.world.pools
             for options in reserved_requests(pool)
         ]
@@ -546,7 +545,7 @@ class SimulatedStage:
             return [f"a removal {name}" for name in removing]
         lost = bool(self.fault_state.gone - self.fault_state.removed) or self.world.has_lost_records
         # After a loss, the change may be waiting for the lost daemon.
-        if self.fault_state.changing and not lost:
+        if self.fault_state.changes_in_progress and not lost:
             return ["a pool change is still undecided"]
         deleted = self._kubernetes.pending if "_kubernetes" in vars(self) else ()
         if deleted:
@@ -586,7 +585,7 @@ class SimulatedStage:
 
 def _is_usable(pool: Pool) -> bool:
     """Returns whether plain requests can allocate all of a pool's addresses."""
-    return not (is_mixed(pool) or pool.disabled or pool.node_limit is not None or pool.per_node)
+    return not (is_dual_stack(pool) or pool.disabled or pool.node_limit is not None or pool.per_node)
 
 
 def _all_done(clients: Sequence[Client]) -> bool:

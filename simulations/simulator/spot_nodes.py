@@ -17,9 +17,9 @@ def park_node(state: FaultState, rng: Random) -> str:
     """Starts the `parked` fault, and returns a description of its intensity."""
     parking = _Parking(state, rng)
     state.every_on_random_machine(1.0, rng, parking.park)
-    state.every(2 * parking.life_s, rng, parking.add_spot)
+    state.every(2 * parking.lifetime_s, rng, parking.add_spot)
     reach = "cannot" if parking.is_hidden else "can"
-    return f"for {parking.apart_s:g} s, with spot nodes of {parking.life_s:g} s that {reach} reach it"
+    return f"for {parking.isolation_s:g} s, with spot nodes of {parking.lifetime_s:g} s that {reach} reach it"
 
 
 class _Parking:
@@ -27,7 +27,7 @@ class _Parking:
 
     def __init__(self, state: FaultState, rng: Random) -> None:
         self._state, self._world, self._rng = state, state.world, rng
-        self.apart_s, self.life_s = rng.choice((8.0, 30.0)), rng.choice((1.0, 4.0))
+        self.isolation_s, self.lifetime_s = rng.choice((8.0, 30.0)), rng.choice((1.0, 4.0))
         self.is_hidden = rng.random() < 1 / 2
         """
         Whether spot nodes are also isolated from the parked node. If not, only they know of transfers to it.
@@ -48,9 +48,9 @@ class _Parking:
         if machine.name == state.seeds[0] or len(others) < OTHERS_MIN:
             return
         self._parked = [machine.name]
-        state.observer.mark("cut", f"{machine.name} is parked", [machine.name], self.apart_s)
+        state.observer.mark("cut", f"{machine.name} is parked", [machine.name], self.isolation_s)
         self._isolate_from(others)
-        world.timeline.after(self.apart_s, self._unpark)
+        world.timeline.after(self.isolation_s, self._unpark)
 
     def add_spot(self) -> None:
         state = self._state
@@ -60,7 +60,7 @@ class _Parking:
         spot = state.join()
         if self.is_hidden:
             self._isolate_from([spot.name])
-        self._world.timeline.after(self.life_s * self._rng.uniform(0.5, 1.5), self._lose_spot, spot)
+        self._world.timeline.after(self.lifetime_s * self._rng.uniform(0.5, 1.5), self._lose_spot, spot)
 
     def _isolate_from(self, names: list[str]) -> None:
         self._world.network.cut(self._parked, names)
@@ -72,7 +72,7 @@ class _Parking:
 
     def _lose_spot(self, spot: Machine) -> None:
         state, at = self._state, self._state.seeds[0]
-        if state.over or spot.name in {*state.gone, at}:
+        if state.is_over or spot.name in {*state.gone, at}:
             return
         state.observer.mark("crash", f"{spot.name} is lost", [spot.name])
         state.lose([spot])

@@ -167,11 +167,11 @@ class Stage(Protocol):
         """Takes a snapshot of a host, including its disk and its pods."""
         ...
 
-    def roll_back(self, name: str, *, apart: bool = False) -> None:
+    def roll_back(self, name: str, *, isolated: bool = False) -> None:
         """
         Restores a host's disk and pods from its snapshot, and starts its daemon.
 
-        Set `apart` if the host can reach no daemon that has newer records. The checkers then tolerate that
+        Set `isolated` if the host can reach no daemon that has newer records. The checkers then tolerate that
         two daemons own the same address.
         """
         ...

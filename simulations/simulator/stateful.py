@@ -93,10 +93,10 @@ class StatefulSets:
         return [pod for name in idle if (pod := self._start_pod(name)) is not None]
 
     def _has_pod(self, name: _Name) -> bool:
-        return name.pod is not None and name.pod.key in self._clients.here
+        return name.pod is not None and name.pod.key in self._clients.active
 
     def _create_name(self) -> None:
-        pools = [pool.name for pool in self._clients.open_pools() if pool.network == DEFAULT_NETWORK]
+        pools = [pool.name for pool in self._clients.client_pools() if pool.network == DEFAULT_NETWORK]
         if not pools:
             return
         name, previous = _Name(f"db-{next(self._numbers)}", self._rng.choice(pools)), None
@@ -114,7 +114,7 @@ class StatefulSets:
         want = Want(pools=(name.pool,), kind=kind)
         if previous is not None:
             want = Want(previous.given[0].family, (name.pool,), (previous.given[0].range,), kind=kind)
-        name.pod = self._clients.wish(
+        name.pod = self._clients.add_with_options(
             self._rng.choice(machines), RequestOptions(wants=(want,), name=name.text, sticky=True)
         )
         return name.pod

@@ -40,7 +40,7 @@ class Streams:
         connection = self._outgoing.get(target)
         if connection is not None and self._has_idled_out(connection):
             connection.finish()
-        if connection is None or connection.over:
+        if connection is None or connection.is_closed:
             self._make_room()
             connection = Connection(self._medium, self._listener, target, self._limits)
             self._outgoing[target] = connection
@@ -51,18 +51,18 @@ class Streams:
         """Closes the outgoing connections gracefully, and resets the incoming ones."""
         for connection in self._outgoing.values():
             connection.finish()
-        self._drop_incoming(tell=True)
+        self._drop_incoming(send_reset=True)
 
     def abort(self, *, silent: bool) -> None:
         """Closes all connections immediately. Peers get a reset unless `silent` indicates a power failure."""
         for connection in self._outgoing.values():
-            connection.abandon(powerless=silent)
-        self._drop_incoming(tell=not silent)
+            connection.abandon(lost_power=silent)
+        self._drop_incoming(send_reset=not silent)
 
-    def _drop_incoming(self, *, tell: bool) -> None:
+    def _drop_incoming(self, *, send_reset: bool) -> None:
         known = list(self._listener.incoming)
         self._listener.incoming.clear()
-        if tell:
+        if send_reset:
             for connection in known:
                 connection.refuse()
 
@@ -71,7 +71,7 @@ class Streams:
 
     def _make_room(self) -> None:
         """Discards ended connections, and closes the least recently used idle one if there are too many."""
-        for target in [target for target, connection in self._outgoing.items() if connection.over]:
+        for target in [target for target, connection in self._outgoing.items() if connection.is_closed]:
             del self._outgoing[target]
         idle = (target for target, connection in self._outgoing.items() if connection.idle)
         for target in self._limits.to_close(self._outgoing, idle):

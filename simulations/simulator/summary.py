@@ -32,8 +32,8 @@ def summarize_run(outcome: Outcome) -> list[str]:
     lines += _row(
         "ring", f"{_format_runs(outcome.ring_runs_max)} at most, {count(outcome.ring_runs_final)} at the end"
     )
-    drawn = "; ".join(f"{name} {strength}".strip() for name, strength in outcome.faults.items())
-    lines += _row("drawn", drawn)
+    choices = "; ".join(f"{name} {strength}".strip() for name, strength in outcome.faults.items())
+    lines += _row("drawn", choices)
     lines += _reached_row(outcome.reached)
     for sentence in outcome.unavailable:
         lines += _row("not done", sentence)
@@ -66,8 +66,8 @@ def summarize_runs(outcomes: Sequence[Outcome], wall_s: float) -> list[str]:
     ]
     lines += _row("convergence", f"{duration(max(slowest))} at most" if slowest else "")
     lines += _row("ring", f"{_format_runs(max(outcome.ring_runs_max for outcome in outcomes))} at most")
-    drawn = Counter(name for outcome in outcomes for name in outcome.faults)
-    lines += _row("drawn", ", ".join(f"{name} {count(runs)}" for name, runs in sorted(drawn.items())))
+    choices = Counter(name for outcome in outcomes for name in outcome.faults)
+    lines += _row("drawn", ", ".join(f"{name} {count(runs)}" for name, runs in sorted(choices.items())))
     reached = _sums(outcome.reached for outcome in outcomes)
     lines += _reached_row(reached) + _never_reached_row(reached)
     lines += _row(

@@ -13,7 +13,7 @@ from ring.address import Range
 from ring.ring import Run
 from simulations.simulator.facts import Configuration, View
 from simulations.simulator.machine import Machine
-from simulations.simulator.pools import is_mixed, rings_of
+from simulations.simulator.pools import is_dual_stack, rings_of
 from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocations, GetAllocations
 from weaveipam.core.protocol.requests.membership import DecisionProgress, GetDecisionProgress
@@ -56,7 +56,7 @@ def pools_of(machine: Machine) -> tuple[Pool, ...]:
     return tuple(pool.pool for pool in response.pools)
 
 
-def owns(machine: Machine) -> bool:
+def has_valid_ownership(machine: Machine) -> bool:
     """Returns whether the ownership that a daemon reports is valid, because it is ready or leaving."""
     response = machine.show(GetStatus())
     assert isinstance(response, Status)
@@ -72,7 +72,7 @@ def members_of(machine: Machine) -> frozenset[str]:
 
 def owned_by(machine: Machine, rings: tuple[RingId, ...]) -> Mapping[RingId, tuple[Run, ...]] | None:
     """Returns the runs that a daemon claims to own, by ring, or None if it is neither ready nor leaving."""
-    if not owns(machine):
+    if not has_valid_ownership(machine):
         return None
     return {ring: tuple(run for run in runs_of(machine, ring) if run.owner == machine.life) for ring in rings}
 
@@ -95,7 +95,7 @@ def _configuration_of(
     )
 
 
-def free_for(machine: Machine, request: Allocate) -> int | None:
+def count_free_addresses(machine: Machine, request: Allocate) -> int | None:
     """
     Returns how many free addresses a daemon has for a request, or None if its counters cannot tell.
 
@@ -120,7 +120,7 @@ def free_for(machine: Machine, request: Allocate) -> int | None:
 
 def _has_unreliable_counter(pool: Pool) -> bool:
     limited = pool.node_limit is not None or bool(pool.per_node)
-    return is_mixed(pool) or limited or pool.order is Order.SEQUENTIAL
+    return is_dual_stack(pool) or limited or pool.order is Order.SEQUENTIAL
 
 
 def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = ()) -> View:
@@ -155,7 +155,7 @@ def view_of(machine: Machine, rings: tuple[RingId, ...], ended: Iterable[str] = 
         alive=frozenset(member.peer.name for member in alive),
         outgoing=status.outgoing,
         conflicts=status.conflicts,
-        twice=status.twice,
+        duplicates=status.twice,
         foreign=status.foreign,
         unadopted=status.unadopted,
         lent=status.lent,

@@ -19,6 +19,7 @@ from random import Random
 from ring.address import Range
 from ring.ring import Peer
 from simulations.simulator.facts import (
+    Abandoned,
     Asked,
     Began,
     Changed,
@@ -27,20 +28,19 @@ from simulations.simulator.facts import (
     Down,
     Elected,
     Fact,
-    Forgot,
-    Given,
+    KeyAllocated,
+    KeyReleased,
     Moved,
     Owns,
+    RecordsLost,
     Refused,
-    Taken,
-    Vanished,
 )
 from simulations.simulator.machine import Machine, RequestResult
 from simulations.simulator.network import Network, Quality
 from simulations.simulator.pools import rings_of
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
-from simulations.simulator.views import addresses_of, free_for, owned_by, progress_of
+from simulations.simulator.views import addresses_of, count_free_addresses, owned_by, progress_of
 from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.codec import WIRE, Wire
@@ -59,7 +59,7 @@ FIRST_HOST = int(IPv4Address("172.16.0.1"))
 ZONE_LABEL = "topology.kubernetes.io/zone"
 FULL_CHECKS_MAX = 12
 """The largest cluster in which ownership is checked after every change, and free space on every request."""
-SMALL_PAGES = 0.4
+SMALL_PAGES_CHANCE = 0.4
 """
 The probability that daemons exchange sticky names in pages of two.
 
@@ -154,7 +154,7 @@ class World:
         """The identities that have left the cluster."""
         self.guaranteed_ttl_fraction = 1.0
         """The fraction of a TTL for which an allocation is guaranteed to last, however the clocks behave."""
-        self.given_count = 0
+        self.allocation_count = 0
         """The number of successful allocation requests."""
         self.counters: Counter[str] = Counter()
         """
@@ -174,7 +174,7 @@ class World:
         if layout.probe_interval_s:
             self.gossip = replace(self.gossip, probe_interval_s=layout.probe_interval_s)
         self.allocation = AllocationSettings.preset(layout.preset)
-        if Random(f"{seed}/pages").random() < SMALL_PAGES:
+        if Random(f"{seed}/pages").random() < SMALL_PAGES_CHANCE:
             self.allocation = replace(self.allocation, names_per_page=2)
         emit(Began(0.0, layout.pools))
 
@@ -193,7 +193,7 @@ class World:
 
     # Machines
 
-    def found(self, names: Sequence[str]) -> list[Machine]:
+    def add_founders(self, names: Sequence[str]) -> list[Machine]:
         """Creates the machines that form the cluster, as the layout specifies, without starting them."""
         endpoints = {name: self._endpoint(number) for number, name in enumerate(names)}
         if self.layout.consensus:
@@ -321,7 +321,7 @@ class World:
     def _measure(self, machine: Machine, request: Request) -> int | None:
         if not isinstance(request, Allocate) or len(self.machines) > FULL_CHECKS_MAX:
             return None
-        return free_for(machine, request)
+        return count_free_addresses(machine, request)
 
     # Clients
 
@@ -379,12 +379,12 @@ class World:
                 case Refusal(reason, detail):
                     self.emit(Refused(self.now, number, str(reason), detail))
                 case _:
-                    self.emit(Vanished(self.now, number))
+                    self.emit(Abandoned(self.now, number))
             callback(None if result is None else result.response)
 
         machine.ask(number, request, on_result)
 
-    def moved(self, machine: Machine, key: str, to: Machine) -> None:
+    def report_move(self, machine: Machine, key: str, to: Machine) -> None:
         """Reports to the checkers that a key's allocation has moved from one machine to another."""
         self.emit(Moved(self.now, machine.name, key, to.name))
 
@@ -395,36 +395,40 @@ class World:
     def cancel(self, machine: Machine, number: int) -> None:
         """Disconnects the client that is waiting for a request."""
         machine.cancel(number)
-        self.emit(Vanished(self.now, number))
+        self.emit(Abandoned(self.now, number))
 
-    def forgot(self, machine: Machine, *, older: bool = False, apart: bool = False, cause: str = "") -> None:
-        """Reports to the checkers that a disk was lost or rolled back. `Forgot` describes the arguments."""
+    def report_lost_records(
+        self, machine: Machine, *, older: bool = False, isolated: bool = False, cause: str = ""
+    ) -> None:
+        """Reports to the checkers that a disk was lost or rolled back. See `RecordsLost` for details."""
         self.has_lost_records = True
-        self.emit(Forgot(self.now, machine.name, older, apart, cause))
+        self.emit(RecordsLost(self.now, machine.name, older, isolated, cause))
 
     def _report_result(
         self, number: int, is_allocation: bool, result: RequestResult | None, callback: ResponseCallback
     ) -> None:
         now = self.now
         if result is None:
-            self.emit(Vanished(now, number))
+            self.emit(Abandoned(now, number))
             self._count_failure("no-answer", is_allocation)
             callback(None)
             return
         match result.response:
             case Allocated(allocation):
-                self.given_count += 1
+                self.allocation_count += 1
                 self.counters["waited"] += not result.immediate
                 addresses = addresses_of(allocation)
                 if result.free_before == 0:
                     self._count_early_reuse(addresses)
-                held_s = None if allocation.ttl_s is None else self.guaranteed_ttl_fraction * allocation.ttl_s
+                guaranteed_s = (
+                    None if allocation.ttl_s is None else self.guaranteed_ttl_fraction * allocation.ttl_s
+                )
                 free_before = result.free_before
-                self.emit(Given(now, number, addresses, result.immediate, free_before, held_s))
+                self.emit(KeyAllocated(now, number, addresses, result.immediate, free_before, guaranteed_s))
             case Released(allocations):
                 taken = tuple(address for allocation in allocations for address in addresses_of(allocation))
                 self._released_at.update(dict.fromkeys(taken, now))
-                self.emit(Taken(now, number, taken))
+                self.emit(KeyReleased(now, number, taken))
             case Refusal(reason, detail):
                 self.emit(Refused(now, number, str(reason), detail, result.free_before))
                 self._count_failure(str(reason), is_allocation)

@@ -134,7 +134,9 @@ def test_list_names_every_scenario() -> None:
     lines = simulations("list").stdout.splitlines()
 
     assert [*scenarios.names(), "swarm"] == [line.split()[0] for line in lines]
-    waiting = [name for name in scenarios.names() if scenarios.missing(scenarios.load(name)) is not None]
+    waiting = [
+        name for name in scenarios.names() if scenarios.missing_feature(scenarios.load(name)) is not None
+    ]
     assert waiting == [line.split()[0] for line in lines if "(cannot run yet: " in line]
     assert [] == [line for line in lines if len(line.split()) < 4]
 
@@ -165,12 +167,16 @@ def test_what_cannot_be_run_is_one_sentence(arguments: tuple[str, ...], sentence
 @pytest.mark.slow
 def test_a_scenario_that_cannot_run_yet_says_so() -> None:
     """A scenario that cannot run yet exits with status 2, and the error names the missing feature."""
-    waiting = [name for name in scenarios.names() if scenarios.missing(scenarios.load(name)) is not None]
+    waiting = [
+        name for name in scenarios.names() if scenarios.missing_feature(scenarios.load(name)) is not None
+    ]
     for name in waiting[:1]:
         outcome = simulations("run", "--scenario", name)
 
         assert 2 == outcome.returncode
-        assert f"{name} cannot run yet: it {scenarios.missing(scenarios.load(name))}" in outcome.stderr
+        assert (
+            f"{name} cannot run yet: it {scenarios.missing_feature(scenarios.load(name))}" in outcome.stderr
+        )
 
 
 def test_every_command_has_examples_that_it_understands() -> None:

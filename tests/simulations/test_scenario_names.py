@@ -18,20 +18,22 @@ def test_names_are_those_of_files() -> None:
 
 def test_sentence_is_the_first_line() -> None:
     """`list` shows the first line of a scenario's docstring."""
-    assert "A partition into two halves. Both continue to allocate, and then it heals." == scenarios.sentence(
-        scenarios.load("split-two")
+    assert (
+        "A partition into two halves. Both continue to allocate, and then it heals."
+        == scenarios.description_of(scenarios.load("split-two"))
     )
 
 
 def test_missing_is_until() -> None:
     """Only scenarios that cannot run yet have a missing feature."""
     waiting = scenarios.load("split-two")
-    assert scenarios.missing(waiting) is None
+    assert scenarios.missing_feature(waiting) is None
 
     assert [] == [
         name
         for name in scenarios.names()
-        if (scenarios.missing(scenarios.load(name)) is not None) != hasattr(scenarios.load(name), "UNTIL")
+        if (scenarios.missing_feature(scenarios.load(name)) is not None)
+        != hasattr(scenarios.load(name), "UNTIL")
     ]
 
 

@@ -273,9 +273,9 @@ class Rehearsal:
         self._check_known([name])
         self._snapshots[name] = self._held.get(name, 0)
 
-    def roll_back(self, name: str, *, apart: bool = False) -> None:
-        """There must be a snapshot. `apart` needs a cut network."""
-        assert self.troubled or not apart
+    def roll_back(self, name: str, *, isolated: bool = False) -> None:
+        """There must be a snapshot. `isolated` needs a cut network."""
+        assert self.troubled or not isolated
         self._held[name] = self._snapshots[name]
         self._up.add(name)
 
@@ -318,7 +318,7 @@ def test_what_is_relied_upon_is_there(name: str) -> None:
 def test_scenarios_are_listed_in_order_with_a_sentence_each() -> None:
     """Names are sorted, and each scenario has its own one-line description."""
     names = scenarios.names()
-    sentences = [scenarios.sentence(scenarios.load(name)) for name in names]
+    sentences = [scenarios.description_of(scenarios.load(name)) for name in names]
 
     assert list(names) == sorted(set(names))
     assert all(sentence.endswith(".") for sentence in sentences)
@@ -327,7 +327,7 @@ def test_scenarios_are_listed_in_order_with_a_sentence_each() -> None:
 
 def test_what_cannot_run_yet_says_so() -> None:
     """Only the expected scenarios report a missing feature."""
-    waiting = {name for name in scenarios.names() if scenarios.missing(scenarios.load(name))}
+    waiting = {name for name in scenarios.names() if scenarios.missing_feature(scenarios.load(name))}
 
     assert waiting == NOT_YET
 

@@ -16,7 +16,7 @@ from dataclasses import replace
 from itertools import count
 
 from simulations.checkers.all_checkers import AllCheckers, all_checkers
-from simulations.simulator.facts import Fact, Given, Observed
+from simulations.simulator.facts import Fact, KeyAllocated, Observed
 from simulations.simulator.outcome import Mark
 
 TAIL_MAX = 30
@@ -64,7 +64,7 @@ class Journal:
             self.facts_count += 1
             if not isinstance(fact, Observed):
                 self._recent_facts.append(fact)
-            self.given_count += isinstance(fact, Given)
+            self.given_count += isinstance(fact, KeyAllocated)
             self.checkers.on_fact(fact)
 
     def report_violation(self, checker: str, text: str) -> None:

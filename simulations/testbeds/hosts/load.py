@@ -23,7 +23,7 @@ from random import Random
 
 from cni.codes import Code
 from ring.address import Range, parse_address
-from simulations.simulator.facts import Asked, Emptied, Given, Refused, Taken, Vanished
+from simulations.simulator.facts import Abandoned, Asked, KeyAllocated, KeyReleased, PowerLost, Refused
 from simulations.testbeds.hosts.conflist import PluginError
 from simulations.testbeds.hosts.host import Host, Pod, addresses_in
 from simulations.testbeds.hosts.journal import Journal
@@ -133,7 +133,7 @@ class Clients:
         """Simulates a power failure, which kills the host's processes and pods."""
         host.lose_power()
         with self._changed:
-            self._journal.record(partial(Emptied, machine=host.name))
+            self._journal.record(partial(PowerLost, machine=host.name))
             for pod in self.pods_of(host):
                 self._forget_lost_pod(host, pod)
 
@@ -144,8 +144,8 @@ class Clients:
             known = {pod.container for pod in pods}
             for pod in self.pods_of(host):
                 if pod.container not in known:
-                    number = self._record_request(host, pod, give=False)
-                    self._journal.record(partial(Vanished, request=number))
+                    number = self._record_request(host, pod, is_allocation=False)
+                    self._journal.record(partial(Abandoned, request=number))
                     self._forget_lost_pod(host, pod)
             host.lost = [pod for pod in pods if pod.container not in self._pods]
 
@@ -294,7 +294,7 @@ class Clients:
         The result is discarded if the host has lost power since its `power_failure_count` was
         `power_failures`.
         """
-        number = self._record_request(host, pod, give=True)
+        number = self._record_request(host, pod, is_allocation=True)
         try:
             host.add(pod)
         except PluginError as error:
@@ -305,9 +305,11 @@ class Clients:
         with self._changed:
             is_alive = host.power_failure_count == power_failures
             if is_alive:
-                self._journal.record(partial(Given, request=number, addresses=addresses, immediate=False))
+                self._journal.record(
+                    partial(KeyAllocated, request=number, addresses=addresses, immediate=False)
+                )
             else:  # the host lost power during the call, so the pod is gone
-                self._journal.record(partial(Vanished, request=number))
+                self._journal.record(partial(Abandoned, request=number))
         if not is_alive:
             self._run_del(host, pod)
         return is_alive
@@ -318,7 +320,7 @@ class Clients:
         with self._changed:
             self._journal.failures[str(reason or "no-answer")] += 1
             if reason is None:
-                self._journal.record(partial(Vanished, request=number))
+                self._journal.record(partial(Abandoned, request=number))
             else:
                 self._journal.record(partial(Refused, request=number, reason=str(reason), detail=detail))
         if reason is None:  # the ADD may have allocated something, so a runtime must send a DEL
@@ -338,16 +340,16 @@ class Clients:
         """Runs DEL for a pod. If `checked` is true, first asks whether the allocation still exists."""
         confirmed = self._run_check(host, pod) if checked else None
         for _ in range(DELETE_ATTEMPTS_MAX):
-            number = self._record_request(host, pod, give=False)
+            number = self._record_request(host, pod, is_allocation=False)
             try:
                 host.delete(pod)
             except PluginError:  # the plugin was killed by a power failure, so retry
-                self._journal.record(partial(Vanished, request=number))
+                self._journal.record(partial(Abandoned, request=number))
                 continue
             if confirmed is None:
-                self._journal.record(partial(Vanished, request=number))
+                self._journal.record(partial(Abandoned, request=number))
             else:
-                self._journal.record(partial(Taken, request=number, addresses=confirmed))
+                self._journal.record(partial(KeyReleased, request=number, addresses=confirmed))
             break
         self._remove_namespace(pod)
 
@@ -365,11 +367,13 @@ class Clients:
             return () if error.code in _ALLOCATION_MISSING else None
         return _parse_addresses(pod.addresses)
 
-    def _record_request(self, host: Host, pod: Pod, *, give: bool) -> int:
-        """Records the start of an ADD (if `give` is true) or a DEL, and returns its request number."""
+    def _record_request(self, host: Host, pod: Pod, *, is_allocation: bool) -> int:
+        """Records the start of an ADD (if `is_allocation` is true) or a DEL, and returns its number."""
         number, key = self._journal.next_request(), host.key(pod)
         self._journal.record(
-            partial(Asked, request=number, machine=host.name, life=host.life, key=key, give=give)
+            partial(
+                Asked, request=number, machine=host.name, life=host.life, key=key, is_allocation=is_allocation
+            )
         )
         return number
 

@@ -66,7 +66,7 @@ def _fetch_view(host: Host, rings: Sequence[RingId]) -> View | None:
         alive=frozenset(member["name"] for member in members if member["state"] == "alive"),
         outgoing=status["outgoing"],
         conflicts=tuple(status["conflicts"]),
-        twice=status["twice"],
+        duplicates=status["twice"],
         foreign=status["foreign"],
         unadopted=status["unadopted"],
         lent=status["lent"],

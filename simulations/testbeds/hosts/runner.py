@@ -107,7 +107,7 @@ def _load(scenario: str) -> ModuleType:
         )
     if hasattr(module, "RECORDS"):
         raise UnsupportedError(f"{scenario} runs in virtual time only, because it needs simulated disks")
-    missing = scenarios.missing(module)
+    missing = scenarios.missing_feature(module)
     if missing is not None:
         raise UnsupportedError(f"{scenario} {missing}")
     return module

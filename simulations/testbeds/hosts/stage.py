@@ -20,7 +20,7 @@ from pathlib import Path
 from random import Random
 
 from simulations.checkers.convergence import disagreements
-from simulations.simulator.facts import Condemned, Departed, Down, Forgot, View
+from simulations.simulator.facts import Departed, Down, RecordsLost, RemovalRequested, View
 from simulations.simulator.pools import size_of
 from simulations.simulator.releases import RELEASES, Release
 from simulations.simulator.stage import UnsupportedError
@@ -303,7 +303,9 @@ class HostStage:
         An unfinished removal continues in that daemon.
         """
         self.journal.mark("phase", (at, *names), f"{at} is asked to remove {' '.join(names)}")
-        self.journal.record(partial(Condemned, lives=tuple(self._hosts[name].life for name in names)))
+        self.journal.record(
+            partial(RemovalRequested, identities=tuple(self._hosts[name].life for name in names))
+        )
         deadline = time.monotonic() + wait_s
         survivors: list[str] | None = None
         while True:
@@ -386,14 +388,14 @@ class HostStage:
         self._snapshot_pods[name] = self.clients.pods_of(host)
         self.journal.mark("disk", (name,), "snapshot")
 
-    def roll_back(self, name: str, *, apart: bool = False) -> None:
+    def roll_back(self, name: str, *, isolated: bool = False) -> None:
         """Restores a host from its snapshot, and restarts its daemon."""
         self._take_down(
             (name,), "disk", "rolled back", partial(self.clients.roll_back, pods=self._snapshot_pods[name])
         )
         self._hosts[name].restore(self._snapshot_path(name))
         self._rolled_back = True
-        self.journal.record(partial(Forgot, machine=name, older=True, apart=apart))
+        self.journal.record(partial(RecordsLost, machine=name, older=True, isolated=isolated))
         self._start((name,))
 
     def clone(self, name: str) -> str:
@@ -417,7 +419,7 @@ class HostStage:
 
     def used_twice(self) -> int:
         """Returns the number of duplicate IPs that the daemons report, summed over all daemons."""
-        return sum(view.twice for view in self._observe().values())
+        return sum(view.duplicates for view in self._observe().values())
 
     def unreachable(self, at: str) -> int:
         """Returns the number of addresses whose owner the daemon `at` cannot reach."""

@@ -223,11 +223,11 @@ DEFECTS = (
         minutes=0.1,
         faults=("late",),
         tuned=(
-            (simulations.simulator.run, "CLUSTER_KEYS", 1.0),
+            (simulations.simulator.run, "CLUSTER_KEYS_CHANCE", 1.0),
             (cluster_keys, "KEYS_COUNT", 1),
             (cluster_keys, "ACTIONS_PER_S", 60.0),
-            (cluster_keys, "RETIRED", 0.0),
-            (cluster_keys, "DURABLE", 0.0),
+            (cluster_keys, "RETIRE_CHANCE", 0.0),
+            (cluster_keys, "DURABLE_CHANCE", 0.0),
         ),
     ),
     defect(
@@ -457,7 +457,7 @@ DEFECTS = (
         Mutation(_without_restricted, "pool.restricted", "False"),
         caught_by="policies",
         seed=1,
-        tuned=((policies, "CHANCE", 1.0), (policies, "RESTRICTED", 1.0)),
+        tuned=((policies, "POLICIES_CHANCE", 1.0), (policies, "RESTRICTED_CHANCE", 1.0)),
     ),
     defect(
         "range-spans-no-pools",
@@ -465,7 +465,7 @@ DEFECTS = (
         Mutation(_meant_by_ranges, "pool.is_derived", "False"),
         caught_by="policies",
         seed=4,
-        tuned=((policies, "CHANCE", 1.0), (policies, "DERIVED", 1.0)),
+        tuned=((policies, "POLICIES_CHANCE", 1.0), (policies, "DERIVED_CHANCE", 1.0)),
     ),
     defect(
         "cooling-forgotten",
@@ -595,9 +595,9 @@ def _plant(name: str) -> None:
     # Few seeds draw all that a defect needs, and any change of the program makes these miss it.
     for fault in planted.faults or ():
         FAULTS[fault] = FAULTS[fault]._replace(chance=1.0)
-    simulations.simulator.run.RECORD_RUNS = 0.0  # these runs lack most of the faults that defects need
+    simulations.simulator.run.RECORD_RUN_CHANCE = 0.0  # these runs lack most of the faults that defects need
     if planted.caught_by <= {"keys", "names"}:
-        simulations.simulator.run.NAMING = 1.0
+        simulations.simulator.run.STICKY_RUN_CHANCE = 1.0
     for module, constant, value in planted.tuned:
         assert hasattr(module, constant), constant
         setattr(module, constant, value)

@@ -41,26 +41,26 @@ from ring.address import Range, parse_cidr
 from ring.ring import Peer
 from simulations.checkers.base import Address, Checker
 from simulations.simulator.facts import (
+    Abandoned,
     Asked,
     Began,
     Changed,
     Changing,
-    Condemned,
     Connected,
     Departed,
     Down,
     Elected,
-    Emptied,
     Fact,
-    Forgot,
-    Given,
+    KeyAllocated,
+    KeyReleased,
     Moved,
     Observed,
     Owns,
+    PowerLost,
     Reachable,
+    RecordsLost,
     Refused,
-    Taken,
-    Vanished,
+    RemovalRequested,
     View,
 )
 from weaveipam.config.pools import parse_pool
@@ -115,24 +115,24 @@ def _answer(when: float, verb: str, request: int, words: list[str]) -> Fact:
     addresses = tuple(_address(word) for word in words if "." in word)
     match verb:
         case "given":
-            held_s = float(options["for"]) if "for" in options else None
-            return Given(when, request, addresses, "late" not in words, free, held_s)
+            guaranteed_s = float(options["for"]) if "for" in options else None
+            return KeyAllocated(when, request, addresses, "late" not in words, free, guaranteed_s)
         case "taken":
-            return Taken(when, request, addresses)
+            return KeyReleased(when, request, addresses)
         case "refused":
             return Refused(when, request, words[0], "as the story goes", free)
         case _:
-            return Vanished(when, request)
+            return Abandoned(when, request)
 
 
 def _end(when: float, verb: str, words: list[str]) -> Fact:
     match verb:
         case "emptied":
-            return Emptied(when, words[0], "for-good" in words)
+            return PowerLost(when, words[0], "for-good" in words)
         case "condemned":
-            return Condemned(when, tuple(map(_life, words)))
+            return RemovalRequested(when, tuple(map(_life, words)))
         case "forgot":
-            return Forgot(when, words[0], apart="apart" in words)
+            return RecordsLost(when, words[0], isolated="apart" in words)
         case "elected":
             return Elected(when, words[0], _life(words[0]), int(words[1]), tuple(map(_life, words[2:])))
         case "down":
@@ -171,10 +171,10 @@ def _fact(when: float, verb: str, words: list[str]) -> Fact:
             size = int(next((option[5:] for option in options if option.startswith("size=")), "1"))
             durable = "durable" in options
             names = (option[5:] for option in options if option.startswith("name="))
-            wish = next((Allocate(key, name=name, sticky=True) for name in names), None)
+            body = next((Allocate(key, name=name, sticky=True) for name in names), None)
             pools = tuple(option[5:] for option in options if option.startswith("pool="))
-            wish = Allocate(key, wants=(Want(pools=pools),)) if pools else wish
-            return Asked(when, int(number), machine, _life(machine), key, verb == "ask", durable, size, wish)
+            body = Allocate(key, wants=(Want(pools=pools),)) if pools else body
+            return Asked(when, int(number), machine, _life(machine), key, verb == "ask", durable, size, body)
         case "given" | "taken" | "refused" | "vanished":
             return _answer(when, verb, int(words[0]), words[1:])
         case "began" | "change" | "add" | "changed":

@@ -7,7 +7,16 @@ import pytest
 from ring.address import Family, Range
 from ring.ring import Peer
 from simulations.checkers.acknowledged import Acknowledged
-from simulations.simulator.facts import Asked, Emptied, Fact, Forgot, Given, Refused, Taken, Vanished
+from simulations.simulator.facts import (
+    Abandoned,
+    Asked,
+    Fact,
+    KeyAllocated,
+    KeyReleased,
+    PowerLost,
+    RecordsLost,
+    Refused,
+)
 from weaveipam.core.protocol.values import RingId
 
 HOLDER = ("n1", "a")
@@ -15,9 +24,9 @@ LIFE = Peer("n1", 1)
 GIVEN = ((RingId("default", Family.V4), Range(1, 2)),)
 
 
-def ask(request: int, *, give: bool = True, key: str = "a") -> Asked:
+def ask(request: int, *, is_allocation: bool = True, key: str = "a") -> Asked:
     """A request of a key at n1."""
-    return Asked(float(request), request, "n1", LIFE, key, give)
+    return Asked(float(request), request, "n1", LIFE, key, is_allocation)
 
 
 def told(*facts: Fact) -> Acknowledged:
@@ -33,7 +42,7 @@ def test_a_key_holds_what_it_was_given() -> None:
     known = told(ask(1), ask(2, key="b"))
 
     assert known.addresses(HOLDER) == ()
-    known.on_fact(Given(3.0, 1, GIVEN))
+    known.on_fact(KeyAllocated(3.0, 1, GIVEN))
     assert known.addresses(HOLDER) == GIVEN
     assert known.addresses(("n1", "b")) == ()
     assert list(known.holders("n1")) == [HOLDER]
@@ -42,59 +51,74 @@ def test_a_key_holds_what_it_was_given() -> None:
 
 def test_it_holds_it_until_it_is_to_be_taken() -> None:
     """After a release request, a key's addresses are uncertain until that request is rejected."""
-    known = told(ask(1), Given(2.0, 1, GIVEN), ask(3, give=False))
+    known = told(ask(1), KeyAllocated(2.0, 1, GIVEN), ask(3, is_allocation=False))
 
     assert known.addresses(HOLDER) == ()
     known.on_fact(Refused(4.0, 3, "not-ready", ""))
     assert known.addresses(HOLDER) == GIVEN
 
 
-@pytest.mark.parametrize("end", [Taken(9.0, 3, GIVEN), Vanished(9.0, 3)])
+@pytest.mark.parametrize("end", [KeyReleased(9.0, 3, GIVEN), Abandoned(9.0, 3)])
 def test_it_is_gone_when_it_was_taken(end: Fact) -> None:
     """After a release, even one without a response, the key is not known to hold anything."""
-    assert told(ask(1), Given(2.0, 1, GIVEN), ask(3, give=False), end).addresses(HOLDER) == ()
+    assert told(ask(1), KeyAllocated(2.0, 1, GIVEN), ask(3, is_allocation=False), end).addresses(HOLDER) == ()
 
 
 def test_what_was_given_for_a_time_is_certain_for_that_long() -> None:
     """An allocation's TTL counts from the latest request, and the first fact after it reports the expiry."""
-    known = told(ask(1), Given(3.0, 1, GIVEN, held_s=5.0), ask(4), Given(6.0, 4, GIVEN, held_s=5.0))
-    known.on_fact(Vanished(8.9, 7))
+    known = told(
+        ask(1),
+        KeyAllocated(3.0, 1, GIVEN, guaranteed_s=5.0),
+        ask(4),
+        KeyAllocated(6.0, 4, GIVEN, guaranteed_s=5.0),
+    )
+    known.on_fact(Abandoned(8.9, 7))
     assert (known.addresses(HOLDER), known.ended) == (GIVEN, [])
-    known.on_fact(Vanished(9.0, 7))
+    known.on_fact(Abandoned(9.0, 7))
     assert (known.addresses(HOLDER), known.ended) == ((), [HOLDER])
-    known.on_fact(Vanished(9.1, 7))
+    known.on_fact(Abandoned(9.1, 7))
     assert known.ended == []
 
 
 def test_the_question_is_told_with_what_was_held() -> None:
     """A response is returned with its request, and with the addresses that the key held before."""
-    known = told(ask(1), Given(2.0, 1, GIVEN), ask(3), ask(4, give=False))
+    known = told(ask(1), KeyAllocated(2.0, 1, GIVEN), ask(3), ask(4, is_allocation=False))
 
-    answered = known.on_fact(Taken(5.0, 4, GIVEN))
+    answered = known.on_fact(KeyReleased(5.0, 4, GIVEN))
 
     assert answered is not None
-    assert (answered.asked, answered.holder, answered.may_be_outdated) == (ask(4, give=False), HOLDER, False)
+    assert (answered.asked, answered.holder, answered.may_be_outdated) == (
+        ask(4, is_allocation=False),
+        HOLDER,
+        False,
+    )
     assert answered.held is not None
     assert (answered.held.addresses, answered.held.since) == (GIVEN, 2.0)
 
 
 def test_an_answer_counts_once() -> None:
     """A second response, or a response to an unknown request, is ignored."""
-    known = told(ask(1), Vanished(2.0, 1))
+    known = told(ask(1), Abandoned(2.0, 1))
 
-    assert known.on_fact(Given(3.0, 1, GIVEN)) is None
-    assert known.on_fact(Given(3.0, 7, GIVEN)) is None
+    assert known.on_fact(KeyAllocated(3.0, 1, GIVEN)) is None
+    assert known.on_fact(KeyAllocated(3.0, 7, GIVEN)) is None
     assert known.addresses(HOLDER) == ()
 
 
 @pytest.mark.parametrize(
-    "loss", [Emptied(1.5, "n1"), Emptied(1.5, "n1", for_good=True), Forgot(1.5, "n1"), ask(2, give=False)]
+    "loss",
+    [
+        PowerLost(1.5, "n1"),
+        PowerLost(1.5, "n1", permanently=True),
+        RecordsLost(1.5, "n1"),
+        ask(2, is_allocation=False),
+    ],
 )
 def test_an_answer_that_crosses_a_loss_says_nothing(loss: Fact) -> None:
     """If the machine lost data or the key was released before the response, the key may hold nothing."""
     known = told(ask(1), loss)
 
-    answered = known.on_fact(Given(3.0, 1, GIVEN))
+    answered = known.on_fact(KeyAllocated(3.0, 1, GIVEN))
 
     assert answered is not None
     assert answered.may_be_outdated
@@ -102,8 +126,8 @@ def test_an_answer_that_crosses_a_loss_says_nothing(loss: Fact) -> None:
 
 
 @pytest.mark.parametrize(
-    "other", [Emptied(1.5, "n2"), Forgot(1.5, "n2"), ask(2, give=False, key="b"), ask(2)]
+    "other", [PowerLost(1.5, "n2"), RecordsLost(1.5, "n2"), ask(2, is_allocation=False, key="b"), ask(2)]
 )
 def test_what_happens_to_others_is_no_loss(other: Fact) -> None:
     """A key is not affected by data loss on other machines, or by requests for other keys."""
-    assert told(ask(1), other, Given(3.0, 1, GIVEN)).addresses(HOLDER) == GIVEN
+    assert told(ask(1), other, KeyAllocated(3.0, 1, GIVEN)).addresses(HOLDER) == GIVEN

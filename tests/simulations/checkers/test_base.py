@@ -6,18 +6,19 @@ import pytest
 
 from ring.address import Family, Range
 from ring.ring import Peer
-from simulations.checkers.base import PendingRequests, show
-from simulations.simulator.facts import Asked, Down, Fact, Given, Refused, Taken, Vanished
+from simulations.checkers.base import PendingRequests, format_address
+from simulations.simulator.facts import Abandoned, Asked, Down, Fact, KeyAllocated, KeyReleased, Refused
 from weaveipam.core.protocol.values import RingId
 
 
 def ask(request: int) -> Asked:
     """A request for an address."""
-    return Asked(float(request), request, "n1", Peer("n1", 1), "a", give=True)
+    return Asked(float(request), request, "n1", Peer("n1", 1), "a", is_allocation=True)
 
 
 @pytest.mark.parametrize(
-    "end", [Given(9.0, 1, ()), Taken(9.0, 1, ()), Refused(9.0, 1, "exhausted", ""), Vanished(9.0, 1)]
+    "end",
+    [KeyAllocated(9.0, 1, ()), KeyReleased(9.0, 1, ()), Refused(9.0, 1, "exhausted", ""), Abandoned(9.0, 1)],
 )
 def test_a_question_is_open_until_it_ends(end: Fact) -> None:
     """Each final fact returns its request once. The other requests stay pending, in order."""
@@ -32,4 +33,4 @@ def test_a_question_is_open_until_it_ends(end: Fact) -> None:
 
 def test_addresses_are_shown_with_their_network() -> None:
     """An address is formatted with its range and its network."""
-    assert show((RingId("blue", Family.V4), Range(1, 3))) == "0.0.0.1-0.0.0.2 of blue"
+    assert format_address((RingId("blue", Family.V4), Range(1, 3))) == "0.0.0.1-0.0.0.2 of blue"

@@ -12,7 +12,7 @@ import pytest
 from ring.address import Family
 from ring.ring import Peer, Run, Token
 from simulations.checkers.convergence import Convergence, disagreements
-from simulations.simulator.facts import Fact, Forgot, Observed, View
+from simulations.simulator.facts import Fact, Observed, RecordsLost, View
 from weaveipam.core.protocol.values import RingId
 
 RING = RingId("default", Family.V4)
@@ -97,4 +97,4 @@ def test_nothing_is_asked_while_things_move(judged: Judged) -> None:
 def test_a_grant_to_nobody_stays_open(judged: Judged) -> None:
     """Grants may stay open if a daemon is permanently gone or has lost its disk."""
     assert judged({"outgoing": 1}, gone="n3") == []
-    assert judged({"outgoing": 1}, Forgot(1.0, "n2")) == []
+    assert judged({"outgoing": 1}, RecordsLost(1.0, "n2")) == []

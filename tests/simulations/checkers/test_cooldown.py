@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from simulations.checkers.base import Checker
-from simulations.checkers.cooldown import FREE_ENOUGH, Cooldown
+from simulations.checkers.cooldown import FREE_THRESHOLD, Cooldown
 from simulations.simulator.facts import Began
 from weaveipam.config.pools import parse_pool
 
@@ -44,7 +44,7 @@ FINE = {
     ),
     "another address": RESTS + "at 11; ask 9 n1 b; given 9 10.0.0.2 free=9",
     "in another network": RESTS + "at 11; ask 9 n1 b; given 9 blue:10.0.0.1 free=9",
-    "hardly any others were free": RESTS + f"at 11; ask 9 n1 b; given 9 10.0.0.1 free={FREE_ENOUGH}",
+    "hardly any others were free": RESTS + f"at 11; ask 9 n1 b; given 9 10.0.0.1 free={FREE_THRESHOLD}",
     "nobody knows what was free": RESTS + "at 11; ask 9 n1 b; given 9 10.0.0.1",
     "after the power was lost": RESTS + "emptied n1; " + SOON,
     "after the disk was lost": RESTS + "forgot n1; " + SOON,

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from simulations.checkers.fenced import Fenced
-from simulations.simulator.facts import Changing, Fact, Forgot, Observed, View
+from simulations.simulator.facts import Changing, Fact, Observed, RecordsLost, View
 
 Judged = Callable[..., list[str]]
-OLDER = Forgot(1.0, "n2", older=True)
+OLDER = RecordsLost(1.0, "n2", older=True)
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def test_what_is_lent_is_fine(judged: Judged) -> None:
 @pytest.mark.parametrize(
     ("two", "text"),
     [
-        ({"twice": 1}, "n2 has 1 duplicate IPs: why"),
+        ({"duplicates": 1}, "n2 has 1 duplicate IPs: why"),
         ({"withheld": 3}, "n2 withholds 3 addresses, but only 0 are lent: why"),
         ({"foreign": 1}, "n2 has 1 addresses in use that it was not granted: why"),
     ],
@@ -55,18 +55,18 @@ def test_each_thing_without_need_is_found(judged: Judged, two: Mapping[str, Any]
 
 def test_who_went_back_in_time_finds_conflicts(judged: Judged) -> None:
     """A restored snapshot may cause lasting conflicts. A lost disk does not."""
-    twice = {"twice": 1}
+    twice = {"duplicates": 1}
 
     assert judged(twice, twice, OLDER) == []
-    assert judged(twice, twice, OLDER, Forgot(2.0, "n1")) == []
-    assert len(judged(twice, twice, Forgot(1.0, "n2"))) == 2
+    assert judged(twice, twice, OLDER, RecordsLost(2.0, "n1")) == []
+    assert len(judged(twice, twice, RecordsLost(1.0, "n2"))) == 2
     assert len(judged({}, {"withheld": 1}, OLDER)) == 1
 
 
 def test_whoever_is_not_there_grants_nothing(judged: Judged) -> None:
     """If an owner is gone or has lost its disk, it cannot grant addresses that are in use elsewhere."""
     assert judged({"foreign": 1}, {}, gone="n3") == []
-    assert judged({"foreign": 1}, {}, Forgot(1.0, "n2")) == []
+    assert judged({"foreign": 1}, {}, RecordsLost(1.0, "n2")) == []
 
 
 def test_a_change_of_pools_that_waits_for_nobody_keeps_nothing_back(judged: Judged) -> None:
@@ -74,5 +74,5 @@ def test_a_change_of_pools_that_waits_for_nobody_keeps_nothing_back(judged: Judg
     change = Changing(1.0, 3, "p", None)
 
     assert judged({}, {"withheld": 1}, change, gone="n3") == []
-    assert judged({}, {"withheld": 1}, change, Forgot(1.0, "n2")) == []
+    assert judged({}, {"withheld": 1}, change, RecordsLost(1.0, "n2")) == []
     assert len(judged({}, {"withheld": 1}, change)) == 1

@@ -8,7 +8,7 @@ import pytest
 
 from ring.ring import Peer
 from simulations.checkers.base import Checker
-from simulations.checkers.idempotence import ALLOWED, Idempotence
+from simulations.checkers.idempotence import TRANSIENT_REFUSALS, Idempotence
 from simulations.simulator.facts import Asked
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 
@@ -83,7 +83,7 @@ def test_what_came_between_excuses(tell: Tell, story: str) -> None:
     assert tell(Idempotence(), story) == []
 
 
-@pytest.mark.parametrize("reason", sorted(ALLOWED))
+@pytest.mark.parametrize("reason", sorted(TRANSIENT_REFUSALS))
 def test_who_can_do_nothing_may_refuse(tell: Tell, reason: str) -> None:
     """A daemon that cannot serve at all may refuse any request."""
     story = HELD + f"ask 8 n1 a; refused 8 {reason}; back 9 n1 a; refused 9 {reason}"
@@ -105,8 +105,8 @@ def test_the_very_same_request_is_never_refused(
 ) -> None:
     """An exact repeat must succeed. A changed request, or one after a pool change, may be rejected."""
     checker, life = Idempotence(), Peer("n1", 1)
-    first = Asked(0.0, 1, "n1", life, "a", give=True, wish=Allocate("a", wants=(Want(),)))
-    second = Asked(2.0, 2, "n1", life, "a", give=True, wish=again)
+    first = Asked(0.0, 1, "n1", life, "a", is_allocation=True, body=Allocate("a", wants=(Want(),)))
+    second = Asked(2.0, 2, "n1", life, "a", is_allocation=True, body=again)
 
     assert not list(checker.on_fact(first)) + tell(checker, "given 1 10.0.0.1; " + change)
     assert not list(checker.on_fact(second))
@@ -118,8 +118,10 @@ def test_what_is_durable_may_have_been_handed_over(tell: Tell, *, durable: bool)
     """A leaving daemon may refer to another owner, but only for durable allocations."""
     checker, life = Idempotence(), Peer("n1", 1)
     for request in (1, 2):
-        wish = Allocate("a", durable=durable)
-        asked = Asked(float(request), request, "n1", life, "a", give=True, durable=durable, wish=wish)
+        body = Allocate("a", durable=durable)
+        asked = Asked(
+            float(request), request, "n1", life, "a", is_allocation=True, durable=durable, body=body
+        )
         assert not list(checker.on_fact(asked))
         found = tell(checker, "given 1 10.0.0.1" if request == 1 else "at 3; refused 2 not-owner")
 

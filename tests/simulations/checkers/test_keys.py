@@ -12,13 +12,13 @@ from simulations.checkers.base import Address
 from simulations.checkers.keys import Keys
 from simulations.simulator.facts import (
     Asked,
-    Condemned,
-    Emptied,
     Fact,
-    Forgot,
-    Given,
-    NameAnswered,
+    KeyAllocated,
     NameAsked,
+    NameResult,
+    PowerLost,
+    RecordsLost,
+    RemovalRequested,
 )
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import RingId
@@ -39,19 +39,19 @@ def asked(number: int, key: str, *, durable: bool = False) -> NameAsked:
 def told(number: int, key: str, address: int) -> Iterator[Fact]:
     """A request for a cluster-wide key, and its response."""
     yield asked(number, key)
-    yield NameAnswered(number, number, only(address))
+    yield NameResult(number, number, only(address))
 
 
 def released(number: int, key: str) -> Iterator[Fact]:
     """A release through another daemon, and its response."""
     yield NameAsked(number, number, "n2", key, key, remote=True)
-    yield NameAnswered(number, number)
+    yield NameResult(number, number)
 
 
 def ordinary(number: int, address: int) -> Iterator[Fact]:
     """An ordinary key gets an address."""
     yield Asked(number, number, "n1", LIFE, "pod", True)
-    yield Given(number, number, only(address))
+    yield KeyAllocated(number, number, only(address))
 
 
 def found(*facts: Fact) -> list[str]:
@@ -68,7 +68,12 @@ def test_a_key_has_one_answer() -> None:
 
 @pytest.mark.parametrize(
     "between",
-    [[*released(2, "a")], [Condemned(2, (LIFE,))], [Forgot(2, "n1")], [Emptied(2, "n1", for_good=True)]],
+    [
+        [*released(2, "a")],
+        [RemovalRequested(2, (LIFE,))],
+        [RecordsLost(2, "n1")],
+        [PowerLost(2, "n1", permanently=True)],
+    ],
     ids=["released", "condemned", "forgot", "lost"],
 )
 def test_a_key_may_change_after_its_end(between: list[Fact]) -> None:
@@ -85,7 +90,7 @@ def test_two_keys_with_one_address_are_found() -> None:
 
 def test_an_answer_must_have_been_true_during_its_request() -> None:
     """A response may be outdated only if the key was released after the request was sent."""
-    late = NameAnswered(5, 2, only(7))
+    late = NameResult(5, 2, only(7))
 
     assert [] == found(*told(1, "a", 7), asked(2, "a"), *released(3, "a"), *ordinary(4, 7), late)
     assert 1 == len(found(*told(1, "a", 7), *released(2, "a"), *ordinary(3, 7), *told(4, "a", 7)))
@@ -93,5 +98,5 @@ def test_an_answer_must_have_been_true_during_its_request() -> None:
 
 def test_durable_is_not_ignored() -> None:
     """The response to a durable request must be durable."""
-    assert [] == found(asked(1, "a", durable=True), NameAnswered(1, 1, only(7), durable=True))
-    assert 1 == len(found(asked(1, "a", durable=True), NameAnswered(1, 1, only(7))))
+    assert [] == found(asked(1, "a", durable=True), NameResult(1, 1, only(7), durable=True))
+    assert 1 == len(found(asked(1, "a", durable=True), NameResult(1, 1, only(7))))

@@ -9,7 +9,7 @@ import pytest
 from ring.ring import Peer
 from simulations.checkers.base import CLIENT_ERRORS, Checker
 from simulations.checkers.local import Local
-from simulations.simulator.facts import Asked, Given, Owns
+from simulations.simulator.facts import Asked, KeyAllocated, Owns
 
 Tell = Callable[[Checker, str], list[str]]
 
@@ -62,8 +62,8 @@ def test_only_a_durable_request_at_a_later_identity_may_wait(
     checker = Local()
     facts = (
         Owns(0.0, "n1", Peer("n1", 1), {}),
-        Asked(1.0, 1, "n1", Peer("n1", incarnation), "a", give=True, durable=durable),
-        Given(2.0, 1, (), immediate=False, free_before=1),
+        Asked(1.0, 1, "n1", Peer("n1", incarnation), "a", is_allocation=True, durable=durable),
+        KeyAllocated(2.0, 1, (), immediate=False, free_before=1),
     )
 
     violations = [text for fact in facts for text in checker.on_fact(fact)]

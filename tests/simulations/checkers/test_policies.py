@@ -11,7 +11,16 @@ import pytest
 from ring.address import Family, parse_cidr, parse_range
 from ring.ring import Peer
 from simulations.checkers.policies import Policies
-from simulations.simulator.facts import Asked, Began, Changing, Emptied, Fact, Forgot, Given, Refused
+from simulations.simulator.facts import (
+    Asked,
+    Began,
+    Changing,
+    Fact,
+    KeyAllocated,
+    PowerLost,
+    RecordsLost,
+    Refused,
+)
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Subject, Want
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, RingId
@@ -48,18 +57,20 @@ class Story:
         """A key sends a request to a daemon in a zone."""
         self.numbers[key] = len(self.facts)
         labels = (("zone", zone),) if zone else ()
-        wish = Allocate(key, wants=wants, **more)
+        body = Allocate(key, wants=wants, **more)
         number, life = self.numbers[key], Peer(at, 1)
-        durable = wish.durable
+        durable = body.durable
         return self._add(
-            Asked(0.0, number, at, life, key, give=True, durable=durable, wish=wish, node_labels=labels)
+            Asked(
+                0.0, number, at, life, key, is_allocation=True, durable=durable, body=body, node_labels=labels
+            )
         )
 
     def given(self, key: str, *texts: str) -> Story:
         """The key gets these addresses."""
         held = (parse_cidr(text if "/" in text else f"{text}/{128 if ':' in text else 32}") for text in texts)
         addresses = tuple((RingId(DEFAULT_NETWORK, family), addresses) for family, addresses, _ in held)
-        return self._add(Given(0.0, self.numbers[key], addresses))
+        return self._add(KeyAllocated(0.0, self.numbers[key], addresses))
 
     def refused(self, key: str, reason: str) -> Story:
         """The request is refused."""
@@ -67,7 +78,7 @@ class Story:
 
     def back(self, key: str, at: str = "n1") -> Story:
         """The key releases its addresses, and gets no response."""
-        return self._add(Asked(0.0, len(self.facts) + 1000, at, Peer(at, 1), key, give=False))
+        return self._add(Asked(0.0, len(self.facts) + 1000, at, Peer(at, 1), key, is_allocation=False))
 
     def then(self, fact: Fact) -> Story:
         """Adds any other fact."""
@@ -189,11 +200,11 @@ FINE = {
     ),
     "durable ones may come from others": many(("10.0.1.1", "10.0.1.2", "10.0.1.3"), durable=True),
     "pods are gone": many(("10.0.1.1", "10.0.1.2"))
-    .then(Emptied(0.0, "n1"))
+    .then(PowerLost(0.0, "n1"))
     .ask("x", Want(pools=("green",)))
     .given("x", "10.0.1.3"),
     "the disk is gone": many(("10.0.1.1", "10.0.1.2"))
-    .then(Forgot(0.0, "n1"))
+    .then(RecordsLost(0.0, "n1"))
     .ask("x", Want(pools=("green",)))
     .given("x", "10.0.1.3"),
     "told again by another daemon": (

@@ -11,15 +11,15 @@ from ring.ring import Peer
 from simulations.checkers.base import Checker
 from simulations.checkers.pools import Pools
 from simulations.simulator.facts import (
+    Abandoned,
     Began,
     Changed,
     Changing,
     Elected,
     Fact,
-    Forgot,
     Observed,
+    RecordsLost,
     Refused,
-    Vanished,
     View,
 )
 from weaveipam.config.pools import parse_pool
@@ -78,7 +78,7 @@ def test_in_the_end_pools_are_what_was_said(view: Callable[..., View], answer: s
     told: dict[str, Fact] = {
         "changed": Changed(2.0, 3, after),
         "refused": Refused(2.0, 3, "not-ready", ""),
-        "vanished": Vanished(2.0, 3),
+        "vanished": Abandoned(2.0, 3),
     }
     facts: tuple[Fact, ...] = (Began(0.0, (before,)), Changing(1.0, 3, "p", after), told[answer])
     for fact in facts:
@@ -100,7 +100,7 @@ def test_a_change_may_be_lost_with_several_disks(
     changed: tuple[Fact, ...] = (Began(0.0, (before,)), Changing(1.0, 3, "p", after), Changed(2.0, 3, after))
     electors = tuple(Peer(name, 1) for name in ("n1", "n2", "n3"))
     elected = (Elected(2.0, peer.name, peer, 1, electors) for peer in electors)
-    for fact in (*changed, *elected, *(Forgot(3.0, name) for name in lost)):
+    for fact in (*changed, *elected, *(RecordsLost(3.0, name) for name in lost)):
         assert list(checker.on_fact(fact)) == []
 
     found = checker.on_fact(Observed(9.0, {"n1": replace(view("n1"), pools=(before,))}, settled=True))

@@ -12,14 +12,14 @@ from simulations.simulator.facts import (
     Asked,
     Elected,
     Fact,
-    Forgot,
     Holding,
-    RecordAnswered,
+    KeyReleased,
     RecordAsked,
     RecordKind,
+    RecordResult,
+    RecordsLost,
     Refused,
     Replicated,
-    Taken,
 )
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import RingId
@@ -32,7 +32,7 @@ def told(
     when: float, addresses: tuple[Address, ...], key: str = "vm", kind: RecordKind = "ordinary"
 ) -> list[Fact]:
     """A successful request at n1. Without addresses, it is a release."""
-    return [RecordAsked(when, key, kind, "n1", bool(addresses)), RecordAnswered(when, key, addresses)]
+    return [RecordAsked(when, key, kind, "n1", bool(addresses)), RecordResult(when, key, addresses)]
 
 
 def healthy(when: float, *held: tuple[Address, ...]) -> Replicated:
@@ -47,7 +47,7 @@ def tags(*facts: Fact) -> list[str]:
 
 
 REPLICATED = (*told(1, ONE), healthy(10, ONE))
-LOSS = Forgot(11, "n1")
+LOSS = RecordsLost(11, "n1")
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_only_a_healthy_cluster_must_respond(is_healthy: bool) -> None:
     """A daemon may reject a repeated request while the cluster recovers."""
     rejected = (
         RecordAsked(12, "vm", "ordinary", "n1", True),
-        RecordAnswered(12, "vm", None, is_healthy=is_healthy),
+        RecordResult(12, "vm", None, is_healthy=is_healthy),
     )
 
     assert tags(*REPLICATED, LOSS, *rejected) == ["refused/ordinary/replaced"] * is_healthy
@@ -80,12 +80,12 @@ def test_only_a_healthy_cluster_must_respond(is_healthy: bool) -> None:
 def test_an_unreplicated_statement_is_lost_only_with_its_own_disk() -> None:
     """The loss of another disk excuses nothing."""
     assert not tags(*told(1, ONE), LOSS, healthy(20))
-    assert tags(*told(1, ONE), Forgot(11, "n2"), healthy(20)) == ["missing/ordinary/replaced"]
+    assert tags(*told(1, ONE), RecordsLost(11, "n2"), healthy(20)) == ["missing/ordinary/replaced"]
 
 
 def test_a_loss_without_redundancy_excuses_everything() -> None:
     """After a loss, the cluster needs time to replicate again."""
-    earlier = Forgot(10.5, "n2")
+    earlier = RecordsLost(10.5, "n2")
     assert not tags(*REPLICATED, earlier, LOSS, healthy(20))
     assert tags(*REPLICATED, earlier, healthy(10.8, ONE), LOSS, healthy(20))
 
@@ -100,9 +100,9 @@ def test_a_quorum_of_two_disks_replicates_immediately(electors: int) -> None:
 
 def test_an_operator_cannot_hide_a_revived_key() -> None:
     """A second release that finds a key whose first release was replicated is a violation."""
-    allocated = Asked(1, 1, "n1", PEERS[0], "k1", True, True, wish=Allocate("k1", durable=True))
-    first = Asked(2, 2, "n1", PEERS[0], "k1", False), Taken(2, 2, ONE)
-    second = Asked(12, 3, "n2", PEERS[1], "k1", False), Taken(12, 3, ONE)
+    allocated = Asked(1, 1, "n1", PEERS[0], "k1", True, True, body=Allocate("k1", durable=True))
+    first = Asked(2, 2, "n1", PEERS[0], "k1", False), KeyReleased(2, 2, ONE)
+    second = Asked(12, 3, "n2", PEERS[1], "k1", False), KeyReleased(12, 3, ONE)
 
     facts = allocated, Refused(1, 1, "not-ready", ""), *first, healthy(10), LOSS, *second
 

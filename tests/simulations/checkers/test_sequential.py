@@ -10,7 +10,7 @@ import pytest
 from ring.address import parse_range
 from ring.ring import Peer
 from simulations.checkers.sequential import Sequential
-from simulations.simulator.facts import Asked, Fact, Given, Observed, Taken, View
+from simulations.simulator.facts import Asked, Fact, KeyAllocated, KeyReleased, Observed, View
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import RingId
@@ -31,13 +31,13 @@ def settled(view: Callable[..., View]) -> Observed:
 def asked(number: int, want: Want = ANY) -> Asked:
     """A client requests an address."""
     key = f"k{number}"
-    return Asked(0.0, number, "n1", Peer("n1", 1), key, give=True, wish=Allocate(key, wants=(want,)))
+    return Asked(0.0, number, "n1", Peer("n1", 1), key, is_allocation=True, body=Allocate(key, wants=(want,)))
 
 
-def given(number: int, address: str) -> Given:
+def given(number: int, address: str) -> KeyAllocated:
     """The client gets the address."""
     family, what = parse_range(address)
-    return Given(0.0, number, ((RingId("default", family), what),))
+    return KeyAllocated(0.0, number, ((RingId("default", family), what),))
 
 
 def alone(number: int, address: str, want: Want = ANY) -> list[Fact]:
@@ -71,8 +71,8 @@ FINE: dict[str, list[Fact]] = {
     "two at once": [asked(1), asked(2), given(1, "10.0.0.7"), given(2, "10.0.0.3"), *alone(3, "10.0.0.5")],
     "given back in between": [
         *alone(1, "10.0.0.7"),
-        Asked(0.0, 2, "n1", Peer("n1", 1), "k0", give=False),
-        Taken(0.0, 2, given(0, "10.0.0.3").addresses),
+        Asked(0.0, 2, "n1", Peer("n1", 1), "k0", is_allocation=False),
+        KeyReleased(0.0, 2, given(0, "10.0.0.3").addresses),
         *alone(3, "10.0.0.8"),
         *alone(4, "10.0.0.3"),
     ],

@@ -86,7 +86,7 @@ def test_who_shows_nothing_cannot_help(view: Callable[..., View], *, shown: bool
     """A daemon that does not serve, or has no view, may have no free addresses."""
     views = {"n1": view("n1", alive="n2"), "n2": replace(view("n2", free=9), serving=False)}
     look = Observed(0.0, views if shown else {"n1": views["n1"]}, reach={"n1": frozenset({"n2"})})
-    asked = Asked(1.0, 1, "n1", Peer("n1", 1), "a", give=True)
+    asked = Asked(1.0, 1, "n1", Peer("n1", 1), "a", is_allocation=True)
     work = Work()
 
     assert [
@@ -106,7 +106,7 @@ PLAIN = Want(pools=("p",))
 
 
 @pytest.mark.parametrize(
-    ("pool", "wish", "found"),
+    ("pool", "body", "found"),
     [
         (POOL, Allocate("a", wants=(PLAIN,)), True),
         (POOL, Allocate("a", wants=(PLAIN,), name="vm"), False),
@@ -117,12 +117,12 @@ PLAIN = Want(pools=("p",))
     ids=["any address", "a name's", "by its number", "by itself", "a limit"],
 )
 def test_only_who_wants_any_address_could_be_helped(
-    view: Callable[..., View], pool: Pool, wish: Allocate, *, found: bool
+    view: Callable[..., View], pool: Pool, body: Allocate, *, found: bool
 ) -> None:
     """Requests for specific addresses, and requests above a limit, may fail although addresses are free."""
     views = {"n1": view("n1", alive="n2"), "n2": view("n2", free=9, alive="n1")}
     look = Observed(0.0, views, reach={"n1": frozenset({"n2"})})
-    asked = Asked(1.0, 1, "n1", Peer("n1", 1), "a", give=True, wish=wish)
+    asked = Asked(1.0, 1, "n1", Peer("n1", 1), "a", is_allocation=True, body=body)
     facts = (Began(0.0, (pool,)), look, asked, Refused(2.0, 1, "exhausted", ""), look)
     work = Work()
 

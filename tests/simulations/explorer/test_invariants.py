@@ -111,7 +111,7 @@ def test_rings_are_of_the_pool_and_of_all_of_it(extent: Range, invariant: Invari
     graph = Graph(World(seeds="a", owners="a"), RULES)
     (one,) = graph.members_in(graph.first)
     config = replace(one.acceptor.config, pools=(pool(extent),))
-    number = graph._numbered(replace(one, acceptor=replace(one.acceptor, config=config)))
+    number = graph._member_number(replace(one, acceptor=replace(one.acceptor, config=config)))
 
     assert violation == Checker(graph, [invariant]).violation(((number,), 0))
     assert "" == Checker(graph, [invariant]).violation(graph.first)

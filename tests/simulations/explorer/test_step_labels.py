@@ -7,7 +7,7 @@ from dataclasses import replace
 from ring.address import Range
 from ring.ring import Peer, Run, Token
 from simulations.explorer.member import POOL, RING, SentMessage
-from simulations.explorer.step_labels import arrival_label, names, owned
+from simulations.explorer.step_labels import arrival_label, format_names, format_runs
 from simulations.explorer.worlds import pool
 from weaveipam.core.protocol.decisions import Ballot, Command, RingRanges, Vote
 from weaveipam.core.protocol.messages.anti_entropy import Ownership
@@ -22,16 +22,16 @@ DECREE = Command((X,), (RingRuns(RING, (RUN,)),), (A,))
 
 def test_runs() -> None:
     """A run is shown with its addresses, owner, token and author."""
-    assert "0-1 is a's at (1, 3), says b" == owned([RUN])
-    assert "0 is a's at (1, 3), says b, 4 is x's at (0, 0), says x" == owned(
+    assert "0-1 is a's at (1, 3), says b" == format_runs([RUN])
+    assert "0 is a's at (1, 3), says b, 4 is x's at (0, 0), says x" == format_runs(
         [RUN.clipped(0, 1), Run(4, 5, Token(0, 0), X, X)]
     )
 
 
 def test_names() -> None:
     """Names are sorted, and an empty set of names is shown as "nobody"."""
-    assert "a and b" == names({B, A})
-    assert "nobody" == names(())
+    assert "a and b" == format_names({B, A})
+    assert "nobody" == format_names(())
 
 
 def test_what_is_said_in_a_roll_call() -> None:

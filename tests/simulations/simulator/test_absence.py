@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from simulations.simulator import faults
-from simulations.simulator.absence import PATIENCE_S, has_majority, remove_if_no_quorum
+from simulations.simulator.absence import QUORUM_WAIT_S, has_majority, remove_if_no_quorum
 from simulations.simulator.plan import Plan
 from simulations.simulator.run import run
 from simulations.simulator.simulated_stage import SimulatedStage
@@ -26,14 +26,14 @@ def test_an_operator_helps_only_without_a_majority(
     stage = stage_of()
     stage.run(2.0)
     stage.lose(*off)
-    stage.fault_state.off.update(off)
+    stage.fault_state.never_removed.update(off)
     calls: list[None] = []
 
     remove_if_no_quorum(stage.fault_state, lambda: calls.append(None))
-    stage.run(2 * PATIENCE_S)
+    stage.run(2 * QUORUM_WAIT_S)
 
     assert has_majority(stage.world) != is_helped
-    assert (len(calls), not stage.fault_state.off) == (is_helped, is_helped)
+    assert (len(calls), not stage.fault_state.never_removed) == (is_helped, is_helped)
 
 
 def test_a_removal_rests_while_it_waits_for_a_machine_that_is_off(stage_of: StageOf) -> None:
@@ -41,7 +41,7 @@ def test_a_removal_rests_while_it_waits_for_a_machine_that_is_off(stage_of: Stag
     stage = stage_of()
     first, second = stage.join(2)
     stage.run(10.0)
-    stage.fault_state.off.add(first)
+    stage.fault_state.never_removed.add(first)
     stage.lose(first, second)
 
     removal = stage.fault_state.remove([second], "n1", Random(1))

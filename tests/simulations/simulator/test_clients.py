@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from simulations.simulator.clients import RETRY_S, ClientBehaviour
-from simulations.simulator.facts import Asked, Fact, Vanished
+from simulations.simulator.facts import Abandoned, Asked, Fact
 from simulations.simulator.simulated_stage import SimulatedStage
 from simulations.simulator.views import view_of
 
@@ -51,11 +51,11 @@ def test_nothing_is_left_behind(stage_of: StageOf, seed: str) -> None:
     stage = stage_of(seed=seed)
     stage.clients.load(ROUGH)
     stage.run(10.0)
-    assert stage.clients.here
+    assert stage.clients.active
 
     end(stage)
 
-    assert stage.clients.here == {}
+    assert stage.clients.active == {}
     assert used(stage) == dict.fromkeys(("n1", "n2", "n3"), frozenset())
     assert stage.checkers.violations == []
 
@@ -78,7 +78,7 @@ def test_nothing_is_left_behind_by_a_crash(stage_of: StageOf, how: str) -> None:
 
     end(stage)
 
-    assert stage.clients.here == {}
+    assert stage.clients.active == {}
     assert used(stage) == dict.fromkeys(("n1", "n2", "n3"), frozenset())
     assert stage.checkers.violations == []
 
@@ -91,10 +91,10 @@ def test_clients_come_at_a_rate_and_stay_for_a_while(stage_of: StageOf) -> None:
     stage.clients.load(ClientBehaviour(adds_per_s=10.0, hold_s=2.0))
     stage.run(20.0)
 
-    asked = [fact for fact in facts if isinstance(fact, Asked) and fact.give]
+    asked = [fact for fact in facts if isinstance(fact, Asked) and fact.is_allocation]
     assert 150 < len(asked) < 250
     assert {request.machine for request in asked} == {"n1", "n2", "n3"}
-    assert 8 < len(stage.clients.here) < 35
+    assert 8 < len(stage.clients.active) < 35
 
 
 def test_clients_come_only_where_they_are_sent(stage_of: StageOf) -> None:
@@ -121,9 +121,9 @@ def test_each_habit_shows(stage_of: StageOf, habit: str) -> None:
     assert {
         counter for counter in ("repeated", "vanished", "crossed") if stage.clients.counters[counter]
     } == {name}
-    gives = [fact.key for fact in facts if isinstance(fact, Asked) and fact.give]
+    gives = [fact.key for fact in facts if isinstance(fact, Asked) and fact.is_allocation]
     assert (len(set(gives)) < len(gives)) == (habit == "repeat")
-    assert any(isinstance(fact, Vanished) for fact in facts) == (habit == "vanish")
+    assert any(isinstance(fact, Abandoned) for fact in facts) == (habit == "vanish")
 
 
 def test_durable_clients_say_so(stage_of: StageOf) -> None:
@@ -137,7 +137,7 @@ def test_durable_clients_say_so(stage_of: StageOf) -> None:
     stage.fault_state.restart_daemon(machine)
     stage.run(10.0)
 
-    assert set(stage.clients.here) == {claim.key}
+    assert set(stage.clients.active) == {claim.key}
     assert claim.size == 1
     assert pod.leaving
     assert used(stage)["n1"] == {claim.key}
@@ -179,12 +179,12 @@ def test_who_leaves_tries_until_it_is_done(stage_of: StageOf) -> None:
     stage.clients.leave(client)
     stage.clients.leave(client)
     stage.run(5.0)
-    assert client.key in stage.clients.here
+    assert client.key in stage.clients.active
 
     machine.start()
     stage.run(5.0)
 
-    assert stage.clients.here == {}
+    assert stage.clients.active == {}
     assert used(stage)["n1"] == frozenset()
 
 
@@ -213,12 +213,12 @@ def test_who_renews_no_more_has_nothing_in_the_end(stage_of: StageOf) -> None:
     stage.run(5.0)
     end(stage)
 
-    assert stage.clients.here == {}
+    assert stage.clients.active == {}
     assert used(stage) == dict.fromkeys(("n1", "n2", "n3"), frozenset())
     assert stage.clients.counters["lapsed"] == sum(
         machine.reports["lease-expired"] for machine in stage.world.machines.values()
     )
-    assert not any(isinstance(fact, Asked) and not fact.give for fact in facts)
+    assert not any(isinstance(fact, Asked) and not fact.is_allocation for fact in facts)
     assert stage.checkers.violations == []
 
 
@@ -230,11 +230,11 @@ def test_who_has_something_may_stay(stage_of: StageOf) -> None:
     stage.run(5.0)
     stage.clients.stay()
     stage.run(10.0)
-    held = {key: client.size for key, client in stage.clients.here.items()}
+    held = {key: client.size for key, client in stage.clients.active.items()}
     stage.run(60.0)
 
     assert held
-    assert {key: client.size for key, client in stage.clients.here.items()} == held
+    assert {key: client.size for key, client in stage.clients.active.items()} == held
 
 
 @pytest.mark.slow

@@ -182,7 +182,7 @@ def test_workers_may_come_late_but_not_never(tmp_path: Path, sources: Path, doub
     with processes(tmp_path) as start:
         address = scheduler(start, tmp_path, sources, DOUBLES)
         with pytest.raises(ClusterError, match="no worker for 2 s"):
-            next(run_on(address, plans(1), doubles.hold, patience_s=2.0))
+            next(run_on(address, plans(1), doubles.hold, worker_wait_s=2.0))
 
         start("worker", address, "--nthreads", "1", "--no-dashboard", path=(sources, DOUBLES))
         assert [1] == [outcome.seed for outcome in run_on(address, plans(1), doubles.hold)]
@@ -197,7 +197,7 @@ def test_losing_all_workers_is_no_hang(
     with processes(tmp_path) as start:
         address = scheduler(start, tmp_path, sources, DOUBLES)
         [worker] = workers(start, address, 1, sources, DOUBLES)
-        with closing(run_on(address, plans(1, 2, 3), doubles.slowly, patience_s=2.0)) as results:
+        with closing(run_on(address, plans(1, 2, 3), doubles.slowly, worker_wait_s=2.0)) as results:
             assert next(results).held
             worker.terminate()
 

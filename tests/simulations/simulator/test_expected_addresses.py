@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from simulations.simulator.expected_addresses import BURST_DIVISOR, IMBALANCE_MAX, serve, share
+from simulations.simulator.expected_addresses import BURST_DIVISOR, IMBALANCE_MAX, minimum_share, try_allocate
 from simulations.simulator.stage import Stage
 
 
@@ -33,7 +33,7 @@ def test_an_even_share_of_everybody_leaves_most_of_the_pool(names_count: int) ->
     """All shares together are a small part of the pool. With too many daemons, the share is zero."""
     stage = Counter(254, [f"n{number}" for number in range(names_count)])
 
-    found = share(cast("Stage", stage))
+    found = minimum_share(cast("Stage", stage))
 
     assert 0 <= found * names_count <= 254 / IMBALANCE_MAX
     assert (found == 0) == (names_count > 254 / IMBALANCE_MAX)
@@ -41,9 +41,9 @@ def test_an_even_share_of_everybody_leaves_most_of_the_pool(names_count: int) ->
 
 def test_daemons_serve_if_each_gives_one() -> None:
     """Each daemon gets one request, and the daemons count as serving only if all of them respond."""
-    assert serve(cast("Stage", sound := Counter(254, ["a", "b"])), ["a", "b"])
+    assert try_allocate(cast("Stage", sound := Counter(254, ["a", "b"])), ["a", "b"])
     assert sound.given == 2
-    assert not serve(cast("Stage", Counter(254, ["a", "b"], deaf=["b"])), ["a", "b"])
+    assert not try_allocate(cast("Stage", Counter(254, ["a", "b"], deaf=["b"])), ["a", "b"])
 
 
 def test_no_more_are_asked_than_the_pool_has_room_for() -> None:
@@ -51,5 +51,5 @@ def test_no_more_are_asked_than_the_pool_has_room_for() -> None:
     names = [f"n{number}" for number in range(100)]
     stage = Counter(20, names)
 
-    assert serve(cast("Stage", stage), names)
+    assert try_allocate(cast("Stage", stage), names)
     assert stage.given == 20 // BURST_DIVISOR

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from simulations.simulator.links import Links, Quality, worse
+from simulations.simulator.links import Links, Quality, worst_of
 
 BAD = Quality(delay_s=0.5, loss=0.1, bytes_per_s=1000.0, mtu_bytes=500)
 SLOW = Quality(delay_s=2.0, jitter_s=0.0, bytes_per_s=5000.0)
@@ -62,8 +62,8 @@ def test_a_machine_always_reaches_itself() -> None:
 
 def test_the_worse_wins_in_every_respect() -> None:
     """If two qualities apply to a link, the worse value of each property counts."""
-    assert worse(BAD, SLOW) == worse(SLOW, BAD)
-    assert worse(BAD, SLOW) == Quality(delay_s=2.0, loss=0.1, bytes_per_s=1000.0, mtu_bytes=500)
+    assert worst_of(BAD, SLOW) == worst_of(SLOW, BAD)
+    assert worst_of(BAD, SLOW) == Quality(delay_s=2.0, loss=0.1, bytes_per_s=1000.0, mtu_bytes=500)
 
 
 def test_impaired_machines_make_their_links_worse() -> None:
@@ -74,7 +74,7 @@ def test_impaired_machines_make_their_links_worse() -> None:
 
     assert links.between("a", "b") == Quality(jitter_s=0.0)
     assert links.between("a", "slow") == links.between("slow", "b") == SLOW
-    assert links.between("bad", "slow") == links.between("slow", "bad") == worse(BAD, SLOW)
+    assert links.between("bad", "slow") == links.between("slow", "bad") == worst_of(BAD, SLOW)
 
     links.impair(["slow"], None)
 

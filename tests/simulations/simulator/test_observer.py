@@ -13,7 +13,7 @@ from simulations.simulator.facts import Fact, Observed
 from simulations.simulator.outcome import BAND_CELLS
 from simulations.simulator.run import pools_of
 from simulations.simulator.simulated_stage import SimulatedStage
-from simulations.simulator.views import free_for, is_ready, owned_by, runs_of, view_of
+from simulations.simulator.views import count_free_addresses, is_ready, owned_by, runs_of, view_of
 from weaveipam.core.protocol.requests.allocation import Allocate, Want
 from weaveipam.core.protocol.values import Order
 
@@ -67,7 +67,7 @@ def test_who_does_not_serve_owns_nothing(stage_of: StageOf) -> None:
     assert not is_ready(lonely)
     assert runs_of(lonely, ring) == ()
     assert owned_by(lonely, stage.world.rings) is None
-    assert free_for(lonely, Allocate("a", wants=(Want(pools=("default",)),))) is None
+    assert count_free_addresses(lonely, Allocate("a", wants=(Want(pools=("default",)),))) is None
     assert not view_of(lonely, stage.world.rings).serving
 
 
@@ -78,8 +78,8 @@ def test_free_is_known_for_any_one_address(stage_of: StageOf) -> None:
     plain = Want(pools=("default",))
     view = view_of(machine, stage.world.rings)
 
-    assert free_for(machine, Allocate("a", wants=(plain,))) == view.free["default"]
-    assert free_for(machine, Allocate("a", wants=(Want(pools=("other",)),))) == 0
+    assert count_free_addresses(machine, Allocate("a", wants=(plain,))) == view.free["default"]
+    assert count_free_addresses(machine, Allocate("a", wants=(Want(pools=("other",)),))) == 0
     for other in (
         replace(plain, family=Family.V4),
         replace(plain, prefix_length=30),
@@ -87,9 +87,9 @@ def test_free_is_known_for_any_one_address(stage_of: StageOf) -> None:
         replace(plain, fallback=True),
         Want(),
     ):
-        assert free_for(machine, Allocate("a", wants=(other,))) is None
-    assert free_for(machine, Allocate("a", wants=(plain,), name="vm")) is None
-    assert free_for(machine, Allocate("a", wants=(plain, plain))) is None
+        assert count_free_addresses(machine, Allocate("a", wants=(other,))) is None
+    assert count_free_addresses(machine, Allocate("a", wants=(plain,), name="vm")) is None
+    assert count_free_addresses(machine, Allocate("a", wants=(plain, plain))) is None
 
 
 def test_free_is_not_known_for_a_mixed_pool(stage_of: StageOf) -> None:
@@ -98,7 +98,7 @@ def test_free_is_not_known_for_a_mixed_pool(stage_of: StageOf) -> None:
     machine = stage.world.machines["n1"]
 
     assert view_of(machine, stage.world.rings).free["default"] > 6
-    assert free_for(machine, Allocate("a", wants=(Want(pools=("default",)),))) is None
+    assert count_free_addresses(machine, Allocate("a", wants=(Want(pools=("default",)),))) is None
 
 
 def test_free_is_not_known_for_a_pool_in_sequence(stage_of: StageOf) -> None:
@@ -106,7 +106,10 @@ def test_free_is_not_known_for_a_pool_in_sequence(stage_of: StageOf) -> None:
     (pool,) = pools_of([("default", "10.0.0.0/27")])
     stage = stage_of(pools=(replace(pool, order=Order.SEQUENTIAL),))
 
-    assert free_for(stage.world.machines["n1"], Allocate("a", wants=(Want(pools=("default",)),))) is None
+    assert (
+        count_free_addresses(stage.world.machines["n1"], Allocate("a", wants=(Want(pools=("default",)),)))
+        is None
+    )
 
 
 @pytest.mark.slow
@@ -180,7 +183,7 @@ def test_reach_is_both_ways_and_all_the_while(stage_of: StageOf) -> None:
 def test_disagreement_is_measured(stage_of: StageOf) -> None:
     """A disagreement lasts from the first difference between reachable daemons until they all agree."""
     stage = stage_of(nodes=4, pool="10.0.0.0/28")
-    before = len(stage.observer.spells)
+    before = len(stage.observer.divergences_s)
     assert stage.observer.agree()
     stage.split(["n1", "n2"], ["n3", "n4"])
     assert stage.burst(6, ["n1"])
@@ -191,8 +194,8 @@ def test_disagreement_is_measured(stage_of: StageOf) -> None:
     stage.run(10.0)
 
     assert stage.observer.agree()
-    assert len(stage.observer.spells) > before
-    assert max(stage.observer.spells) < 10.0
+    assert len(stage.observer.divergences_s) > before
+    assert max(stage.observer.divergences_s) < 10.0
 
 
 def test_the_chart_shows_the_run(stage_of: StageOf) -> None:
@@ -213,7 +216,7 @@ def test_the_chart_shows_the_run(stage_of: StageOf) -> None:
         len(sample.running) == len(sample.free) == len(sample.sent_bytes) == 4 for sample in chart.samples
     )
     assert last.running == (True, False, True, True)
-    assert 0 < last.given <= stage.world.given_count
+    assert 0 < last.given <= stage.world.allocation_count
     assert last.runs <= stage.observer.samples.runs_max
     (band,) = last.bands.values()
     assert len(band) == BAND_CELLS

@@ -9,7 +9,7 @@ from types import ModuleType
 import pytest
 
 from simulations.simulator.outcome import Outcome
-from simulations.simulator.parallel import SIMULATOR, attempt, failed, run_all
+from simulations.simulator.parallel import SIMULATOR, attempt, failed_outcome, run_all
 from simulations.simulator.plan import Plan
 
 pytestmark = pytest.mark.computes
@@ -84,6 +84,6 @@ def test_an_outcome_always_says_how_to_replay_it(doubles: ModuleType) -> None:
 
 def test_a_failed_outcome_can_be_shown() -> None:
     """A run without an outcome has a JSON document too, with one violation."""
-    document = json.loads(json.dumps(failed(Plan(seed=8), "no memory").document()))
+    document = json.loads(json.dumps(failed_outcome(Plan(seed=8), "no memory").document()))
 
     assert [{"checker": SIMULATOR, "at": 0.0, "text": "no memory"}] == document["violations"]

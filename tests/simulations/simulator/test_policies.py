@@ -14,7 +14,7 @@ from simulations.simulator.policies import (
     random_policies,
     random_request,
     reserved_requests,
-    trimmed,
+    trim_reservations,
 )
 from simulations.simulator.pools import size_of
 from simulations.simulator.run import pools_of
@@ -131,11 +131,13 @@ def test_only_what_is_handed_out_is_kept() -> None:
     )
     (whole,) = pool.ranges
     base = whole.range.start
-    less = trimmed(replace(pool, ranges=(replace(whole, range=Range(base, base + 9), excluded=()),)))
+    less = trim_reservations(
+        replace(pool, ranges=(replace(whole, range=Range(base, base + 9), excluded=()),))
+    )
 
     assert less.ranges[0].reserved == (Range(base + 8, base + 9),)
     assert [preallocation.name for preallocation in less.preallocations] == ["old"]
-    assert trimmed(pool) == pool
+    assert trim_reservations(pool) == pool
 
 
 def test_what_an_answer_was_is_told() -> None:

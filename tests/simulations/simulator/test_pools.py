@@ -9,10 +9,10 @@ from ring.address import Family, Range, parse_range
 from simulations.simulator.pools import (
     domains_of,
     hulls_of,
-    is_mixed,
+    is_dual_stack,
     pools_at,
+    reported_pools,
     rings_of,
-    shown_pools,
     size_of,
 )
 from simulations.simulator.simulated_stage import SimulatedStage
@@ -63,7 +63,7 @@ def test_pools_are_found_by_their_addresses() -> None:
 
 def test_a_pool_of_both_families_is_mixed() -> None:
     """A pool with only one family is not mixed."""
-    assert [is_mixed(pool) for pool in (POOL, FAR, MIXED)] == [False, False, True]
+    assert [is_dual_stack(pool) for pool in (POOL, FAR, MIXED)] == [False, False, True]
 
 
 def test_what_is_set_aside_is_not_to_be_had() -> None:
@@ -88,5 +88,5 @@ def test_the_pools_are_those_that_somebody_shows(stage_of: Callable[..., Simulat
     before = (POOL,)
     views = {"n1": replace(view, serving=False, pools=(FAR,)), "n2": replace(view, pools=(NEXT,))}
 
-    assert shown_pools(views, before) == (NEXT,)
-    assert shown_pools({"n1": views["n1"], "n2": replace(view, pools=None)}, before) == before
+    assert reported_pools(views, before) == (NEXT,)
+    assert reported_pools({"n1": views["n1"], "n2": replace(view, pools=None)}, before) == before

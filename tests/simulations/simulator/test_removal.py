@@ -44,7 +44,7 @@ def test_what_is_lost_is_removed(stage_of: StageOf) -> None:
     life = stage.world.machines["n3"].life
     assert stage.remove(["n3"], "n1", 20.0)
 
-    assert [(life,)] == [fact.lives for fact in facts if isinstance(fact, Removed)]
+    assert [(life,)] == [fact.identities for fact in facts if isinstance(fact, Removed)]
     assert "n3" not in owners(stage, "n1")
     assert {"n3"} == stage.fault_state.removed
     stage.judge()
@@ -78,7 +78,7 @@ def begin_anew(stage: SimulatedStage, name: str) -> Peer:
     first = machine.life
     stage.kill(name)
     machine.disk.wipe()
-    stage.world.forgot(machine)
+    stage.world.report_lost_records(machine)
     stage.start(name)
     return first
 
@@ -96,7 +96,7 @@ def test_an_earlier_life_is_removed_when_nobody_needs_what_it_gave(stage_of: Sta
     assert machine.life != first
     assert first not in {run.owner for run in runs_of(machine, stage.world.rings[0])}
     assert stage.fault_state.counts["removed-earlier"] == 1
-    assert not any(client.machine is machine for client in stage.clients.here.values())
+    assert not any(client.machine is machine for client in stage.clients.active.values())
 
 
 def add_unheard(stage: SimulatedStage, name: str) -> None:

@@ -15,7 +15,7 @@ from simulations.simulator.landmarks import LANDMARKS
 from simulations.simulator.machine import NodeError
 from simulations.simulator.outcome import Violation
 from simulations.simulator.plan import Plan
-from simulations.simulator.run import CORE, guarded, pools_of, run
+from simulations.simulator.run import CORE, pools_of, run, run_guarded
 from simulations.simulator.simulated_stage import SimulatedStage
 
 StageOf = Callable[..., SimulatedStage]
@@ -154,7 +154,7 @@ def test_a_bug_of_a_node_is_a_violation(stage_of: StageOf) -> None:
         stage.run(2.0)
         raise NodeError("n1 is stuck in a loop of wake-ups")
 
-    guarded(stage, fail)
+    run_guarded(stage, fail)
 
     assert stage.checkers.violations == [Violation("node", 2.0, "n1 is stuck in a loop of wake-ups")]
 
@@ -166,7 +166,7 @@ def test_a_bug_of_the_simulator_is_not(stage_of: StageOf) -> None:
         raise KeyError("lost")
 
     with pytest.raises(KeyError):
-        guarded(stage_of(nodes=0), fail)
+        run_guarded(stage_of(nodes=0), fail)
 
 
 def test_pools_are_made_as_an_operators_are() -> None:

@@ -29,7 +29,7 @@ def world(request: pytest.FixtureRequest) -> World:
     pools = pools_of([("blue", "10.32.0.0/24"), ("violet", "fd00::/125")])
     layout = Layout(pools=pools, keyring=request.param)
     made = World("seasoned", layout, facts.append)
-    start_settled(made, made.found(NAMES), Random(1))
+    start_settled(made, made.add_founders(NAMES), Random(1))
     made.timeline.run(1.0)
     return made
 

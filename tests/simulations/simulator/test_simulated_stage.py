@@ -82,7 +82,7 @@ def test_a_burst_is_answered(stage: SimulatedStage) -> None:
     stage.kill("n2")
 
     assert stage.burst(6, ["n1", "n2", "n3"]) == 6
-    held = [client.machine.name for client in stage.clients.here.values()]
+    held = [client.machine.name for client in stage.clients.active.values()]
     assert [held.count(name) for name in stage.names] == [3, 0, 3]
     assert stage.burst(4, ["n2"]) == 0
 
@@ -96,25 +96,25 @@ def test_what_is_held_can_be_released(stage: SimulatedStage) -> None:
     """`release` works for some machines, or for all."""
     stage.burst(6, stage.names)
     stage.release(["n1"])
-    assert {client.machine.name for client in stage.clients.here.values()} == {"n2", "n3"}
+    assert {client.machine.name for client in stage.clients.active.values()} == {"n2", "n3"}
 
     stage.release()
 
-    assert stage.clients.here == {}
+    assert stage.clients.active == {}
 
 
 def test_load_comes_and_ends(stage: SimulatedStage) -> None:
     """Clients arrive at the given rate. With rate 0, the remaining ones leave at their time."""
     stage.load(adds_per_s=10.0, hold_s=0.5)
     stage.run(5.0)
-    count = stage.world.given_count
+    count = stage.world.allocation_count
     assert 25 < count < 100
 
     stage.load(adds_per_s=0, hold_s=1)
     stage.run(10.0)
 
-    assert stage.world.given_count <= count + 5
-    assert stage.clients.here == {}
+    assert stage.world.allocation_count <= count + 5
+    assert stage.clients.active == {}
 
 
 # The network
@@ -207,7 +207,7 @@ def test_a_power_cut_takes_the_pods_too(stage: SimulatedStage) -> None:
     stage.burst(6, stage.names)
     stage.power_cut("n1", "n2")
     assert running(stage) == ["n3"]
-    assert {client.machine.name for client in stage.clients.here.values()} == {"n3"}
+    assert {client.machine.name for client in stage.clients.active.values()} == {"n3"}
 
     stage.start("n1", "n2")
     stage.run(10.0)
@@ -219,13 +219,13 @@ def test_a_power_cut_takes_the_pods_too(stage: SimulatedStage) -> None:
 def test_a_host_goes_back_to_its_snapshot(stage: SimulatedStage) -> None:
     """After a rollback, a host has the disk and the pods of its snapshot."""
     stage.burst(1, ["n1"])
-    before = set(stage.clients.here)
+    before = set(stage.clients.active)
     stage.snapshot("n1")
     stage.burst(2, ["n1"])
     stage.roll_back("n1")
     stage.run(5.0)
 
-    assert set(stage.clients.here) == before
+    assert set(stage.clients.active) == before
     assert view_of(stage.world.machines["n1"], stage.world.rings).keys == before
 
 
@@ -292,7 +292,7 @@ def test_the_end_is_judged(stage: SimulatedStage) -> None:
     stage.judge()
 
     assert settled.count(True) == 1
-    assert sum(client.size for client in stage.clients.here.values()) == 30
+    assert sum(client.size for client in stage.clients.active.values()) == 30
     assert stage.checkers.violations == []
 
 
@@ -300,7 +300,7 @@ def test_the_end_is_judged(stage: SimulatedStage) -> None:
 def test_what_nobody_holds_is_found(stage: SimulatedStage) -> None:
     """An allocation without a client is a violation at the end."""
     stage.burst(1, ["n1"])
-    stage.clients.here.clear()
+    stage.clients.active.clear()
     stage.judge()
 
     assert "n1 has keys that no client uses: ['k1']" in [
@@ -315,5 +315,5 @@ def test_what_is_kept_is_had_by_who_may_have_it(stage_of: StageOf) -> None:
     stage = stage_of(pools=(parse_pool({**table, "preallocate": {"vm": "10.0.0.9"}}),))
     stage.judge()
 
-    assert sum(client.size for client in stage.clients.here.values()) == 14
+    assert sum(client.size for client in stage.clients.active.values()) == 14
     assert stage.checkers.violations == []

@@ -8,7 +8,7 @@ from types import ModuleType
 import pytest
 
 from simulations.simulator.outcome import Outcome, Violation
-from simulations.simulator.parallel import attempt, failed
+from simulations.simulator.parallel import attempt, failed_outcome
 from simulations.simulator.plan import Plan
 from simulations.simulator.summary import VIOLATIONS_MAX, summarize_run, summarize_runs
 
@@ -103,7 +103,7 @@ def test_all_reached_has_no_warning(held: Outcome) -> None:
 
 def test_many_with_failures(held: Outcome, broken: Outcome) -> None:
     """The first failure has all details. The others have their command and checker."""
-    other = failed(Plan(seed=7, nodes=4), "no memory")
+    other = failed_outcome(Plan(seed=7, nodes=4), "no memory")
 
     lines = summarize_runs([held, broken, other], 60)
 

@@ -9,16 +9,16 @@ import pytest
 
 from simulations.simulator.clock import WALL_EPOCH_S
 from simulations.simulator.facts import (
+    Abandoned,
     Asked,
     Began,
     Down,
     Fact,
-    Forgot,
-    Given,
+    KeyAllocated,
+    KeyReleased,
     Owns,
+    RecordsLost,
     Refused,
-    Taken,
-    Vanished,
 )
 from simulations.simulator.run import pools_of
 from simulations.simulator.simulated_stage import SimulatedStage
@@ -74,14 +74,14 @@ def test_requests_are_facts(heard: Heard) -> None:
     heard.ask("n1", Release(key="a"))
     heard.run()
 
-    asked, given, back, taken = heard.of(Asked, Given, Taken, Refused, Vanished)
+    asked, given, back, taken = heard.of(Asked, KeyAllocated, KeyReleased, Refused, Abandoned)
     assert isinstance(asked, Asked)
-    assert isinstance(given, Given)
+    assert isinstance(given, KeyAllocated)
     assert isinstance(back, Asked)
-    assert isinstance(taken, Taken)
-    assert (asked.request, asked.machine, asked.key, asked.give) == (number, "n1", "a", True)
+    assert isinstance(taken, KeyReleased)
+    assert (asked.request, asked.machine, asked.key, asked.is_allocation) == (number, "n1", "a", True)
     assert (asked.durable, asked.size, asked.life) == (True, 1, heard.world.machines["n1"].life)
-    assert (back.give, back.key) == (False, "a")
+    assert (back.is_allocation, back.key) == (False, "a")
     assert given.addresses == taken.addresses
     assert given.immediate
     assert [type(answer) for answer in heard.responses] == [Allocated, Released]
@@ -94,7 +94,7 @@ def test_what_was_free_is_measured_when_the_request_is_taken(heard: Heard) -> No
         heard.ask("n1", Allocate(f"k{number}", wants=WANT))
     heard.run()
 
-    counts = [fact.free_before for fact in heard.of(Given) if isinstance(fact, Given)]
+    counts = [fact.free_before for fact in heard.of(KeyAllocated) if isinstance(fact, KeyAllocated)]
     assert counts[0] is not None
     assert counts == [counts[0], counts[0] - 1, counts[0] - 2]
 
@@ -116,7 +116,7 @@ def test_refusals_are_facts_and_counted(heard: Heard) -> None:
     assert isinstance(refused, Refused)
     assert refused.reason == "no-such-pool"
     assert heard.world.failures == {"no-such-pool": 1}
-    assert heard.world.given_count == 0
+    assert heard.world.allocation_count == 0
 
 
 def test_who_dies_answers_nobody(heard: Heard) -> None:
@@ -128,7 +128,7 @@ def test_who_dies_answers_nobody(heard: Heard) -> None:
     heard.run()
 
     assert [fact.machine for fact in heard.facts if isinstance(fact, Down)] == ["n2"]
-    assert [fact.request for fact in heard.facts if isinstance(fact, Vanished)] == [number]
+    assert [fact.request for fact in heard.facts if isinstance(fact, Abandoned)] == [number]
     assert heard.responses == [None]
     assert heard.world.failures == {"no-answer": 1}
 
@@ -142,7 +142,7 @@ def test_a_client_may_go_away(heard: Heard) -> None:
     machine.resume()
     heard.run()
 
-    assert [type(fact) for fact in heard.of(Given, Vanished)] == [Vanished]
+    assert [type(fact) for fact in heard.of(KeyAllocated, Abandoned)] == [Abandoned]
     assert heard.responses == []
 
 
@@ -160,7 +160,7 @@ def test_waiting_and_rest_are_counted(stage_of: StageOf) -> None:
     heard.ask("n1", Allocate("late", wants=WANT))
     heard.run(5.0)
 
-    assert world.given_count == 7
+    assert world.allocation_count == 7
     assert world.counters["rested-given"] == 1
 
 
@@ -191,7 +191,7 @@ def test_a_large_world_is_not_watched_closely(stage_of: StageOf) -> None:
     heard.run()
 
     assert heard.of(Owns) == []
-    assert [fact.free_before for fact in heard.facts if isinstance(fact, Given)] == [None]
+    assert [fact.free_before for fact in heard.facts if isinstance(fact, KeyAllocated)] == [None]
 
 
 def test_the_first_few_found_the_cluster(stage_of: StageOf) -> None:
@@ -223,13 +223,13 @@ def test_the_beginning_and_losses_are_facts() -> None:
     facts: list[Fact] = []
     layout = Layout(pools=pools_of([("default", "10.0.0.0/28")]))
     world = World("1", layout, facts.append)
-    (machine,) = world.found(["n1"])
+    (machine,) = world.add_founders(["n1"])
     assert not world.has_lost_records
 
-    world.forgot(machine, older=True)
+    world.report_lost_records(machine, older=True)
 
     assert world.has_lost_records
-    assert facts == [Began(0.0, layout.pools), Forgot(0.0, "n1", older=True)]
+    assert facts == [Began(0.0, layout.pools), RecordsLost(0.0, "n1", older=True)]
 
 
 def test_who_cannot_be_asked_does_not_serve(heard: Heard) -> None:
@@ -247,7 +247,7 @@ def test_who_cannot_be_asked_does_not_serve(heard: Heard) -> None:
 def test_wall_clocks_may_be_right() -> None:
     """With `clocks_set`, the wall clocks of all machines are right, including later ones."""
     world = World("1", Layout(pools=pools_of([("default", "10.0.0.0/24")]), clocks_set=True), lambda _: None)
-    world.found(["a", "b", "c"])
+    world.add_founders(["a", "b", "c"])
     world.timeline.run(60.0)
     world.add("d", ["a"])
 

@@ -90,7 +90,6 @@ class SimulatedStage:
         self._watch = watch
         self._snapshots: dict[str, HostSnapshot] = {}
         self._name_clients: NameClients | None = None
-        self._drained: list[Client] = []
 
     # Properties
 

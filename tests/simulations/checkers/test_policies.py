@@ -215,18 +215,12 @@ FINE = {
     "refused, as there is none of that number": (
         Story().ask("k", Want(Family.V4, ("blue",), index=16)).refused("k", "invalid")
     ),
-    "refused, as it is in another pool": Story()
-    .ask("k", exact("10.0.1.1", "blue"))
-    .refused("k", "invalid"),
-    "refused, as there is no such pool": Story()
-    .ask("k", Want(pools=("x",)))
-    .refused("k", "no-such-pool"),
+    "refused, as it is in another pool": Story().ask("k", exact("10.0.1.1", "blue")).refused("k", "invalid"),
+    "refused, as there is no such pool": Story().ask("k", Want(pools=("x",))).refused("k", "no-such-pool"),
     "refused, as no labels are like that": (
         Story().ask("k", Want(selector="tier=tin")).refused("k", "no-such-pool")
     ),
-    "refused, as the family is missing": Story()
-    .ask("k", Want(Family.V6, ("blue",)))
-    .refused("k", "invalid"),
+    "refused, as the family is missing": Story().ask("k", Want(Family.V6, ("blue",))).refused("k", "invalid"),
 }
 
 

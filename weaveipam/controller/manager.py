@@ -359,7 +359,7 @@ class Controller:
         def call(argument: T) -> None:
             try:
                 subscriber(argument)
-            except Exception as error:  # noqa: BLE001 - `run` re-raises it
+            except Exception as error:  # noqa: BLE001 - re-raised by `run`
                 self._fail(error)
 
         return call

@@ -35,10 +35,10 @@ def test_a_selector_can_select_nothing(calico: str) -> None:
 @pytest.mark.parametrize(
     ("calico", "why"),
     [
-        ("zone == 'a' || has(gpu)", "no || between different conditions"),
-        ("name contains 'web'", "no 'contains'"),
-        ("name starts with 'web'", "no 'starts with'"),
-        ("global()", "no global()"),
+        ("zone == 'a' || has(gpu)", "do not support || between different conditions"),
+        ("name contains 'web'", "do not support 'contains'"),
+        ("name starts with 'web'", "do not support 'starts with'"),
+        ("global()", "do not support global()"),
         ("zone == 'a,b'", "'a,b' is no value of a label"),
         ("zone = 'a'", "character 5"),
         ("zone == 'a", "character 8"),

@@ -5,8 +5,13 @@ Allocation has two steps. `take` removes addresses from the free space, and `add
 all addresses of the request have been found. If only some are found, `put_back` returns them, so a request
 that partly fails allocates nothing.
 
-`sticky_names` explains idle names and name addresses, and `name_store` explains the records that the electors
-keep of names and durable allocations.
+Two kinds of allocation need special treatment:
+
+- An allocation with a *sticky name* keeps its addresses after a release, for the next request with that name.
+  Until then the name is *idle*. The allocation also contains a hidden *name address*, whose owner is the only
+  daemon that may use the name (see `sticky_names`).
+- A *durable* allocation must survive the loss of its host, so the electors (voting members) store a record of
+  it (see `replicas`).
 """
 
 from __future__ import annotations
@@ -125,7 +130,7 @@ class AllocationManager:
         return Persist((Leased(allocation, boot),), (Leased(old).record_key,), _durability(old, allocation))
 
     def remove_name(self, old: Allocation) -> Persist:
-        """Detaches an allocation from its sticky name, whose name address another daemon owns."""
+        """Removes the sticky name from an allocation, because another daemon now owns the name address."""
         local, boot = self._local, self._local.allocations.boots.get((old.network, old.key), "")
         allocation = old._replace(addresses=old.given, name="")
         local.foreign.remove(old)
@@ -180,8 +185,10 @@ class AllocationManager:
         Finds the allocations of pods from earlier boots of the host, which the caller should release.
 
         Durable allocations, idle sticky names, and imported allocations (which have no labels) do not belong
-        to pods. COMPAT(0.1.0, stored): an allocation without a boot ID is assigned to the current boot, and
-        stored again.
+        to pods, and are never returned.
+
+        COMPAT(0.1.0, stored): an allocation without a boot ID is assigned to the current boot, and stored
+        again.
 
         Returns:
             The allocations from earlier boots, and the write that stores any newly assigned boot IDs.
@@ -230,8 +237,8 @@ class AllocationManager:
                 released.append(allocation)
         ended: list[RecordKey] = []
         for allocation in released:
-            # If the allocation was replicated but is not owned here, an earlier identity may have created its
-            # record.
+            # A replicated allocation whose addresses have another owner may date from before this daemon took
+            # a new identity. In that case the electors' record belongs to the earlier identity.
             if local.foreign.includes(allocation) and local.allocations.marks.is_confirmed(allocation):
                 steps += self._end_earlier_record(allocation)
             local.foreign.remove(allocation)
@@ -240,17 +247,17 @@ class AllocationManager:
             for address in allocation.addresses:
                 local.release(RingId(allocation.network, address.family), address, now)
             if is_durable_record(allocation) and local.has_received(*record_place(allocation)):
-                # Raise the token, so that the record of the next allocation of this address supersedes the
-                # old one.
+                # Raise the address's version in the ring. If the address is allocated again, the electors'
+                # new record then supersedes the old one.
                 steps += local.restate(*record_place(allocation), now)
         return [*steps, Persist((), tuple(ended), _durability(*released))] if ended else steps
 
     def _end_earlier_record(self, allocation: Allocation) -> list[Persist]:
         """
-        Stores the end (tombstone) of a record that an earlier identity of this daemon created.
+        Stores a tombstone for a record that an earlier identity of this daemon sent to the electors.
 
-        That identity can no longer end the record itself. This daemon sends the end to the electors, and
-        lists it in its promise for the removal of that identity.
+        That identity no longer exists, so it cannot withdraw the record itself. This daemon sends the
+        tombstone to the electors, and also reports it when the members decide to remove the earlier identity.
         """
         ring, address = record_place(allocation)
         run = self._local.rings[ring].at(address.start)
@@ -260,9 +267,10 @@ class AllocationManager:
 
     def save_marks(self) -> list[Persist]:
         """
-        Returns the write for the changed marks that say which allocations are replicated.
+        Returns the write that saves which allocations are known to be replicated (see `replica_marks`).
 
-        The write need not survive a power loss, because a lost mark only makes an old disk look newer.
+        The write need not survive a power loss. An allocation that has lost its mark is merely treated as if
+        it had not been replicated yet.
         """
         allocations = self._local.allocations
         marked = tuple(map(allocations.record_of, allocations.marks.take_unsaved()))

@@ -4,13 +4,15 @@ This daemon's allocations, indexed by key and by address.
 The table knows nothing about ownership or free addresses. `LocalState` keeps it consistent with the free
 space.
 
-An allocation can have a *name*, which is a sticky name or a cluster-wide key. Its `addresses` then end with a
-hidden *name address*, which `Allocation.given` omits. A sticky name is *idle* while its addresses are kept
-for it but no client uses them (`Allocation.waits`). See `sticky_names`.
+Terms used below:
 
-Names and durable allocations are replicated to the electors, which file each of them under one address, its
-*place* (`replicas.record_place`). The table queues the places that have changed, and `NameClaims` sends them
-to the electors.
+- A *name* is a sticky name or a cluster-wide key. The `addresses` of an allocation with a name end with a
+  hidden *name address*, which clients never see (see `sticky_names`).
+- A sticky name is *idle* while its addresses are set aside for it but no client uses them.
+- A *shared* allocation is used by several containers, each under its own key, such as the pods of a virtual
+  machine.
+- A *place* is the address under which the electors store their copy of an allocation (see `replicas`). The
+  table queues the places that have changed, and `NameClaims` sends the changes to the electors.
 """
 
 from __future__ import annotations
@@ -66,7 +68,7 @@ class AllocationTable:
         self.changed_names: dict[tuple[RingId, Range], None] = {}
         """The queue of name addresses whose allocation was added or removed. `NameClaims` drains it."""
         self.changed_durable: dict[tuple[RingId, Range], None] = {}
-        """The corresponding queue for the places of durable allocations without a name."""
+        """The queue of places whose durable allocation without a name was added or removed."""
         self.marks = ReplicaMarks()
         """Which durable allocations are known to be replicated."""
         self.transitions: list[Transition] | None = None
@@ -131,7 +133,11 @@ class AllocationTable:
         }
 
     def allocated_ranges_in(self, ring: RingId, addresses: Range) -> list[Range]:
-        """Returns the allocated addresses within a range, with adjacent ones merged. Cost: see `within`."""
+        """
+        Returns the allocated addresses within a range, with adjacent ranges merged.
+
+        Like `within`, the first call after a change sorts the ring's allocated addresses.
+        """
         by_start, starts = self._by_start.get(ring, {}), self._starts(ring)
         inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
         if not inside and not self._block_starts.get(ring):

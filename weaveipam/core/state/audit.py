@@ -93,7 +93,7 @@ def unreachable_owners(local: LocalState, reachable: Collection[Peer]) -> dict[P
 
 
 def _hold_problems(pool: Pool) -> list[Problem]:
-    """Reports a pool that still holds addresses for an unfinished restore."""
+    """Reports a pool whose addresses are still on hold, because a restore from a backup has not finished."""
     held = [format_range(part.family, addresses) for part in pool.ranges for addresses in held_in(part)]
     if not held:
         return []

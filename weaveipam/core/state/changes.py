@@ -23,17 +23,15 @@ class Changes:
     allocated: dict[PoolSlice, None] = field(default_factory=dict)
     """The pool slices from which addresses were allocated to clients."""
     lost: bool = False
-    """Whether ownership of any addresses has passed to other daemons."""
+    """Whether this daemon has lost the ownership of any addresses to other daemons."""
     freed: bool = False
     """Whether any allocation or cooldown has ended."""
     confirmed: bool = False
-    """Whether owners or electors have responded about addresses or names that local clients wait for."""
+    """Whether an owner or an elector has sent a response that a local client may be waiting for."""
     pools: bool = False
     """Whether the pools have changed."""
     conditions: bool = False
-    """
-    Whether any other condition has changed that affects which addresses this daemon wants or may allocate.
-    """
+    """Whether anything else has changed that affects allocation or refills, such as the node's labels."""
 
     def __bool__(self) -> bool:
         ranges = self.gained or self.allocated or self.lost or self.freed

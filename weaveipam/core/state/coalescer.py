@@ -1,9 +1,13 @@
 """
-Merges a daemon's adjacent runs in the ring, shortly after the daemon has gained addresses.
+Keeps the ring small by merging a daemon's adjacent entries after the daemon has gained addresses.
 
-A run is a range of addresses with one owner and one token. Coalescing is delayed, because more addresses may
-arrive, and every merge is gossiped to all daemons. The same mechanism renews tokens that predate the mark of
-an absent member; see `decisions.absences`.
+Each entry of the ring is a *run*: a range of addresses with one owner and one version, its *token*. After a
+transfer, the receiver often owns several adjacent runs with different tokens. It *coalesces* them by
+*restating* them, which means that it rewrites them with one new token. Coalescing is delayed, because more
+addresses may arrive, and every merge is gossiped to all daemons.
+
+Owners must also *renew* their tokens after a decision has marked an unreachable member as absent (see
+`decisions.absences`). That uses the same mechanism.
 """
 
 from __future__ import annotations
@@ -20,14 +24,25 @@ from weaveipam.core.protocol.values import RingId
 RANGES_PER_BATCH_MAX = 256
 """The most ranges to coalesce in one batch, so that a large new pool does not delay clients."""
 RUNS_MAX = 1024
-"""The most runs to merge at a time on each side of a range. An heir can have two runs per name."""
+"""
+The most runs to merge at a time on each side of a range.
+
+A daemon that has inherited the addresses of a removed member can have two runs for each sticky name.
+"""
 
 
 class Coalescer:
     """Schedules the ranges that this daemon has gained for coalescing with their adjacent runs."""
 
     def __init__(self, me: Peer, pause_s: float, restatable: Callable[[RingId, Run], bool]) -> None:
-        """`restatable` returns whether this daemon may give a run a new token."""
+        """
+        Creates a coalescer with an empty schedule.
+
+        Args:
+            me: This daemon's identity.
+            pause_s: The seconds between gaining a range and coalescing it.
+            restatable: Returns whether this daemon may give a run a new token.
+        """
         self._me = me
         self._pause_s = pause_s
         self._restatable = restatable

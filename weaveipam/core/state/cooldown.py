@@ -1,12 +1,13 @@
 """
 Persists the addresses that are in cooldown, so that a restart does not free them early.
 
-Each record on disk corresponds to exactly one cooling range in memory, even after ranges were split. Each
-`Space` (the free and cooling addresses of one pool slice) reports which of its cooling ranges have changed.
+A released address is *cooling* for a while before it is reused. Each pool slice tracks its cooling ranges in
+a `Space`, which reports the ranges that have changed. This module turns those changes into writes, so that
+each record on disk corresponds to exactly one cooling range in memory, even after ranges were split.
 
 This module also tracks *withheld* addresses, which must not be allocated because a pending decision may
-remove them from their pool. A cooling range that is withheld is *set aside*: it leaves its `Space`, but keeps
-its record.
+remove them from their pool. If a withheld range is cooling, its cooldown is *suspended*: the range is removed
+from its `Space`, but its record stays on disk.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ class CooldownRecords:
         """The ranges on disk, including uncommitted writes, by ring and first address."""
         self._aside: dict[tuple[RingId, int], Range] = {}
         """
-        The cooling ranges that are set aside, by ring and first address.
+        The ranges whose cooldown is suspended, by ring and first address.
 
-        If the decision does not remove them, their cooldown restarts.
+        If the decision does not remove them from their pool, their cooldown restarts.
         """
         self._withheld: dict[RingId, tuple[Range, ...]] = {}
         """The addresses of each ring that must not be allocated, because a decision may remove them."""
@@ -55,7 +56,7 @@ class CooldownRecords:
 
     def end(self, pools: Pools, region: Iterable[RingRanges]) -> list[Cooling]:
         """
-        Stops withholding addresses, and returns the cooling ranges within `region`.
+        Prepares for a pool change: stops withholding addresses, and returns the cooling ranges in `region`.
 
         The region must include all withheld addresses. The caller removes the returned ranges from the pools,
         changes the pools, and then restarts the cooldown of those ranges.

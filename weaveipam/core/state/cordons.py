@@ -1,7 +1,8 @@
 """
 Tracks which hosts are cordoned.
 
-A cordoned host may disappear soon, so its daemon is granted only the addresses that it requests.
+A cordoned host may disappear soon, so other members grant its daemon only the addresses that it requests. The
+daemon repeats a notice for as long as it is cordoned, and the others forget the cordon when the notices stop.
 """
 
 from __future__ import annotations
@@ -23,9 +24,11 @@ class Cordons:
         self.here = False
         """Whether this host is cordoned."""
         self.may_stay = False
-        """Whether this host is cordoned, but its termination has not been announced; see `SetCordoned`."""
+        """
+        Whether this host is cordoned but may stay in the cluster, because no termination has been announced.
+        """
         self.repeat_s = 3 * settings.member_check_s
-        """Seconds between a cordoned daemon's notices. Its cordon expires here after two missed notices."""
+        """Seconds between a cordoned daemon's notices. Other members forget the cordon after missing two."""
         self._until: dict[Peer, float] = {}
         """Maps each cordoned member to the time at which its cordon expires, earliest first."""
 

@@ -41,8 +41,8 @@ def removed_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[R
     """
     Returns the addresses that a change removes from the pools, or newly excludes.
 
-    Addresses that move between a pool with a `kind` and a pool nested in it count as removed too, because
-    each allocation records the name of its pool.
+    Addresses that move between a parent pool and a pool nested in it count as removed too, because each
+    allocation records the name of its pool.
     """
     removed = {ring: [*ranges] for ring, ranges in _difference(before, after).items()}
     for pool, pool_range, addresses in moved(before, after):
@@ -88,7 +88,7 @@ def _is_same(part: PoolRange | None, other: PoolRange) -> bool:
 
 
 def without_owner(pools: Collection[Pool], known: Mapping[RingId, Ring]) -> tuple[RingRanges, ...]:
-    """Returns the pool addresses that have no owner in the rings `known`. Linear in the number of runs."""
+    """Returns the pool addresses that have no owner in the rings. Takes time linear in the number of runs."""
     return _spans(
         {
             ring: subtract(ranges, (run.range for run in known.get(ring, EMPTY)))

@@ -1,10 +1,12 @@
 """
-Determines which IPv6 pools add a second address for clients that do not specify a family.
+Determines which IPv6 pools serve clients that do not specify an address family.
 
-Creating an IPv6 pool in a running cluster does not affect the clients of IPv4 pools. In release 0.1.0 it did,
-and a pool that 0.1.0 created must continue to serve those clients. A stored pool does not record which
-release created it, but there are two clues: 0.1.0 had no default gateways, and later releases set
-`keeps_families` on new IPv6-only pools.
+Suppose that an operator adds an IPv6 pool to a running IPv4 cluster. In release 0.1.0, clients that specified
+no family then received an IPv6 address in addition to their IPv4 address. Later releases leave those clients
+unaffected, but a *legacy* pool, which 0.1.0 created, must continue to serve them.
+
+A stored pool does not record which release created it, but there are two clues. Release 0.1.0 had no default
+gateways, and later releases set the flag `keeps_families` on new IPv6-only pools.
 """
 
 from __future__ import annotations
@@ -28,16 +30,17 @@ def with_keeps_families(pool: Pool, current: Pool | None) -> Pool:
 
 def serving_all(pools: Collection[Pool], initial: Collection[Pool]) -> frozenset[str]:
     """
-    Returns the pools that contribute their families to a request that specifies none.
+    Returns the names of the pools whose address families apply to a request that specifies no family.
 
-    The result has pool names. Pools with IPv4 ranges contribute in any case, whether or not they are listed.
+    These are the initial pools and, if release 0.1.0 formed the cluster, the legacy pools. Pools with IPv4
+    ranges serve such a request in any case, whether or not they are in the result.
 
     Args:
         pools: The current pools.
         initial: The pools that the cluster was formed with.
     """
     old = [pool for pool in pools if _may_be_old(pool)]
-    # Without initial pools, assume that 0.1.0 formed the cluster if it may have created a pool with IPv4.
+    # If the cluster was formed without pools, a legacy pool with IPv4 ranges is the only sign of 0.1.0.
     is_old_cluster = all(map(_may_be_old, initial)) if initial else not all(map(_is_only_ipv6, old))
     return frozenset(pool.name for pool in (*initial, *(old if is_old_cluster else ())))
 

@@ -1,9 +1,13 @@
 """
 Tracks addresses that one daemon owns while they are in use on another daemon.
 
-Such an address is *foreign* to the daemon that uses it. From the point of view of its owner it is *lent*, and
-the daemon that uses it is the *holder* of the *loan*. This happens if a daemon was removed while it was
-unreachable, or if its disk was rolled back. `transfer/reclaim.py` resolves the situation.
+For example, node A is removed while it is unreachable, and node B inherits its addresses. Then A returns with
+its pods still running, on addresses that B now owns. The same can happen after A's disk was rolled back.
+
+- On A, those addresses and their allocations are *foreign*.
+- On B, the addresses are *lent*: B records a *loan*, whose *holder* is A, and does not allocate them.
+
+`transfer/reclaim.py` resolves the situation by transferring the addresses back to A.
 """
 
 from __future__ import annotations
@@ -52,7 +56,11 @@ class ForeignAllocations:
         self.changed = True
 
     def idle_names(self) -> tuple[Allocation, ...]:
-        """Returns the foreign allocations of idle sticky names, which may have other addresses by now."""
+        """
+        Returns the foreign allocations of sticky names that no client uses.
+
+        Another daemon may have given these names different addresses in the meantime.
+        """
         return tuple(allocation for allocation in self._entries.values() if allocation.waits)
 
     def remove(self, allocation: Allocation) -> None:
@@ -70,7 +78,8 @@ class ForeignAllocations:
         """
         Returns a superset of the foreign allocations that overlap the ranges.
 
-        Single addresses are looked up directly, because an heir returns thousands of them one at a time.
+        Single addresses are looked up in the index, because a member that has inherited this daemon's
+        addresses may return thousands of them one at a time.
         """
         if not self._entries or any(addresses.size > 1 for addresses in ranges):
             return [*self._entries.values()]
@@ -158,7 +167,11 @@ class LentAddresses:
         return before != lent
 
     def release(self, user: Peer, request: int) -> None:
-        """Marks the loan for a request of `user` as released, so that the next call of `end` removes it."""
+        """
+        Marks a loan as released, so that the next `remove_ended` removes it.
+
+        The loan is identified by its holder and the number of the holder's request.
+        """
         for key, (lent, _) in self._entries.items():
             if (lent.holder, lent.request) == (user, request):
                 self._entries[key] = lent, -math.inf

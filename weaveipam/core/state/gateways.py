@@ -1,9 +1,12 @@
 """
 Prevents the gateways of clients' networks from being allocated to clients.
 
-A request can specify gateways that the pool does not know about. The daemon reserves such an address by
-allocating it to an internal key. If another daemon owns the address, this module records a *claim*, and
-`transfer.gateway_claims` requests the address in the background, so the client does not wait for it.
+A request can specify gateways that the pool does not know about, such as the address of a CNI bridge. It
+either lists them explicitly, or declares that the first address of each subnet is the gateway. The daemon
+*reserves* a gateway by allocating it to an internal key.
+
+If another daemon owns the address, this module records a *claim*, and `transfer.gateway_claims` requests the
+address in the background, so the client does not wait for it.
 """
 
 from __future__ import annotations
@@ -39,9 +42,10 @@ class GatewayClaim:
     """The timer for the next request to the owner."""
     is_due: bool = True
     """
-    Whether to send that request.
+    Whether the request should be sent when the timer expires.
 
-    False if the address is in use at its owner, until a client specifies it again.
+    This becomes False when the owner reports that the address is in use, and True again when another client
+    specifies the gateway.
     """
 
 
@@ -62,7 +66,7 @@ class GatewayReservations:
         """The open claims, by ring and gateway address."""
 
     def reserve_named(self, request: Allocate) -> list[Persist]:
-        """Reserves the gateways that a request specifies. Commit the writes before responding."""
+        """Reserves the gateways that a request lists explicitly. Commit the writes before responding."""
         return [
             reserved
             for family, address in request.gateways.named
@@ -103,12 +107,17 @@ class GatewayReservations:
         ]
 
     def slice_of(self, ring: RingId, address: int) -> PoolSlice | None:
-        """Returns the slice from which a gateway could be allocated dynamically, or None if it cannot."""
+        """
+        Returns the pool slice from which a client might be allocated a gateway address.
+
+        None means that the address needs no protection, because it is never allocated dynamically.
+        """
         addresses = Range(address, address + 1)
         pool_slice = next((found for found, _ in self._local.pools.areas_in(ring, addresses)), None)
         if pool_slice is None or pool_slice.reserved:
             return None
-        # A node's block already keeps its own gateway from being allocated, and a router may be using it.
+        # In a `per_node` pool, the gateway of a node's block is never allocated anyway, and a router may be
+        # using it.
         return None if self._assigned(ring, addresses).gateway == address else pool_slice
 
     def reserve(self, network: str, pool_slice: PoolSlice, address: int) -> Persist | None:

@@ -1,9 +1,12 @@
 """
 Tracks the grants that this daemon has sent, and retransmits each until its receiver acknowledges it.
 
-A grant is the message that transfers addresses to another daemon. Retransmission ensures that a lost message
-cannot lose an address. It is safe even after a crash, because a grant is in the ring and on disk before it is
-first sent, and so tells the receiver nothing that gossip would not.
+A grant is the message that transfers addresses to another daemon, sometimes together with their allocations.
+Retransmission ensures that a lost message cannot lose an address. It is safe even after a crash, because the
+new owner is recorded in the ring and on disk before the grant is first sent.
+
+This module also remembers where each transferred allocation went, so that the daemon can redirect its client.
+Idle sticky names, which no client uses, are exempt.
 """
 
 from __future__ import annotations
@@ -122,10 +125,10 @@ class Grants:
 
     def acknowledge_restated(self, rings: Rings) -> list[Persist]:
         """
-        Treats grants as acknowledged if the ring has a newer token for their addresses.
+        Treats a grant as acknowledged if its addresses have a newer version (token) in the ring.
 
-        Such a token proves that the grant has arrived. Call this before a decision changes the owners of the
-        same addresses.
+        The receiver writes a newer token only after the grant has arrived. Call this before a decision
+        changes the owners of the same addresses, which would erase that evidence.
         """
         found = [record for record in self.records() if _has_arrived(record, rings)]
         return [persist for record in found for persist in self.acknowledged(record.grant, record.receiver)]
@@ -167,7 +170,8 @@ class Grants:
             remaining_part: Returns the part of a grant that is still valid, or None if no part is.
 
         Returns:
-            The grants that have shrunk, and the grants that are void. The latter include acknowledged grants.
+            The grants that have shrunk, and the grants that are cancelled because no part of them is valid.
+            The cancelled grants may include acknowledged ones.
         """
         shrunk: list[PendingGrant] = []
         void = [record for record in self._delivered if remaining_part(record) is None]
@@ -206,8 +210,9 @@ def _has_arrived(record: PendingGrant, rings: Rings) -> bool:
     """Returns whether the ring proves that the receiver has the grant."""
     runs = [(part.ring, run) for part in record.parts for run in part.runs]
     names = [(ring, run) for ring, run in runs if run.start in NAMES]
-    # A decision's statements have epoch 0, and prove nothing. If the grant moves a name, only the name
-    # address counts, because the other addresses can be restated even without the grant.
+    # A token with epoch 0 was written by a decision, not by the receiver, so it proves nothing. If the grant
+    # moves a sticky name, only the hidden address that stands for the name counts, because the other
+    # addresses can get a newer token even without the grant.
     return any(
         stated.token > run.token and stated.token.epoch > 0
         for ring, run in names or runs

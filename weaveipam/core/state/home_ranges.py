@@ -3,9 +3,10 @@ Determines a node's *home ranges*: addresses that only this node is likely to us
 
 There are two sources of home ranges:
 
-- pools whose `node_selector` matches only this node;
-- ranges that requests on this node specify, if they are smaller than their pool and not `Want.shared`. After
-  a restart, such a range is unknown until a request specifies it again.
+- Pools whose `node_selector` matches only this node.
+- Ranges that requests on this node specify, such as a per-node subnet in a CNI configuration. A range does
+  not count if it is the whole pool, or if the request declares that all nodes use it (`Want.shared`). After a
+  restart, the range is unknown until a request specifies it again.
 """
 
 from __future__ import annotations
@@ -30,7 +31,9 @@ _EVERYTHING = Range(0, Family.V6.size)
 @lru_cache(1 << 14)
 def only_host(selector: str) -> str | None:
     """
-    Returns the one hostname to which a node selector is restricted, or None if it is not or is invalid.
+    Returns the single hostname to which a node selector is restricted.
+
+    The result is None if the selector does not pin exactly one hostname, or is invalid.
 
     >>> only_host("kubernetes.io/hostname=a,zone=x"), only_host("kubernetes.io/hostname in (a,b)")
     ('a', None)
@@ -65,7 +68,7 @@ class HomeRanges:
         """The ranges that local requests have specified, oldest first."""
         self._labels: Mapping[str, str] = {}
         self._revision: object = None
-        """The pool revision for which, together with `_labels`, `_cache` is valid."""
+        """The pool revision for which `_cache` was computed. The cache also depends on `_labels`."""
         self._cache: dict[PoolSlice, tuple[Range, ...]] = {}
         """The cached results of `of`."""
 

@@ -27,7 +27,11 @@ class Inspections:
         """Whether each inspection has finished, in the order in which they were requested."""
 
     def request(self, inspection: Inspection | None) -> list[Step]:
-        """Asks the daemon for an inspection, unless it was already requested or needs no new findings."""
+        """
+        Notifies the daemon that it should perform an inspection.
+
+        Does nothing if the inspection was already requested, or if the client only wants the last findings.
+        """
         if inspection is None or inspection.depth is Depth.LAST or inspection in self._done:
             return []
         self._done[inspection] = False

@@ -1,17 +1,22 @@
 """
 A daemon's rings, free space and allocations, together with the writes that persist them.
 
-All changes to these three go through `LocalState`, so that they are consistent whenever a method returns. The
-invariant is that the free, cooling and allocated addresses of a pool slice add up to exactly the assignable
-addresses that this daemon owns. The exceptions are:
+All changes to these three go through `LocalState`, so that they are consistent whenever a method returns.
+Each address that this daemon owns and could assign is either free, cooling (recently released) or allocated.
+There are four exceptions:
 
-- *foreign* addresses, which are allocated here but owned by another daemon;
-- *lent* addresses, which are owned here but allocated on another daemon;
-- *awaited* addresses, which the ring assigns to this daemon although their grant has not arrived yet;
-- *withheld* addresses, which are not free because a pending decision may remove them from their pool.
+- *Foreign* addresses are allocated here, but owned by another daemon.
+- *Lent* addresses are owned here, but allocated on another daemon.
+- *Awaited* addresses belong to this daemon according to gossip, but the *grant* (the message that transfers
+  them) has not arrived yet. Once it has, they are *received*.
+- *Withheld* addresses are not free, because a pending decision may remove them from their pool.
 
-`rings` explains runs, statements and tokens, `pools` explains slices, and `sticky_names` explains idle names
-and name addresses. The *genesis* is the configuration with which the cluster was formed.
+Other terms used below:
+
+- A *run* is an entry of a ring: a range with its owner, its author, and a version called a *token*.
+- A *slice* is the part of a pool in one address family, and a *span* is a set of ranges in one ring.
+- A *name address* is a hidden address that stands for a sticky name (see `sticky_names`).
+- The *genesis* is the configuration with which the cluster was formed, and its *seeds* are the first members.
 """
 
 from __future__ import annotations
@@ -91,16 +96,22 @@ class LocalState:
         self.inspections = Inspections()
         self.vanished = ReportVanished(())
         """
-        The latest comparison of allocations with this node's pods. Its keys may have been released since.
+        The latest report of allocations without a pod, and of pods without an allocation.
+
+        The allocations may have been released since.
         """
         self.node_labels: Mapping[str, str] = {}
         """
-        The labels by which pools select this node. Replaced on change, so that identity reveals a change.
+        The labels by which pools select this node.
+
+        The mapping is replaced instead of modified, so callers can detect a change with `is`.
         """
         self.set_object_labels(settings.object_labels)
         self.clock_offset_s = settings.clock_offset_s
         """
-        Unix time minus monotonic time. Each `Allocate.at` updates it, because the host's clock can be set.
+        Unix time minus monotonic time, in seconds.
+
+        The timestamp of each allocation request updates it, because the host's clock can be set.
         """
         self.pod_cidrs = dict(settings.pod_cidrs)
         """This node's `podCIDRs` by family, or empty if they are not known yet."""
@@ -214,7 +225,7 @@ class LocalState:
 
     def can_allocate(self, size: int, pool_slice: PoolSlice) -> bool:
         """Returns whether a slice's pool is enabled, and has room for `size` more addresses on this node."""
-        # A fast path: one request may check thousands of slices.
+        # This is a fast path, because one request may check thousands of slices.
         if pool_slice.pool not in self.pools.disabled_or_limited:
             return True
         return self.pools.enabled(pool_slice) and self.has_room(size, pool_slice.pool)
@@ -280,7 +291,7 @@ class LocalState:
         self.cooldowns.set_aside(self.pools, ring, addresses)
 
     def release(self, ring: RingId, assigned: Assigned, now: float) -> None:
-        """Marks released addresses as unused, and starts the cooldown of those that are `exclusive`."""
+        """Marks released addresses as unused, and starts the cooldown of those that this daemon may reuse."""
         self.pools.unmark_used(ring, assigned.range)
         for owned in self.exclusive(ring, assigned.range):
             for pool_space, addresses in self.pools.spaces_in(ring, owned):
@@ -391,7 +402,7 @@ class LocalState:
                 self.pools.remove_free(ring, piece)
 
     def withhold(self, spans: Iterable[RingRanges]) -> None:
-        """Stops allocating these addresses until the next `set_pools`, because a decision may remove them."""
+        """Stops allocating addresses that a decision may remove, until the next `set_pools`."""
         self.cooldowns.withhold(self.pools, spans)
 
     def uses(self, spans: Sequence[RingRanges]) -> Iterator[AddressUse]:
@@ -426,8 +437,8 @@ class LocalState:
         """
         Merges the owners that a decision assigns. Addresses gained from removed members start a cooldown.
 
-        A decision can also assign owners to addresses that it removes from a pool. Those statements are
-        ignored.
+        A decision can also assign owners to addresses that it removes from a pool. Those addresses are
+        skipped.
         """
         before = self.rings[decided.ring]
         runs: Iterable[Run] = decided.runs
@@ -504,7 +515,7 @@ class LocalState:
         return self.rings.merge(ring, delta)
 
     def restate(self, ring: RingId, addresses: Range, now: float) -> list[Step]:
-        """Raises the token of owned addresses, and returns the steps that persist and gossip the change."""
+        """Gives owned addresses a higher token, and returns the steps that persist and gossip the change."""
         change = self.rings.merge(ring, grant(self.rings[ring], addresses, self.me, self.me))
         assert change.persist is not None, "a higher epoch always changes the ring"
         self._coalescer.expect(ring, addresses, now)
@@ -550,14 +561,15 @@ class LocalState:
         """Returns whether this daemon must wait for the grant of a run before using it; see `awaited`."""
         if run.author == self.me or run.owner != self.me:
             return False
-        # A donor marks the token of a grant that carries a sticky name.
+        # `is_marked` detects the special token that a donor uses when the grant carries a sticky name.
         return run.author in self.departing or run.start in NAMES or is_marked(run)
 
     def receive_awaited(self, ring: RingId, addresses: Range, now: float) -> None:
         """Makes awaited addresses usable, now that their grant has arrived."""
         self._gain(ring, addresses)
         self.changes.gained.append((ring, addresses))
-        # These may no longer be tracked as foreign.
+        # Local allocations may contain some of the addresses without being tracked as foreign any more, in
+        # which case `_gain` has wrongly freed them.
         for loan in self.allocations.allocated_parts(ring, addresses):
             self.pools.remove_free(ring, loan.range)
         self.foreign.drop_owned(self.has_received, ring, (addresses,))
@@ -565,9 +577,10 @@ class LocalState:
 
     def with_timestamp(self, allocation: Allocation, now: float) -> Allocation:
         """
-        Returns the allocation with `since` set to the current time, for when no request supplies the time.
+        Returns the allocation with its timestamp set to the current Unix time.
 
-        The allocation is returned unchanged if the wall-clock time is unknown.
+        This is for changes that no client requested, because a request supplies its own time. The allocation
+        is returned unchanged if the wall-clock time is unknown.
         """
         offset_s = self.clock_offset_s
         if offset_s is None:
@@ -602,7 +615,12 @@ class LocalState:
         ]
 
     def renew_tokens(self, at: float) -> None:
-        """Makes `coalesce` renew this daemon's tokens that predate an absence mark, starting by `at`."""
+        """
+        Schedules the renewal of this daemon's old tokens for `at`, or earlier if it is already scheduled.
+
+        Owners must renew their tokens after a decision has marked a member as absent. `coalesce` does the
+        work.
+        """
         self._coalescer.renew_at = min(self._coalescer.renew_at, at)
 
     def coalesce(self, now: float) -> list[Step]:
@@ -630,6 +648,7 @@ class LocalState:
         """Returns whether this daemon may give a run a new token. It must own the run, and have its grant."""
         if run.owner != self.me or self._is_awaited(run):
             return False
-        # A renewed token would let a removal free an address that the absent member still uses.
+        # If an absent member uses one of the addresses, a renewed token would allow the removal of this
+        # daemon to free that address.
         loans = self.loans.meeting(ring, run.range) if self.trust.absent else ()
         return not any(lent.holder in self.trust.absent for lent in loans)

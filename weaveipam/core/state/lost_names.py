@@ -1,10 +1,11 @@
 """
-Remembers the sticky names and durable allocations that could not keep their addresses.
+Remembers the sticky names and durable allocations that have lost their addresses.
 
-A loss is reported by `weaveipam check`, and to the next client that requests the name. If that client asks
-another daemon, the electors pass the loss on to that daemon.
+This happens if another key has been allocated the addresses in the meantime, or if they are no longer in any
+pool. `weaveipam check` reports the loss, and so does the response to the next client that requests the name.
+If that client asks another daemon, the electors pass the loss on to that daemon.
 
-A loss is identified by its `Place`, the address under which the electors file the allocation.
+A loss is identified by its *place*, the address under which the electors store the allocation.
 """
 
 from __future__ import annotations
@@ -47,7 +48,11 @@ class LostNames:
         return Report.warning("name-lost", name=previous.name, range=addresses)
 
     def exchange(self, previous: Allocation) -> None:
-        """Records that a client has requested different addresses for its name, which is not a problem."""
+        """
+        Records that a name has given up its addresses because a client requested different ones.
+
+        The next client is informed as for any loss, but `weaveipam check` reports no problem.
+        """
         self._add(_Loss(previous))
 
     def _add(self, loss: _Loss) -> None:
@@ -66,7 +71,11 @@ class LostNames:
         return None if loss is None or loss.is_reported else loss.previous
 
     def take_lost_addresses(self, allocation: Allocation) -> tuple[Assigned, ...]:
-        """Returns the addresses that an allocation's name has lost, but only once, for its next client."""
+        """
+        Returns the addresses that an allocation's name had before, and no longer has.
+
+        The loss then counts as reported, so only one client is informed.
+        """
         place = allocation.name_place if allocation.name and self._losses else None
         if place is None or (previous := self.unreported(place)) is None:
             return ()

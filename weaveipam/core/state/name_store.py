@@ -1,14 +1,18 @@
 """
 An elector's store of the names (sticky names and cluster-wide keys) that are in use in the cluster.
 
-A name is used only after a quorum of electors has stored its *record*. So every quorum knows all names in
-use, and a decision can safely take the unused name addresses from an unreachable owner.
+Each name has one owner, and only the owner may use it. If the owner is unreachable, the other members need to
+know which of its names are in use, so that they can take over the rest. A daemon therefore uses a name only
+after a quorum of the electors (voting members) has stored it.
 
-When a name is released, the electors store its *end*, a tombstone. The end supersedes the stale record at any
-elector that missed the release. Ends are deleted when a ballot delivers the *list* of all names in use,
-because the list supersedes all earlier records.
-
-Durable allocations without a name have records too, which follow the same rules; see `replicas`.
+- A *record* states that a name is in use, and with which addresses. Durable allocations without a name have
+  records too (see `replicas`).
+- A *place* is the ring and address under which a record is stored.
+- A *tombstone* states that a name was released. It supersedes the stale record of any elector that missed the
+  release. Messages and disk records call a tombstone the *end* of a name.
+- A *list* is the complete set of names in use, which a proposer collects from a quorum and sends to the
+  electors during a decision. It supersedes all earlier records, so an elector that has received it deletes
+  its tombstones.
 """
 
 from __future__ import annotations
@@ -33,21 +37,22 @@ Place: TypeAlias = tuple[RingId, Range]
 """The ring and single address under which a record is filed. For a name, that is its name address."""
 
 ENDS_MAX = 256
-"""
-How many ends an elector stores before it asks for a new list, unless it has even more records than that.
-"""
+"""How many tombstones an elector stores before it asks for a new list, or more if it has more records."""
 
 
 class NameList(NamedTuple):
-    """One member's records, its ends, and the decision number of its last list, as in `Promise`."""
+    """The contents of one member's store, in the form in which a `Promise` reports them."""
 
     names: tuple[NameRecord, ...] = ()
+    """The records."""
     ended: tuple[NameRecord, ...] = ()
+    """The tombstones."""
     listed: int = 0
+    """The number of the decision that delivered the member's last complete list, or 0 if there was none."""
 
 
 def names_in_use(lists: Sequence[NameList], rules: Rules = RULES) -> tuple[NameRecord, ...]:
-    """Merges the lists of a quorum, and returns the newest record of each name that has not ended, sorted."""
+    """Merges the stores of a quorum, and returns the newest record of each name still in use, sorted."""
     merged = NameStore(rules=rules)
     for _ in merged.merge(lists, None):
         pass
@@ -62,7 +67,7 @@ def in_pages(records: Iterable[NameRecord], size: int | None) -> Iterator[tuple[
 
 
 class NameStore:
-    """The newest record or end of each name that this member has received."""
+    """The newest record or tombstone of each name that this member has received."""
 
     def __init__(
         self,
@@ -79,18 +84,20 @@ class NameStore:
         The number of the decision whose ballot delivered the last complete list, or 0 if there was none.
         """
         self._garbage: tuple[dict[Place, NameRecord], dict[Place, NameRecord]] = {}, {}
-        """The records and the ends that `clear` has left on disk for `sweep` to delete."""
+        """The records and the tombstones that `clear` has left on disk for `sweep` to delete."""
         self._index: list[Place] | None = None
-        """
-        The sorted places of all records and ends, including some deleted ones. Built on demand by `page`.
-        """
+        """The sorted places of all records and tombstones, including some deleted ones. `page` builds it."""
         _keep_newest(self._ended, ended)
         _keep_newest(self._records, filterfalse(self.has_ended, records))
         self._nameless = {place for place in self._records if place[1].start not in NAMES}
         """The places of the records that belong to durable allocations without a name."""
 
     def merge(self, lists: Sequence[NameList], size: int | None) -> Iterator[None]:
-        """Fills an empty store from the lists of a quorum, yielding after every `size` records."""
+        """
+        Fills an empty store with the merged contents of a quorum's stores.
+
+        This generator yields after every `size` records, so that the caller can do other work in between.
+        """
         latest = max((known.listed for known in lists), default=0)
         for page in in_pages(chain.from_iterable(known.ended for known in lists), size):
             _keep_newest(self._ended, page)
@@ -127,7 +134,7 @@ class NameStore:
 
     @property
     def size(self) -> int:
-        """The number of records and ends."""
+        """The number of records and tombstones."""
         return len(self._records) + len(self._ended)
 
     @property
@@ -137,7 +144,7 @@ class NameStore:
 
     @property
     def needs_list(self) -> bool:
-        """Whether so many ends have accumulated that a ballot should replace them with a new list."""
+        """Whether so many tombstones have accumulated that a decision should replace them with a new list."""
         return len(self._ended) > max(ENDS_MAX, len(self._records))
 
     def get(self, place: Place) -> NameRecord | None:
@@ -145,7 +152,11 @@ class NameStore:
         return self._records.get(place)
 
     def shared(self, record: NameRecord) -> NameRecord:
-        """Returns the stored record if it equals `record`, and otherwise `record`. Sharing saves memory."""
+        """
+        Returns the stored record if it equals `record`, and otherwise `record` itself.
+
+        Like `sys.intern`, this saves memory by letting equal values be one object.
+        """
         known = self._records.get(record.place, record)
         return known if known == record else record
 
@@ -174,7 +185,7 @@ class NameStore:
 
     def store(self, records: Iterable[NameRecord], number: int = 0) -> list[Persist]:
         """
-        Stores each record, unless a newer record or an end supersedes it.
+        Stores each record, unless a newer record or a tombstone supersedes it.
 
         `number` is the number of the next decision. Commit the writes before responding.
         """
@@ -192,7 +203,11 @@ class NameStore:
         return [combine(*intake.add(records), *chain(*intake.finish(None)))]
 
     def set_listed(self, number: int, put: Iterable[NameRecord], delete: Iterable[Place]) -> list[Persist]:
-        """Applies the last differences from the list for decision `number`, and marks the list complete."""
+        """
+        Finishes storing the list of decision `number`, and records that the list is complete.
+
+        `put` has the records that must still be stored, and `delete` the places that are not in the list.
+        """
         records = {record.place: replace(record, number=number) for record in put}
         names = [self._records.pop(place) for place in delete]
         ended = [self._ended.pop(place) for place in records if place in self._ended]
@@ -202,11 +217,11 @@ class NameStore:
         return self._write(stored, (*map(StoredName, names), *map(EndedName, ended)))
 
     def forget_ends(self, count: int | None) -> list[Persist]:
-        """Deletes `count` ends, or all if it is None. This is safe only once a list has superseded them."""
+        """Deletes `count` tombstones, or all if it is None. Call it only after a list has superseded them."""
         return self._write((), map(EndedName, _pop(self._ended, count)))
 
     def drop(self, is_obsolete: Callable[[NameRecord], bool]) -> list[Persist]:
-        """Deletes the records and ends that a decision has made obsolete at all electors."""
+        """Deletes the records and tombstones that a decision has made obsolete at all electors."""
         names = [
             self._records.pop(record.place) for record in list(filter(is_obsolete, self._records.values()))
         ]
@@ -229,7 +244,7 @@ class NameStore:
         """
         Deletes `count` of the records that `clear` has left on disk, or all if it is None.
 
-        The ends are deleted last, so that a crash cannot revive a record that an end has superseded.
+        The tombstones are deleted last, so that a crash cannot revive the record of a released name.
         """
         if not self.has_garbage:
             return []
@@ -243,14 +258,15 @@ class NameStore:
 
     def handle(self, entries: Sequence[NameEntry], number: int = 0) -> tuple[list[Persist], NameReply]:
         """
-        Stores, ends or looks up the entries of a `NameRequest`, and returns the writes and the reply.
+        Stores, releases or looks up the names in a `NameRequest`, and returns the writes and the reply.
 
         `number` is the number of the next decision. Commit the writes before sending the reply.
         """
         lookups = (entry for entry in entries if entry.action is NameAction.LOOK)
         in_use = tuple(entry.request for entry in lookups if entry.record.place in self._records)
         stores = [entry.record for entry in entries if entry.action is NameAction.STORE]
-        # If the previous use of a name has lost its addresses, its end lists them for the next client.
+        # If a name has lost its previous addresses, its tombstone lists them. The reply passes them on, so
+        # that the name's next client can be informed.
         ends = (self._ended.get(record.place) for record in stores if record.place not in self._records)
         lost = tuple(end.kept for end in ends if end is not None and end.kept is not None)
         writes = self.end(entry.record for entry in entries if entry.action is NameAction.END)
@@ -258,7 +274,7 @@ class NameStore:
         return writes, NameReply(tuple(entry.request for entry in entries), in_use, lost)
 
     def page(self, query: RecordQuery, size: int) -> RecordPage:
-        """Returns up to `size` records and ends that match a query. Later calls reuse the sorted index."""
+        """Returns up to `size` records and tombstones that match a query. The sorted index is cached."""
         if self._index is None:
             self._index = sorted(self._records | self._ended, key=_start)
         index, places = self._index, list[Place]()
@@ -280,11 +296,11 @@ class NameStore:
         return place in self._ended and not query.is_brief
 
     def end_of(self, place: Place) -> NameRecord | None:
-        """Returns the latest end at a place, or None."""
+        """Returns the latest tombstone at a place, or None."""
         return self._ended.get(place)
 
     def end(self, records: Iterable[NameRecord]) -> list[Persist]:
-        """Stores ends, and deletes the records that they supersede."""
+        """Stores tombstones, and deletes the records that they supersede."""
         put: list[Record] = []
         delete: list[Record] = []
         for record in records:
@@ -299,7 +315,7 @@ class NameStore:
         return self._write(put, delete)
 
     def has_ended(self, record: NameRecord) -> bool:
-        """Returns whether a stored end supersedes a record."""
+        """Returns whether a stored tombstone supersedes a record."""
         end = self._ended.get(record.place)
         return end is not None and record.token <= end.token
 
@@ -341,7 +357,7 @@ class ListReceiver:
         self._unlisted = store.by_place()
         """The stored records that have not appeared in the list so far."""
         self._older: list[NameRecord] = []
-        """The listed records for which the store has a newer record or an end."""
+        """The records in the list that `store` would reject, because of a newer record or a tombstone."""
 
     def add(self, records: Iterable[NameRecord]) -> list[Persist]:
         """Stores the next page of the list."""
@@ -359,7 +375,7 @@ class ListReceiver:
         return writes
 
     def finish(self, size: int | None) -> Iterator[list[Persist]]:
-        """Yields the final writes: one that completes the list, then one for every `size` deleted ends."""
+        """Yields the write that completes the list, then writes that delete `size` tombstones each."""
         yield self._store.set_listed(self._number, self._older, self._unlisted)
         while writes := self._store.forget_ends(size):
             yield writes

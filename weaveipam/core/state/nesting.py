@@ -1,8 +1,10 @@
 """
 Computes the hierarchy of nested pools.
 
-Only pools with a `kind` can contain other pools. `protocol/nesting.py` defines the rules, and this module
-assumes that the pools obey them.
+A pool can have a `kind` that describes its role in an address plan, such as `aggregate` or `network`. Such a
+pool is a single CIDR, and only such pools can contain other pools: for example, a /16 aggregate can contain
+several /24 networks. `protocol/nesting.py` defines the rules, and this module assumes that the pools obey
+them.
 """
 
 from __future__ import annotations
@@ -92,7 +94,11 @@ def prefixes(pools: Collection[Pool], network: str) -> list[Prefix]:
 
 
 def moved(before: Collection[Pool], after: Collection[Pool]) -> Iterator[tuple[Pool, PoolRange, Range]]:
-    """Yields the addresses that each pool with a kind loses in a change, even to a pool nested in it."""
+    """
+    Yields the addresses that pools with a kind lose in a change, each with its former pool and range.
+
+    A pool also loses the addresses that pass to a pool nested in it.
+    """
     with_kind = [pool for pool in before if pool.kind]
     if not with_kind:
         return

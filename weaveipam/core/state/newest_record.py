@@ -1,9 +1,10 @@
 """
 Resolves disagreements between the local disk and the electors about a durable allocation.
 
-The two can disagree after a daemon has taken a new identity, because its disk may be older than the records
-that its earlier identities sent to the electors. The more recent event wins, whether it is an allocation or a
-release. `docs/design/safety.md` explains why this is safe.
+A daemon takes a new identity when its disk was restored from a snapshot, for example. The disk may then be
+older than the *records* (replicated allocations) that the daemon sent to the electors under its earlier
+identity. The more recent event wins, whether it is an allocation or a release. `docs/design/safety.md`
+explains why this is safe.
 """
 
 from __future__ import annotations
@@ -34,11 +35,14 @@ def conflicting_allocations(
     local: LocalState, kept: Allocation, is_from_disk: Callable[[Allocation], bool]
 ) -> ConflictingAllocations:
     """
-    Finds the local allocations that conflict with `kept`, the record of an earlier identity.
+    Finds the local allocations that conflict with `kept`, which an earlier identity sent to the electors.
 
-    `is_from_disk` returns whether an allocation dates from an earlier identity too. In that case both
-    timestamps come from the same clock, in whole seconds. A disk snapshot within that very second is
-    unlikely, so a durable allocation on disk wins a tie, unless it is doubted (see `replica_marks`).
+    `is_from_disk` returns whether a local allocation dates from an earlier identity too. Only such an
+    allocation can be older than the record, and both timestamps then come from the same host's clock.
+
+    Timestamps are whole seconds, so they can be equal. It is unlikely that the disk snapshot was taken within
+    that very second, so a durable allocation on disk wins a tie, unless its replica mark is unverified (see
+    `replica_marks`).
     """
     rivals = {
         allocation.key: allocation
@@ -56,7 +60,7 @@ def conflicting_allocations(
 
 
 def is_same(allocation: Allocation | None, kept: Allocation | None) -> bool:
-    """Returns whether `kept` is the record of `allocation`, even if an heir has renamed either key."""
+    """Returns whether `kept` is the replica of `allocation`, even if a transfer has renamed either key."""
     if allocation is None or kept is None or kept.ranges != allocation.ranges:
         return False
     shorter, longer = sorted((allocation.key, kept.key), key=len)
@@ -67,10 +71,10 @@ def drop_outdated(
     local: LocalState, allocations: Sequence[Allocation], now: float, newer: Place | None = None
 ) -> list[Step]:
     """
-    Releases and reports allocations that had already ended before this disk came back into use.
+    Releases and reports allocations that had already been released before this disk was restored.
 
-    `newer` is the address under which the electors have a newer record. The release must not delete that
-    record.
+    `newer` is the address under which the electors have a newer record, if any. The release must not delete
+    that record.
     """
     for allocation in allocations:
         if record_place(allocation) == newer:

@@ -1,10 +1,12 @@
 """
 Derives from the ring which node has which block of a `per_node` pool, and which blocks are spare.
 
-There is no separate record of the blocks. A daemon *claims* a block by rewriting its entry in the ring with a
-higher epoch (version number) than all its other entries in the pool. So a daemon's block is the one with the
-highest epoch among those that it owns completely and whose entry it wrote itself. If several qualify, the
-lowest block counts. All other blocks are spare.
+A `per_node` pool gives each node one aligned block, such as a /24, for its pods. There is no separate record
+of the blocks. Instead, a daemon *claims* a block by rewriting the block's entry in the ring with a higher
+*epoch* (version number) than all its other entries in the pool.
+
+So among the blocks that a daemon owns completely and whose entries it wrote itself, its own block is the one
+with the highest epoch. If several qualify, the lowest block counts. All other blocks are *spare*.
 """
 
 from __future__ import annotations
@@ -112,7 +114,11 @@ def block_of(peer: Peer, ring: Ring, areas: Sequence[Range], size: int) -> Range
 
 
 def _claimed(ring: Ring, area: Range) -> Iterator[tuple[Peer, int, Range]]:
-    """Yields the owner, epoch and range of each stretch of runs that its owner has written with one epoch."""
+    """
+    Yields the owner, epoch and range of the ring entries that their owners wrote themselves.
+
+    Adjacent entries with the same owner and epoch are merged.
+    """
     last: tuple[Peer, int, Range] | None = None
     for run in ring.within(area):
         owner, epoch = run.owner, run.token.epoch

@@ -3,8 +3,16 @@ The cluster's pools, and how many addresses of each this daemon owns, uses, and 
 
 A pool is split into *slices*: for each address family, one slice for dynamic allocation, and one for reserved
 addresses if it has any. Each slice has a `PoolSpace` with this daemon's free addresses and counters. `Pools`
-indexes the slices by address. It knows nothing about rings or keys, so `LocalState` tells it which addresses
-are owned and used.
+indexes the slices by address. It knows nothing about ownership or keys, so `LocalState` tells it which
+addresses are owned and used.
+
+Other terms used below:
+
+- An address is *assignable* if it is in a pool and not excluded, and *cooling* shortly after its release.
+- A *span* is a set of ranges in one ring, and a *run* is a range with one owner.
+- A *refill* is a background request for more addresses from another daemon.
+- *Name addresses* are hidden addresses that stand for sticky names. The daemons create their pools
+  automatically (see `sticky_names`).
 """
 
 from __future__ import annotations
@@ -100,7 +108,11 @@ class PoolSpace:
         return sum(piece.size for piece in self.assignable_within(addresses)) == addresses.size
 
     def replace(self, region: Sequence[Range], assignable: Sequence[Range]) -> None:
-        """Replaces the assignable addresses in a region, which must not count as free, owned or used."""
+        """
+        Replaces the slice's assignable addresses within a region.
+
+        The caller must already have removed the region from the free space and the counters.
+        """
         self.assignable, removed = spliced(self.assignable, region, assignable)
         self.size += sum(addresses.size for addresses in assignable) - removed
         self.in_surplus, self.collecting = False, None
@@ -154,7 +166,7 @@ class Pools:
         self.size = 0
         """The total number of pool addresses in all rings."""
         self.counts = (0, 0)
-        """The number of pools and the number of their ranges, excluding automatic pools."""
+        """The number of pools and the number of their ranges, excluding pools that the daemons create."""
         self.disabled_or_limited: set[str] = set()
         """The pools that may reject a request despite free addresses: disabled, or with a `node_limit`."""
         self.divided: set[str] = set()
@@ -199,7 +211,11 @@ class Pools:
 
     @property
     def serving_all(self) -> frozenset[str]:
-        """The pools that, like all IPv4 pools, contribute their families to a request that specifies none."""
+        """
+        The names of the pools whose address families apply to a request that specifies none.
+
+        Pools with IPv4 ranges serve such a request in any case; see `families`.
+        """
         return self._derive("serving all", lambda: serving_all(self.listed, self.initial))
 
     def names(self, network: str) -> tuple[str, ...]:
@@ -209,7 +225,7 @@ class Pools:
         return self._derive(("names", network), lambda: tuple(self._names[network]))
 
     def serves(self, network: str, name: str) -> bool:
-        """Returns whether a pool is among the `names` of a network."""
+        """Returns whether a network has a pool with this name, excluding pools of name addresses."""
         names = self._names.get(network, ())
         index = bisect_left(names, name)
         return index < len(names) and names[index] == name
@@ -246,7 +262,7 @@ class Pools:
         return tuple(self._layouts.get(ring, _NO_LAYOUT).ranges.ranges)
 
     def whole(self, ring: RingId) -> tuple[Range, ...]:
-        """Returns the same addresses as `domain`, with adjacent ranges merged."""
+        """Returns all pool addresses of a ring, as sorted ranges with adjacent ones merged."""
         if ring not in self._layouts:
             return ()
         return self._derive(ring, lambda: tuple(self._layouts[ring].whole.ranges))
@@ -258,7 +274,7 @@ class Pools:
 
     def covers(self, ring: RingId, start: int, stop: int) -> bool:
         """
-        Returns whether `[start, stop)` lies within a single range of `whole`.
+        Returns whether all addresses in `[start, stop)` are in pools.
 
         This must be fast, because it is called for every run that a peer sends.
         """
@@ -289,10 +305,11 @@ class Pools:
 
     def relevant_to(self, put: Iterable[Pool], drop: Iterable[str]) -> tuple[Pool, ...]:
         """
-        Returns the pools that are relevant to a `Command` with this `put` and `drop`, sorted by name.
+        Returns the pools that matter for validating a change, sorted by name.
 
-        Evaluating the change against only these pools finds the same problems, and the same added and removed
-        addresses, as evaluating it against all pools.
+        The change creates or replaces the pools in `put`, and deletes those named in `drop`. Evaluating it
+        against only the returned pools finds the same problems, and the same added and removed addresses, as
+        evaluating it against all pools.
         """
         changes = [PoolDifference(pool.name, self._pools.get(pool.name), pool) for pool in put]
         changes += [PoolDifference(name, self._pools.get(name), None) for name in drop]
@@ -424,7 +441,7 @@ class Pools:
         return tuple(sorted(chosen, key=attrgetter("pool", "family")))
 
     def review_all(self) -> None:
-        """Adds all slices to `to_review`. Call it when any slice's need for a refill may have changed."""
+        """Queues all slices for a refill check, after a change that may affect any of them."""
         self.to_review.update(dict.fromkeys(self.spaces))
 
     def _on_free_changed(self, pool_slice: PoolSlice) -> None:

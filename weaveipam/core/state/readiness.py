@@ -18,7 +18,9 @@ class Readiness:
     reason: str = "the daemon has just started"
     """Why the daemon is not serving yet, as a sentence for its status. Meaningless once it is serving."""
     may_lack_votes: bool = False
-    """Whether the daemon is an elector whose disk may lack promises that it made; see `forming.rollback`."""
+    """
+    Whether the daemon is an elector that may have forgotten its votes, because its disk was rolled back.
+    """
 
     @property
     def voting(self) -> bool:

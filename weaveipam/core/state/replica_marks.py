@@ -1,9 +1,13 @@
 """
 Remembers which durable allocations have been replicated to other members.
 
-A *mark* on an allocation means that other members have stored its record. So if the electors have no record
-of a marked allocation, the allocation must have been released, whereas an unmarked one may simply never have
-reached them. An allocation is *doubted* while its mark dates from an earlier identity of this daemon.
+After a disk has been restored from a snapshot, it may contain an allocation of which the electors have no
+record. Either the allocation was released after the snapshot, or it never reached the electors. To tell the
+two cases apart, the daemon puts a *mark* on an allocation once other members have stored its record. A marked
+allocation without a record must have been released.
+
+A daemon with a restored disk takes a new identity. The marks of its earlier identity are *unverified* until
+it has compared those allocations with the electors' records.
 """
 
 from __future__ import annotations
@@ -44,11 +48,11 @@ class ReplicaMarks:
         return bool(self._doubted)
 
     def doubted(self) -> list[Allocation]:
-        """Returns the doubted allocations, which the electors have yet to confirm to the current identity."""
+        """Returns the allocations whose marks are unverified, sorted by network and key."""
         return [self._doubted[key] for key in sorted(self._doubted)]
 
     def is_doubted(self, allocation: Allocation) -> bool:
-        """Returns whether an allocation's mark dates from an earlier identity."""
+        """Returns whether an allocation's mark dates from an earlier identity, and is not verified yet."""
         return bool(self._doubted) and _key(allocation) in self._doubted
 
     def is_confirmed(self, allocation: Allocation) -> bool:

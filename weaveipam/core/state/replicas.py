@@ -1,9 +1,12 @@
 """
-Defines which allocations are replicated to the electors, and under which address they are filed.
+Defines which allocations are replicated to the electors, and under which address they are stored.
 
-The electors store a record for each name; see `name_store`. A durable allocation without a name has the same
-kind of record, filed under one of its own addresses. When a decision removes a member, another member, the
-*heir*, adopts the allocations in the removed member's records.
+The electors (voting members) store a *record* of each sticky name and cluster-wide key, under the hidden
+*name address* that stands for it (see `name_store`). A durable allocation without a name has the same kind of
+record, stored under one of its own addresses. In both cases, that address is the record's *place*.
+
+When a decision removes a member, another member, the *heir*, inherits the allocations in the removed member's
+records.
 """
 
 from __future__ import annotations
@@ -28,9 +31,9 @@ def is_durable_record(allocation: Allocation) -> bool:
 
 def record_place(allocation: Allocation) -> Place:
     """
-    Returns the address under which the electors file an allocation.
+    Returns the address under which the electors store the record of an allocation.
 
-    That is its name address, or else the first address of its last range.
+    That is its name address if it has one, and otherwise the first address of its last range.
     """
     last = allocation.addresses[-1]
     first = last.range if last.range.size == 1 else Range(last.range.start, last.range.start + 1)
@@ -38,7 +41,7 @@ def record_place(allocation: Allocation) -> Place:
 
 
 def is_name_place(place: Place) -> bool:
-    """Returns whether a record is filed under a name address."""
+    """Returns whether a record's place is a name address."""
     return place[1].start in NAMES
 
 

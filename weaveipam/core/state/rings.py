@@ -2,8 +2,11 @@
 This daemon's replicas of the ownership rings, one for each network and address family.
 
 A ring holds a *statement* for each address: its owner, the author of the statement, and a version called a
-*token*. A *run* is a range of addresses with the same statement. All changes go through `Rings`, so that the
-rings in memory, their records on disk, and their fingerprint stay consistent.
+*token*. A *run* is a range of addresses with the same statement.
+
+Daemons compare a hash of their rings, the *fingerprint*, and exchange the runs that differ (*anti-entropy*).
+All changes go through `Rings`, so that the rings in memory, their records on disk, and the fingerprint stay
+consistent.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ class RingChange:
 
     ring: RingId
     won: tuple[Run, ...]
-    """The merged runs that superseded what this daemon knew, sorted. Empty if nothing changed."""
+    """The incoming runs that won the merge, because they superseded the local ones. Sorted by address."""
     gained: tuple[Range, ...]
     """The addresses that this daemon owns as a result of the merge."""
     lost: tuple[Range, ...]
@@ -54,7 +57,7 @@ class RingChange:
 
 @dataclass(frozen=True, slots=True)
 class RingTable:
-    """A ring as a `reconcile.SharedTable` for anti-entropy. Each run is an entry at its first address."""
+    """Presents a ring to anti-entropy as a `reconcile.SharedTable`, with runs keyed by first address."""
 
     name: RingId
     ring: Ring
@@ -80,7 +83,7 @@ class RingTable:
         return [self.ring.nth(rank).start for rank in ranks]
 
     def share(self, low: int, high: int) -> RingShare:
-        """Returns the runs that start in `[low, high)`, as a message that asks for the peer's in return."""
+        """Builds a message that sends the runs in `[low, high)`, and asks for the peer's in return."""
         return RingShare(low, high, True, self.name, tuple(self.ring.starting(Range(low, high))))
 
 
@@ -164,7 +167,8 @@ class Rings:
         Merges statements into this daemon's replica of a ring.
 
         The write must survive a power loss if this daemon gains or loses addresses, or is the author of a
-        statement. A daemon that has lost a statement which other members know cannot keep its identity.
+        statement. If it forgot such a statement while other members know it, the daemon would have to assume
+        that its disk was rolled back, and take a new identity.
         """
         mine = self[ring]
         merged = merge(mine, incoming)
@@ -212,9 +216,9 @@ class Rings:
 
     def missing_from(self, share: RingShare) -> RingShare | None:
         """
-        Returns the local runs that are missing from a peer's share of a ring, or None if there are none.
+        Returns the local runs that a peer's anti-entropy message lacks, or None if there are none.
 
-        Merge the share before calling this.
+        Merge the message's runs before calling this.
         """
         peer_runs = frozenset(share.runs)
         mine = self[share.ring].starting(Range(share.low, share.high))

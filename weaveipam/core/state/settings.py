@@ -1,4 +1,11 @@
-"""The timeouts, intervals and limits that govern how a daemon allocates and transfers addresses."""
+"""
+The timeouts, intervals and limits that govern how a daemon allocates and transfers addresses.
+
+A daemon that needs addresses *searches* for them by asking other daemons (*donors*) in rounds, and a donor
+responds with a *grant*. A *refill* is a search in the background, which starts when the daemon's free
+addresses drop below its *watermark*. A *loan* protects an address that one daemon owns while another daemon
+uses it.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +32,7 @@ class AllocationSettings:
     sync_wait_s: float = 5.0
     """How long a restarted daemon waits to hear from another member before it serves requests on its own."""
     rollback_mark_s: float = 1.0
-    """How soon after an allocation a daemon has other members store its rollback counter."""
+    """How soon after an allocation a daemon sends other members the counter that reveals disk rollbacks."""
     donor_timeout_s: float = 0.5
     """How long to wait for a donor's response before asking the next donor. Well above a round-trip time."""
     donor_tries: int = 3
@@ -36,10 +43,10 @@ class AllocationSettings:
     """
     first_refill_s: float = 0.03
     """
-    Multiplied by the square of the member count, the time over which first refills of a new pool are spread.
+    The factor that spreads out the members' first refills from a new pool.
 
-    Each member makes one request, and each grant is gossiped to all members. So this limits the load on the
-    cluster as a whole.
+    The refills are spread over this time multiplied by the square of the member count, because each member
+    makes one request, and each grant is gossiped to all members.
     """
     round_pause_s: float = 0.1
     """How long a search pauses before its next round, if ownership changed during the previous round."""

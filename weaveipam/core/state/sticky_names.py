@@ -1,18 +1,22 @@
 """
 Sticky names, which keep their addresses regardless of the node on which they are requested.
 
-Each name is hashed to a *name address* in `NAMES`. The ring therefore maps each name to an owner, and names
-move between daemons just as addresses do. Each network that uses names has a pool of name addresses
-(`protocol.name_pools`). The electors store which names are in use, and with which addresses (`name_store`).
+For example, the pod `db-0` is deleted on node A and recreated on node B. If it requests the sticky name
+`db-0` both times, it gets the same IP address.
 
-The allocation for a name includes the name address. After a release the name is *idle*: its addresses stay
-allocated to an internal key (`kept_key`) until the name is requested again. If that happens on another node,
-that node's daemon requests the name address. The owner either grants it together with the name's other
-addresses, or responds that the name is in use.
+Only one daemon may use a name at a time. The ring already guarantees that for addresses, so each name is
+hashed to a hidden *name address* in the range `NAMES`, and the owner of that address owns the name. The
+name's allocation contains the name address in addition to the client's addresses. The electors store a
+*record* of each name in use (`name_store`), under its *place*: the ring and the name address.
 
-Until that grant arrives, all these addresses are *awaited* (see `LocalState.awaited`). Otherwise a daemon
-that learned of its ownership through gossip would mistake the name for a new one, or allocate its addresses
-to another key.
+In the example, the name goes through these steps:
+
+1. When the pod is deleted, the name becomes *idle*: its addresses stay allocated on A, to an internal key.
+2. B requests the name address from A. A grants it together with the name's other addresses. If the name were
+still in use, A would refuse.
+3. B uses none of these addresses until the grant arrives, even if gossip reports the new owner first (see
+`LocalState.awaited`). Otherwise B would mistake the name for a new one, or allocate its addresses to another
+key.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.replicas import inherited_from, record_place, replica_of
 
 RESERVED_S = 60
-"""Seconds for which a new name keeps addresses that no client has received."""
+"""Seconds after which a new name's provisional allocation expires, if no client has received it."""
 
 
 def sticky_name_of(request: Allocate) -> str:
@@ -90,15 +94,15 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
 
 def as_reserved(allocation: Allocation, *, is_new: bool) -> Allocation:
     """
-    Returns the allocation that holds a sticky name's new addresses until the electors have stored them.
+    Returns a provisional allocation, which protects a name's new addresses until the electors store them.
 
-    A new name expires after `RESERVED_S` if no client has received its addresses by then.
+    If the name is new, the allocation expires after `RESERVED_S` unless a client has received it by then.
     """
     return allocation.as_kept()._replace(durable=False, ttl_s=RESERVED_S if is_new else None)
 
 
 def is_reserved(allocation: Allocation) -> bool:
-    """Returns whether an allocation comes from `as_reserved`, so no client has seen its addresses yet."""
+    """Returns whether an allocation is provisional, which means that no client has seen its addresses yet."""
     return allocation.waits and not allocation.durable
 
 
@@ -106,7 +110,9 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
     """
     Yields the records of the names that this daemon owns and uses, or has sent in an unacknowledged grant.
 
-    The state may change during the iteration. Each record is accurate at the moment it is yielded.
+    Names that an earlier identity of this daemon replicated are skipped until they have been compared with
+    the electors' records. The state may change during the iteration, and each record is accurate at the
+    moment it is yielded.
     """
     marks = local.allocations.marks
     for ring in local.pools.rings():
@@ -122,13 +128,19 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
         for allocation in grant.allocations:
             ring, address = place = allocation.name_place
             run = sent.get(ring, EMPTY).at(address.start) if allocation.name else None
-            # A later token in the ring means that the receiver has the name, and may have released it.
+            # If the name address has a newer version (token) in the ring than in the grant, the receiver
+            # already has the name, and may have released it.
             if run is not None and run.token == (record := name_record(local, place, allocation)).token:
                 yield record
 
 
 def can_keep(local: LocalState, kept: Allocation) -> bool:
-    """Returns whether this daemon owns all addresses of a name, and each is free, cooling or merely lent."""
+    """
+    Returns whether this daemon can take over an allocation from another daemon.
+
+    It must own all of the addresses, and no local key may be using them. Addresses that are in cooldown, or
+    in use on another daemon, are acceptable.
+    """
     return all(
         local.pools.is_unused(ring, addresses)
         or (
@@ -141,7 +153,7 @@ def can_keep(local: LocalState, kept: Allocation) -> bool:
 
 
 def has_name(local: LocalState, kept: Allocation) -> bool:
-    """Returns whether a local allocation has exactly the addresses of `kept`, including the name address."""
+    """Returns whether this daemon already has an allocation with the same name and the same addresses."""
     ring, address = kept.name_place
     allocation = local.allocations.at(ring, address.start)
     return allocation is not None and allocation.ranges == kept.ranges
@@ -149,7 +161,7 @@ def has_name(local: LocalState, kept: Allocation) -> bool:
 
 def lose_name(local: LocalState, kept: Allocation) -> Report:
     """
-    Reports that `kept` has lost its addresses, and schedules the end of its record.
+    Reports that an allocation has lost its addresses, and has the electors delete its record.
 
     This happens if another key uses the addresses, or if they are no longer in any pool.
     """
@@ -185,7 +197,12 @@ def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation
 
 
 def can_move(local: LocalState, allocation: Allocation) -> bool:
-    """Returns whether this daemon owns all addresses of an allocation and withholds none, in use or not."""
+    """
+    Returns whether this daemon may transfer the addresses of an allocation, whether or not it is in use.
+
+    The daemon must own all of the addresses, and no pending decision may be about to remove one from its
+    pool.
+    """
     return all(
         local.has_received(ring, addresses) and not meeting(local.cooldowns.withheld(ring), addresses)
         for ring, addresses in allocation.ranges
@@ -196,7 +213,8 @@ def shared_allocation(local: LocalState, request: SpaceRequest) -> Allocation | 
     """
     Returns the allocation of a requested name if the requester can use it without a transfer, or else None.
 
-    This applies to allocations that containers share. The result has their common key.
+    This applies to a name that several containers share, such as the two pods of a migrating virtual machine.
+    The returned allocation has the key that those containers have in common.
     """
     allocation = requested_allocation(local, request)
     if allocation is None or not allocation.name:

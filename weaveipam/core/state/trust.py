@@ -1,12 +1,19 @@
 """
 Filters the ownership statements of other daemons before they are merged into the rings.
 
-A *statement* is an entry in the ring that assigns addresses to an owner. It is dropped if its author is being
-removed, or if it depends on a decision that this daemon has not learned yet.
+A *statement* is an entry in the ring that assigns addresses to an owner. Its version, the *token*, consists
+of a *generation* (the number of a decision) and an *epoch* (a counter that owners increase). A statement is
+dropped if its author is being removed, or if its generation is a decision that this daemon has not learned
+yet.
 
-The same state determines which members may receive addresses. A member is *fenced* while a ballot about its
-removal is open, *closed* between the two steps of its removal, and *marked as absent* once a decision has
-noted that it is unreachable. `docs/design/safety.md` explains the rules.
+The same state determines which members may receive addresses. A member receives none in these states:
+
+- *Fenced*: the members are voting on its removal.
+- *Closed*: its removal is decided, but its addresses have not been reclaimed yet.
+- *Removed*: its addresses have been reclaimed.
+- *Marked as absent*: a decision has recorded that it is unreachable.
+
+`docs/design/safety.md` explains the rules.
 """
 
 from __future__ import annotations
@@ -41,9 +48,7 @@ class TrustFilter:
         self.absent: frozenset[Peer] = frozenset()
         """The members that are marked as absent."""
         self.generation_min = 0
-        """
-        The number of the decision that made the latest absence mark. Owners renew tokens that are older.
-        """
+        """The number of the last decision that marked a member as absent. Owners renew any older tokens."""
 
     def update(
         self, fenced: frozenset[Peer], closed: Iterable[Peer], removed: frozenset[Peer], generation_max: int

@@ -1,10 +1,11 @@
 """
 Assembles an aligned block from the pieces of several owners, when no single owner has a whole one free.
 
-The daemon first surveys the owners of some candidate blocks, to learn which of their pieces are free. It then
-requests the pieces of the best candidate one by one. Nothing is reserved in between. If an owner has used its
-piece in the meantime, the daemon keeps the other pieces as free addresses, and defragmentation merges them
-later.
+For example, a client requests a /26, and the only free one is half owned by node A and half by node B. The
+daemon first *surveys* the owners of some candidate blocks, which means that it asks which of their pieces are
+free. It then requests the pieces of the best candidate one by one. Nothing is reserved in between. If an
+owner has used its piece in the meantime, the daemon keeps the other pieces as free addresses, and
+defragmentation merges them later.
 
 If two daemons compete for the same block, the one whose name sorts first wins, because it grants none of its
 pieces to the other; see `PoolSpace.collecting`.
@@ -31,9 +32,7 @@ from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, Pee
 from weaveipam.core.transfer.space_query import Search
 
 WAVE_PIECES = 128
-"""
-The number of pieces that are surveyed at a time, as one *wave*. A candidate is never split across waves.
-"""
+"""The number of pieces to survey in one batch. A candidate block is never split across batches."""
 
 
 class AssemblyOutcome(Enum):
@@ -75,7 +74,7 @@ class Assembly:
         pool_slice = search.query.pool_slice
         self._pool_space = local.pools.spaces[pool_slice]
         self._merge_count = self._rings.merge_counts.get(pool_slice.ring, 0)
-        """The ring's merge count at the start, to detect whether the ring changes during the assembly."""
+        """How often the ring had changed at the start, to detect whether it changes during the assembly."""
         area, space = self._pool_space.assignable, self._pool_space.space
         self._queue = candidates(search.query, self._rings[pool_slice.ring], area, space, local.me, reachable)
         self._wave: list[Candidate] = []
@@ -127,7 +126,12 @@ class Assembly:
         return []
 
     def _choose_target(self) -> None:
-        """Makes the wave's best completely free candidate the target, and records the nearest miss."""
+        """
+        Makes the best completely free candidate of the surveyed batch the target, if there is one.
+
+        The candidate with the most free addresses is also recorded in the search, for the error message if
+        the search fails.
+        """
         for candidate in self._wave:
             free = [piece.addresses.size for piece in candidate.pieces if piece in self._free]
             count = sum(free) + sum(own.size for own in candidate.own)
@@ -138,7 +142,7 @@ class Assembly:
         self._wave = []
 
     def _survey(self, now: float) -> list[Step]:
-        """Asks the owners which pieces of the next wave of candidates are free."""
+        """Asks the owners which pieces of the next batch of candidates are free."""
         query = self._search.query
         pieces: dict[Peer, list[Range]] = {}
         count = 0

@@ -1,8 +1,10 @@
 """
 Lists address conflicts for operators: duplicate IPs, and addresses in use on a daemon that does not own them.
 
-An address of the second kind is *foreign* to the daemon that uses it, and *lent* by its owner. This module
-only reports conflicts, and `reclaim` resolves those that can be resolved automatically.
+The second kind of conflict arises when a removed node returns with its pods still running, for example. The
+address is then *foreign* to the daemon that uses it. Its owner records it as *lent*, and thereby reserves it
+for that user. This module only reports conflicts, and `reclaim` resolves those that can be resolved
+automatically.
 """
 
 from __future__ import annotations
@@ -78,9 +80,10 @@ def conflict_problems(found: Conflicts) -> list[Problem]:
 
 def resolution(local: LocalState, request: ResolveConflict) -> Resolution | Refusal:
     """
-    Responds to a request to choose the owner of a range.
+    Responds to an operator's request to choose the owner of a range.
 
-    This only reports the current owner, because every address already has exactly one.
+    Every address already has exactly one owner, so there is never anything to choose. The response only
+    reports the current owner, and is a refusal unless that is the owner that the operator asked for.
     """
     ring = RingId(request.network, request.family)
     text = format_range(ring.family, request.range)

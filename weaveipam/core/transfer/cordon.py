@@ -1,18 +1,18 @@
 """
 Hands over the unused addresses of a daemon whose host is cordoned, because the host may disappear soon.
 
-1. The daemon sends a `CordonNotice` to the owners of adjacent ranges and to a few other members, which reply
-   whether they accept addresses.
-2. Shortly afterwards, it grants its spare ranges and idle sticky names to those that do. `cordon_plan`
-   selects the ranges and names.
-3. It repeats these steps whenever a pod has released an address.
+1. The daemon sends a `CordonNotice` to the owners of adjacent ranges and to a few other members. They reply
+whether they accept addresses.
+2. Shortly afterwards, the daemon grants its spare ranges, and the sticky names that no pod uses, to the
+members that accept. `cordon_plan` selects the ranges and names.
+3. The daemon repeats these steps whenever a pod has released an address.
 
-So nothing is granted to a member that is down or also cordoned. If all members are cordoned, each keeps what
-it has. Until the termination of its host is announced, a daemon also keeps a reserve, because the receivers
-may fail and the cordon may be lifted.
+Because the daemon asks first, nothing is granted to a member that is down or also cordoned. If all members
+are cordoned, each keeps what it has. Until the termination of its host is announced, a daemon also keeps a
+reserve, because the receivers may fail and the cordon may be lifted.
 
-A cordon is not a leave. The daemon still serves clients, and requests addresses if a client needs them. The
-cordon is neither persisted nor binding, and the addresses move in ordinary grants.
+Unlike a daemon that leaves the cluster, a cordoned daemon still serves clients, and requests addresses if a
+client needs them. The cordon is not persisted, and can be lifted at any time.
 """
 
 from __future__ import annotations
@@ -67,7 +67,11 @@ class Cordon:
         self._postponed = 0
         """How many times in a row waiting clients have postponed the handover."""
         self._starts = -1
-        """The value of `DefragmentTimer.starts` when this daemon last found nothing to hand over."""
+        """
+        The value of `DefragmentTimer.starts` when this daemon last found nothing to hand over.
+
+        That counter increases whenever addresses may have become free.
+        """
 
     def change(self, now: float, *, cordoned: bool, may_stay: bool = False) -> list[Step]:
         """Starts or ends the cordon; see `SetCordoned`. Addresses that were handed over do not return."""
@@ -134,12 +138,17 @@ class Cordon:
         if steps:
             self._notices.soon(now)
             self._postponed = 0
-        # Leave it to the receivers to gossip the new owners, so that the grants, which carry the cooldowns,
-        # reach them before the gossip does.
+        # Leave it to the receivers to gossip the new owners. Otherwise the gossip could overtake a grant, and
+        # the receiver would allocate addresses before the grant tells it which of them are in cooldown.
         return [step for step in steps if not isinstance(step, Publish)]
 
     def _notify_if_due(self, now: float) -> list[Step]:
-        """Sends notices if there is anything to hand over, or else periodically reminds adjacent owners."""
+        """
+        Sends notices to find receivers if there is anything to hand over.
+
+        Otherwise it only reminds the owners of adjacent ranges periodically, so that they do not grant this
+        daemon their spare ranges.
+        """
         starts = self._donor.defragment_timer.starts
         is_due = now >= self._notices.at
         # Send notices early only if addresses may have become free, and the timer is not backing off.

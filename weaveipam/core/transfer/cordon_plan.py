@@ -1,7 +1,8 @@
 """
 Selects the ranges and sticky names that a cordoned daemon hands over, and the receivers of the ranges.
 
-The daemon keeps what its host needs if the host stays after all:
+A cordoned host may disappear soon, so its daemon transfers its unused addresses to other members (see
+`cordon`). It keeps what the host needs if it stays after all:
 
 - its allocations, including durable ones, because their clients ask only this daemon;
 - its blocks in `per_node` pools, because the host's bridge has an address in them;
@@ -25,7 +26,7 @@ from weaveipam.core.transfer.leave_plan import RangeBundle, transferable
 
 FRAGMENTS_MAX = 16
 """
-The number of ranges in a ring at which a daemon stops splitting them for small grants.
+How many separate ranges a daemon may own in a ring before it stops handing over small gaps.
 
 Without this limit, every gap between the pods of a node that is not drained yet would become a separate range
 in the ring.
@@ -59,7 +60,7 @@ def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
 
 
 def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[RangeBundle]:
-    """Divides the spare ranges among the receivers as for a leave, with one bundle per receiver and ring."""
+    """Divides the spare ranges among the receivers, and returns one grant's worth per receiver and ring."""
     found: list[RangeBundle] = []
     for ring, ranges in spare_ranges(local).items():
         owners = local.rings[ring]

@@ -1,5 +1,5 @@
 """
-Defragments the ring: an idle daemon grants small free islands to the owners of adjacent ranges.
+Defragments the ring: an idle daemon grants small, isolated free ranges to the owners of adjacent ranges.
 
 Addresses are transferred in small pieces, so the ring becomes fragmented over time. An *island* is a
 completely unused range of one owner that borders on ranges of other owners. Each owner keeps its
@@ -8,11 +8,14 @@ other island as a whole to a reachable owner of an adjacent range.
 
 The process terminates, because each grant removes at least one boundary between owners, unless the receiver
 transfers its adjacent range at the same moment. That is rare, because the timing is random. In an idle
-cluster only refills create new boundaries, and a daemon that has granted islands requests no refill until it
-has used some of the addresses that it kept.
+cluster, new boundaries appear only when a daemon prefetches addresses, and a daemon that has granted islands
+does not prefetch until it has used some of its remaining addresses.
 
-Some fragmentation remains: the islands that are kept, ranges with addresses in use, home ranges, node blocks,
-and islands whose adjacent owners are unreachable or cordoned.
+Some fragmentation remains, because a daemon also keeps:
+
+- ranges with addresses in use;
+- its *home ranges*, which only its own node is likely to use, and its blocks in `per_node` pools;
+- islands whose adjacent owners are unreachable or cordoned.
 """
 
 from __future__ import annotations
@@ -40,7 +43,7 @@ ISLANDS_FOUND_MAX = 256
 """
 The number of spare islands in one pool at which the scan of a ring stops.
 
-A decision can leave one island for each sticky name, so there may be very many.
+The removal of a member can leave one island for each sticky name, so there may be very many.
 """
 POSTPONED_PAUSES_MAX = 10
 """The longest time for which allocations can postpone a scan, as a multiple of the usual pause."""
@@ -52,7 +55,7 @@ class DefragmentTimer:
     """Schedules the scan for islands: after a pause without allocations, or after a maximum delay."""
 
     def __init__(self, settings: AllocationSettings, rng: Random, slices: Callable[[], int] = int) -> None:
-        """`slices` returns the number of pool slices."""
+        """Creates a stopped timer. `slices` is a function that returns the current number of pool slices."""
         self._settings = settings
         self._slices = slices
         self._rng = rng
@@ -61,7 +64,7 @@ class DefragmentTimer:
         When the scan is due, in seconds on the monotonic clock, or `math.inf` if there is nothing to grant.
         """
         self._since = -math.inf
-        """When the scheduled scan was first scheduled, before any postponement."""
+        """When the pending scan was first scheduled, before any postponement."""
         self.starts = 0
         """How often `start` has been called. It changes whenever there may be new free addresses."""
 
@@ -121,9 +124,8 @@ def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRang
         mine = runs.ranges_of(local.me)
         if not any(_adjacent_runs(addresses, runs) for addresses in mine):
             continue
-        if (
-            len(mine) > ISLANDS_FOUND_MAX
-        ):  # the scan may stop early, so start with the ranges that have a receiver
+        # The scan may stop early, so start with the ranges that have a receiver.
+        if len(mine) > ISLANDS_FOUND_MAX:
             mine = _reachable_first(mine, runs, reachable)
         unused, by_pool = _find_unused(local, ring, mine, home_ranges)
         kept = {
@@ -177,9 +179,11 @@ def _count_kept(local: LocalState, pool: Pool) -> int:
     """
     Returns how many islands of a pool to keep.
 
-    With `per_node`, this node's block counts as one of them, and a node that the pool does not select keeps
-    none, because it never allocates there. A manual pool keeps islands for each of its ranges, so that no
-    range depends on a single member.
+    In a `per_node` pool, this node's block counts as one island. A node that such a pool does not select
+    keeps none, because it never allocates there.
+
+    In a pool with `manual` set, the limit applies once for each of the pool's ranges, so that no range
+    depends on a single member.
     """
     if not pool.per_node:
         return ISLANDS_KEPT * (len(pool.ranges) if pool.manual else 1)

@@ -1,10 +1,19 @@
 """
-The donor's side of a transfer, whether on request, for a leave or a cordon, or for defragmentation.
+The sending side of an address transfer.
+
+A *donor* transfers addresses to another daemon by sending it a *grant*. It does so in these cases:
+
+- The other daemon has requested addresses. `grant_selection` chooses them, and spares the donor's *home
+  ranges*, which only its own node is likely to use.
+- The other daemon is assembling an aligned block, and has requested the donor's *piece* of it
+  (`block_assembly`).
+- The other daemon has requested a sticky name that is *idle*, which means that no client uses it
+  (`state/sticky_names.py`).
+- The donor is leaving the cluster (`leave`), or its host is cordoned (`cordon`).
+- The donor has *islands*: small free ranges between the ranges of other owners (`defragment`).
 
 Every transfer goes through `Donor._send`, which persists the new owner before it sends the grant. So a crash
 can delay a transfer, but cannot leave an address with two owners.
-
-`grant_selection` chooses the addresses for a request, and `defragment` finds the free islands.
 """
 
 from __future__ import annotations
@@ -85,6 +94,8 @@ class Donor:
         member = as_identity(receiver, self._membership)
         assert member is not None, "only members receive addresses"
         assert self._local.trust.may_receive(receiver), "a removal would overlook this transfer"
+        # A grant has one change for each ring that it affects, and `won` has the new ring entries of that
+        # change.
         first, *others = contents.changes
         record = PendingGrant(
             self._rng.getrandbits(63),
@@ -111,14 +122,19 @@ class Donor:
         ]
 
     def handle_request(self, header: Header, request: SpaceRequest, now: float) -> list[Step]:
-        """Responds to a request for addresses with a grant or a refusal, or for `Need.LOOK` with an offer."""
+        """
+        Responds to a request for addresses with a grant or a refusal.
+
+        If the request is only a dry run, the response is the lowest free block that this daemon could grant.
+        """
         if self.grants.was_granted(header.sender, request.request):
             return []
         pool_slice = self._local.pools.slice_for(request.pool, request.ring, request.within)
         known = pool_slice in self._local.pools.spaces  # if not, one side has missed a decision
         if not self._local.readiness.serving or not known or not self.can_receive(header.sender):
-            # A late packet may come from an old identity or a dead daemon, which would never use the grant. A
-            # daemon that is wrongly considered dead asks again after it has refuted that.
+            # The request may be a delayed packet from a daemon that has since died or taken a new identity,
+            # and would never use the grant. A daemon that is wrongly considered dead will ask again once the
+            # members know that it is alive.
             return refuse(header, request, RefusalReason.NOT_READY)
         if self._local.pools[request.pool].per_node:  # such pools transfer only whole blocks
             return refuse(header, request, RefusalReason.NONE_FREE)
@@ -162,7 +178,12 @@ class Donor:
         return not self._local.trust.may_receive(peer) or peer in self._local.departing
 
     def follow_decisions(self) -> list[Step]:
-        """Removes addresses that a decision has reassigned or taken out of the pools from pending grants."""
+        """
+        Updates the pending grants after a decision.
+
+        A grant is cancelled if its receiver was removed, and loses any addresses that are no longer in a
+        pool.
+        """
         shrunk, void = self.grants.apply_decision(self._remaining_part)
         restored, reports = self._take_back(void)
         put: tuple[Record, ...] = (*shrunk, *restored)
@@ -173,7 +194,7 @@ class Donor:
 
     def end_grants(self) -> tuple[list[Leased], list[Report]]:
         """
-        Abandons all unacknowledged grants and takes back their allocations, for a change of identity.
+        Cancels all unacknowledged grants and restores their allocations, before a change of identity.
 
         Some of the grants may have arrived. In that case their receivers refuse when this daemon reclaims the
         addresses.
@@ -189,7 +210,9 @@ class Donor:
                 continue
             for allocation in grant.allocations:
                 if allocation.waits:
-                    continue  # the decision that removes the receiver or this identity preserves the name
+                    # An idle sticky name survives anyway, because the decision that removes its owner
+                    # preserves it.
+                    continue
                 kept, new_reports = keep_allocation(self._local, allocation, grant.receiver.name)
                 if kept is not None:
                     restored.append(Leased(kept))
@@ -211,7 +234,7 @@ class Donor:
     def _donate(self, pool_slice: PoolSlice, request: SpaceRequest, requester: Peer) -> Range | None:
         """Selects free addresses for a peer's request, or returns None if this daemon has none to spare."""
         pool_space, home = self._local.pools.spaces[pool_slice], self.home_ranges.of(pool_slice)
-        if request.need is Need.REFILL and request.within:  # the peer is collecting its home ranges
+        if request.need is Need.REFILL and request.within:  # the peer is prefetching its own home ranges
             return take_home_range(
                 pool_space, request.within, home, self._local.rings[request.ring], self._local.me, requester
             )
@@ -256,8 +279,8 @@ class Donor:
         """
         Returns whether a whole range is free on this daemon, so that it can be granted as a piece.
 
-        In a `per_node` pool, the range may also contain addresses that are lent to `requester`, but no other
-        addresses in use, and no part of this daemon's own block.
+        In a `per_node` pool, the range must not overlap this daemon's own block. It may contain addresses
+        that `requester` is already using (which are *lent* to it), but no other addresses in use.
         """
         pool_space = self._local.pools.spaces.get(pool_slice)
         if pool_space is None:
@@ -284,7 +307,9 @@ class Donor:
 
     def defragment(self, now: float, *, busy: bool) -> list[Step]:
         """
-        Grants free islands to adjacent owners, and spreads shared ranges, if the timer is due.
+        Grants islands to the owners of adjacent ranges, if the timer is due.
+
+        It also hands over this daemon's surplus in ranges that all nodes allocate from (`shared_ranges`).
 
         Args:
             now: Seconds on the monotonic clock.
@@ -353,5 +378,9 @@ class Donor:
 def refuse(
     header: Header, request: PeerMessage, reason: RefusalReason, held: Allocation | None = None
 ) -> list[Step]:
-    """Responds to a member's request with a refusal. See `SpaceRefusal` for the meaning of `held`."""
+    """
+    Responds to a member's request with a refusal.
+
+    `held` is the local allocation that has the requested addresses, if the requester should learn of it.
+    """
     return [SendMessage(header.endpoint, SpaceRefusal(request.request, reason, held))]

@@ -1,9 +1,9 @@
 """
 Chooses which members a daemon asks for addresses, and in which order.
 
-The ring shows who owns matching addresses, and the membership view shows who is reachable. The order is
-random, so that daemons do not all ask the same member, but it is weighted towards members that report many
-free addresses.
+The ring shows who owns matching addresses, and the membership view shows who is reachable. Members also
+gossip *hints*, which are rough counts of their free addresses. The order is random, so that daemons do not
+all ask the same member, but it is weighted towards members that report many free addresses.
 """
 
 from __future__ import annotations
@@ -34,8 +34,9 @@ class DonorChoice:
         """
         Returns the reachable members that own matching addresses, in the order in which to ask them.
 
-        A refill includes only members that report more free addresses than they need themselves. A search for
-        a whole block includes only members that report enough free addresses for one.
+        A refill (a background request that no client is waiting for) asks only members that report more free
+        addresses than they need themselves. A search for a whole block asks only members that report enough
+        free addresses for one.
         """
         query = search.query
         owners = self._owners(query)
@@ -87,7 +88,7 @@ class DonorChoice:
         """Estimates a member's free addresses in the query's pool from the member's latest hints."""
         pool_slice = query.pool_slice
         return sum(
-            # A bucket n stands for at least 2^(n-1) addresses, and bucket 0 for none.
+            # A hint is logarithmic: the value n stands for at least 2^(n-1) addresses, and 0 for none.
             (1 << hint.bucket) >> 1
             for hint in self._membership.hints_of(peer)
             if (hint.pool, hint.family) == (pool_slice.pool, pool_slice.ring.family)

@@ -1,9 +1,10 @@
 """
 Obtains the gateway addresses of local clients' networks from their owners, and reserves them.
 
-The owner of such an address may have no client in that network, and so would allocate the gateway like any
-other address. `state/gateways.py` records a claim for the address, and this module sends the owner an
-ordinary request for that single address, which every release understands.
+If another daemon owns such a gateway, it may have no client in that network, and so would allocate the
+gateway like any other address. `state/gateways.py` therefore records a *claim*, a note that this daemon wants
+the address. This module sends the owner an ordinary request for that single address, which daemons of every
+version understand.
 """
 
 from __future__ import annotations

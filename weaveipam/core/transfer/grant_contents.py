@@ -1,13 +1,14 @@
 """
 Moves allocations and cooldowns together with the addresses of a grant, on both sides of a transfer.
 
-The donor deletes the allocations in the same commit that persists the grant which contains them. So an
-allocation is never separated from its address.
+A *grant* is the message in which one daemon, the *donor*, transfers addresses to another. The donor deletes
+the allocations in those addresses in the same commit that persists the grant. So an allocation is never
+separated from its address.
 
-The receiver may learn of its new range through gossip before the grant arrives. If the range comes from a
-leaving member, or belongs to a sticky name, it is therefore *awaited*: the receiver does not use it until it
-has the grant. The donor *marks* the token of a name's range, so that the receiver recognizes it
-(`ring.changes.is_marked`).
+The receiver may learn of its new range through gossip before the grant arrives, and would then consider the
+allocated addresses free. So if the range comes from a leaving member, or belongs to a sticky name, it is
+*awaited*: the receiver does not use it until it has the grant. The donor *marks* the ring entry of a name's
+range, so that the receiver recognizes it (`ring.changes.is_marked`).
 
 When the grant arrives, the receiver *restates* the range: it writes a new entry in the ring, with itself as
 the author. That records, even across a crash, that it has accepted the grant. So a retransmitted grant cannot
@@ -46,7 +47,9 @@ class TransferredContents:
     """The write that must be in the same commit as the grant's record."""
     loans: tuple[Lent, ...] = ()
     """
-    The loans to members other than the receiver, because a holder that is down cannot renew its loan there.
+    The addresses in the grant that a third member is using (see `state/foreign.py`).
+
+    The grant must list them, because that member may be down, and unable to tell the new owner itself.
     """
 
 
@@ -66,7 +69,8 @@ def take_contents(
             cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
             for lent in local.loans.meeting(ring, addresses):
                 if lent.holder == receiver and addresses.covers(lent.loan.range):
-                    local.loans.release(receiver, lent.request)  # the new owner will never report its end
+                    # A daemon never releases a loan that it now owns.
+                    local.loans.release(receiver, lent.request)
                 elif lent.holder != receiver and (part := lent.loan.range.meet(addresses)):
                     loans.append(replace(lent, loan=replace(lent.loan, range=part)))
             local.pools.lose(ring, addresses)
@@ -97,11 +101,11 @@ def note_departing(local: LocalState, peer: Peer, attempt: int) -> list[Step]:
 
 def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
     """
-    Deletes the `Departing` record of a member that is gone or stays, and stops awaiting its grants.
+    Stops treating a member as leaving, because it is gone or has cancelled its leave.
 
-    After a completed leave, nothing is awaited anyway. If the member was removed, the awaited addresses
-    become usable. They start a cooldown, because this daemon cannot know which of them were released a moment
-    ago.
+    After a completed leave, all of the member's grants have arrived. If the member was removed instead, some
+    may never arrive, so the awaited addresses become usable now. They start a cooldown, because this daemon
+    cannot know which of them were released a moment ago.
     """
     changes = []
     for ring in local.pools.rings():
@@ -117,10 +121,10 @@ def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
 
 def end_stale_waits(local: LocalState, now: float) -> list[Step]:
     """
-    Stops awaiting, at startup, the marked ranges for which no grant is outstanding.
+    Makes awaited ranges usable at startup if their grant has already arrived.
 
-    This applies to a range whose name is already here, or whose donor is not leaving and has no name in
-    transit to this daemon.
+    That is the case if the range's sticky name is already here, or if its donor is not leaving and has no
+    name in transit to this daemon.
 
     COMPAT(0.2.0, stored): that release accepted the grants of such ranges without restating them.
     """
@@ -156,7 +160,11 @@ def parts_of(message: Grant) -> list[Ownership]:
 
 
 def is_accepted_whole(parts: Sequence[Ownership], trusted: Sequence[Ring | None]) -> bool:
-    """Returns whether the `trusted` runs cover all addresses in the `parts` of a grant."""
+    """
+    Returns whether all addresses of a grant have passed the trust filter.
+
+    `parts` has the grant's ring entries, and `trusted` has what the filter has left of each part.
+    """
     granted = sum(run.size for part in parts for run in part.runs)
     return sum(run.size for ring in trusted if ring for run in ring) == granted
 
@@ -165,7 +173,8 @@ def is_withheld(local: LocalState, message: Grant) -> bool:
     """
     Returns whether a grant contains allocations whose addresses a decision may remove from their pool.
 
-    This daemon has already reported which of those addresses it has in use, so it must not accept any more.
+    This daemon has already told the decision's proposer which of those addresses it has in use, so it must
+    not accept more allocations there.
     """
     return any(
         meeting(local.cooldowns.withheld(ring), addresses)
@@ -227,7 +236,7 @@ def _restate(
 
 
 def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
-    """Returns the awaited ranges of a grant, piece by piece, because the ring may have merged its runs."""
+    """Returns the ranges of a grant that are still awaited, according to the current entries of the ring."""
     # `[2:]` compares the token, owner and author, so it skips pieces that have been restated since.
     pieces = [piece for run in runs for piece in local.rings[ring].within(run.range) if piece[2:] == run[2:]]
     return local.awaited(pieces)
@@ -238,7 +247,8 @@ def _receive_allocation(
 ) -> tuple[Allocation | None, list[Report]]:
     """Accepts a transferred allocation if its addresses are in `fresh`, the newly usable ranges."""
     ranges = allocation.ranges
-    # For an idle sticky name only the name address, which comes last, must be new.
+    # For a sticky name that no client uses, only the hidden address that stands for the name must be new.
+    # That address comes last.
     awaited = ranges[-1:] if allocation.waits else ranges
     if any(subtract([addresses], union(fresh.get(ring, ()))) for ring, addresses in awaited):
         return None, []  # a retransmitted grant: the allocation may have been released since

@@ -1,5 +1,8 @@
 """
-Selects the free addresses that a donor grants in response to a request.
+Selects the free addresses that a donor grants in response to another daemon's request.
+
+The donor is more generous if a client is waiting than if the request is a *refill*, which only prefetches
+addresses.
 
 A donor prefers to keep the free addresses in its *home ranges*, which only its own node is likely to use
 (`state/home_ranges.py`). It grants them only if a client is waiting, or if the requester has the same home
@@ -81,7 +84,7 @@ def take_home_range(
 
     The peer gets the whole of the largest free range that is not also a home range of this daemon. Where the
     two have the same home range, the peer gets only a part, and only if it owns less than half as much there
-    as this daemon. So both end up with some addresses, and none move back.
+    as this daemon. So both daemons end up with some addresses, and do not pass them back and forth.
 
     Args:
         pool_space: This daemon's share of the requested pool slice.

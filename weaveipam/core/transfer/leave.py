@@ -2,17 +2,19 @@
 Graceful decommissioning: a daemon transfers everything that it owns to other members, and then exits.
 
 1. The daemon persists its intent to leave, and sends a `LeaveNotice` to every member.
-2. Each member persists the notice, stops granting addresses to the daemon, and acknowledges. So no grant from
-   that member can arrive later.
+2. Each member persists the notice, stops granting addresses to the daemon, and acknowledges. So no grant
+(transfer message) from that member can arrive later.
 3. The daemon transfers its ranges to members that have acknowledged, and `leave_plan` chooses the receivers.
-   Allocations and cooldowns travel in the grants, so a receiver uses a range only once its grant has arrived.
+Allocations and cooldowns travel in the grants, so a receiver uses a range only once its grant has arrived.
 4. The daemon has left when it owns nothing, all its grants are acknowledged, and all reachable members have
-   acknowledged the notice. It persists this before any member hears of it.
+acknowledged the notice. It persists this before any member hears of it.
 
-A daemon that is killed in the middle of a leave resumes it after a restart.
+A daemon that is killed in the middle of a leave resumes it after a restart. A daemon that is restarted after
+it has left *rejoins* the cluster under a new identity.
 
 Only the local daemon can release the addresses of a node's pods, so it refuses to leave while any pod has an
-address. Durable allocations are transferred, and the node's own allocations (`is_of_node`) are released.
+address. Durable allocations are transferred, and the addresses that the daemon has allocated for the node
+itself are released.
 """
 
 from __future__ import annotations
@@ -84,13 +86,15 @@ class Leaver:
         self.leaving = False
         """Whether this daemon is leaving, or has left."""
         self._must_stay = False
-        """Whether a decision still needs this daemon, so that it must not leave yet."""
+        """Whether the daemon must not finish its leave yet, because a decision needs its vote."""
         self.left = False
         """
         Whether everything has been transferred, so that it only remains to tell the other members and exit.
         """
         self._left_identity: Peer | None = None
-        """The previous identity, if it has left and no client has requested an address since."""
+        """
+        The identity with which this daemon left before it rejoined. None once a client requests an address.
+        """
         self._accepts: dict[Peer, bool] = {}
         """Maps each member that has acknowledged the notice to whether it accepts ranges."""
         self._wake_at = math.inf
@@ -104,7 +108,7 @@ class Leaver:
     @property
     def is_back(self) -> bool:
         """
-        Whether the previous identity has left, and no client has requested an address since.
+        Whether the daemon has rejoined after a leave, and no client has requested an address since.
 
         Such a daemon requests no ranges, because it may have been restarted on a host that is about to be
         deleted.
@@ -188,7 +192,7 @@ class Leaver:
         return [*steps, Reply(request_id, self.progress())]
 
     def note_client_request(self) -> list[Step]:
-        """Records a client's request, after which a daemon that is back from a leave wants ranges again."""
+        """Records a client's request, after which a daemon that has rejoined accepts ranges again."""
         if self._left_identity is None or self.leaving:
             return []
         earlier, self._left_identity = self._left_identity, None
@@ -413,7 +417,7 @@ class Leaver:
         return self._forget(header.sender, now)
 
     def _forget_left(self, now: float) -> list[Step]:
-        """Deletes the records of members that have left, and asks leaving members whether they still are."""
+        """Forgets the members that have left, and periodically checks that the others are still leaving."""
         departing = self._local.departing
         left = [peer for peer in departing if self._membership.state_of(peer) is MemberState.LEFT]
         steps = [step for peer in left for step in self._forget(peer, now)]

@@ -34,8 +34,11 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     """
     Returns the sorted ranges that this daemon owns and can transfer now.
 
-    This excludes ranges whose grant has not arrived, ranges that a decision may remove from their pool, and
-    ranges with addresses that are neither free, cooling, lent nor allocated here.
+    The following ranges are excluded:
+
+    - ranges whose own transfer to this daemon is not complete;
+    - ranges that a pending decision may remove from their pool;
+    - ranges with addresses that are unaccounted for: neither free, in cooldown, nor in use on any daemon.
     """
     found: list[tuple[RingId, Range]] = []
     for ring in local.pools.rings():

@@ -1,12 +1,17 @@
 """
 Acquires and keeps this node's block in each `per_node` pool.
 
-A daemon chooses the lowest spare block that has a usable address, requests its pieces from their owners, and
-then claims the block in the ring, as `state/node_blocks.py` describes. If several daemons need a block at the
-same time, they choose different ones in the order of their names.
+Such a pool gives each node one aligned block, such as a /24, for its pods. A daemon chooses the lowest spare
+block that has a usable address. Parts of this *target* block may belong to several owners, so the daemon
+*collects* it by requesting each owner's *piece*. It then *claims* the block by recording it in the ring, as
+`state/node_blocks.py` describes. If several daemons need a block at the same time, they choose different ones
+in the order of their names.
 
 In a pool with `pod_cidr`, the daemon instead acquires the block that Kubernetes has assigned to its node, and
 waits until that block is known.
+
+When a node is removed, another member *inherits* its block and its durable allocations. If the node rejoins,
+it prefers its former block, and that member returns the allocations first and then the block.
 """
 
 from __future__ import annotations
@@ -46,9 +51,9 @@ SKIP_REFUSED_S = 10.0
 """Seconds for which a block is skipped after an owner has refused its piece."""
 FORMER_BLOCK_WAIT_S = 3.0
 """
-Seconds for which a rejoined node waits for its former block.
+Seconds for which a rejoined node keeps requesting its former block despite refusals.
 
-Meanwhile the member that inherited the block returns the durable keys in it.
+Meanwhile the member that inherited the block returns the durable allocations in it.
 """
 
 
@@ -69,7 +74,9 @@ class NodeBlockClaims:
         self._leaver = leaver
         self._requests = requests
         self._revision: object = None
-        """The pool revision from which, with `_pod_cidrs` and `_labels`, `_block_sizes` was computed."""
+        """
+        The pool revision for which `_block_sizes` was computed. It also depends on the next two attributes.
+        """
         self._pod_cidrs: Mapping[Family, Range] = {}
         self._labels: Mapping[str, str] = {}
         self._block_sizes: dict[PoolSlice, int] = {}
@@ -83,7 +90,7 @@ class NodeBlockClaims:
         self._skipped: dict[tuple[PoolSlice, Range], float] = {}
         """Maps each slice and block that could not be acquired to the time until which it is skipped."""
         self._awaited_until: dict[PoolSlice, float] = {}
-        """The time until which to keep requesting a refused block that contains this node's durable keys."""
+        """For each slice, when to stop waiting for this node's former block; see `FORMER_BLOCK_WAIT_S`."""
         self._retry_at = math.inf
         self._is_new = True
         """
@@ -164,7 +171,11 @@ class NodeBlockClaims:
         return self.follow(now)
 
     def _awaits_keys(self, pool_slice: PoolSlice, now: float) -> bool:
-        """Returns whether the owner may have refused only because it has yet to return this node's keys."""
+        """
+        Returns whether to keep requesting a refused block, because it is this node's former block.
+
+        The owner may have refused only because it is still returning the durable allocations in the block.
+        """
         target = self._target(pool_slice)
         if target is None or not any(
             map(self._is_own_record, self._local.allocations.within(pool_slice.ring, target))
@@ -173,7 +184,7 @@ class NodeBlockClaims:
         return now < self._awaited_until.setdefault(pool_slice, now + FORMER_BLOCK_WAIT_S)
 
     def _is_own_record(self, allocation: Allocation) -> bool:
-        """Returns whether an allocation is a durable key that was not inherited from another node."""
+        """Returns whether an allocation is durable and replicated, and not inherited from another node."""
         return is_durable_record(allocation) and not self._is_kept_for_other(allocation)
 
     def _is_kept_for_other(self, allocation: Allocation) -> bool:
@@ -224,7 +235,7 @@ class NodeBlockClaims:
         return bool(self._usable(pool_slice, (part for _, part in pools.areas_in(pool_slice.ring, block))))
 
     def _usable(self, pool_slice: PoolSlice, addresses: Iterable[Range]) -> list[Range]:
-        """Returns the `usable_blocks` for some addresses, restricted to the pool's ranges."""
+        """Returns the blocks in which a pod could get one of `addresses`, restricted to the pool's ranges."""
         per_node = self._local.pools[pool_slice.pool].per_node
         node_block = next(each for each in per_node if each.family is pool_slice.ring.family)
         blocks = usable_blocks(addresses, node_block)
@@ -253,7 +264,8 @@ class NodeBlockClaims:
         """
         Keeps this node's block after a ring change, or acquires another if the block was lost.
 
-        Coalescing or a decision can erase the claim from the ring, in which case the block is claimed again.
+        The claim can disappear from the ring when adjacent entries are merged, or when a decision rewrites
+        them. In that case the block is claimed again.
         """
         ring, block = self._local.rings[pool_slice.ring], self.blocks[pool_slice]
         if not self._local.rings.owns(pool_slice.ring, block):
@@ -292,10 +304,13 @@ class NodeBlockClaims:
         """
         Chooses a spare block, or returns None. With `pod_cidr`, only the node's podCIDR is considered.
 
-        A block that contains addresses of local keys is preferred, because a removed node that has rejoined
-        needs it for its pods and its bridge. Next comes the block that a restore holds for this node.
-        Otherwise the lowest spare block is chosen, after skipping one for each member that also needs a block
-        and whose name sorts earlier.
+        Otherwise the order of preference is:
+
+        1. A block that contains addresses of local keys, because a removed node that has rejoined needs it
+        for its pods and its bridge.
+        2. The block that a restore from a backup has put on hold for this node.
+        3. The lowest spare block, after skipping one for each member that also needs a block and whose name
+        sorts earlier.
         """
         ring, size = self._local.rings[pool_slice.ring], self._block_sizes[pool_slice]
         areas = self._areas(pool_slice)
@@ -313,7 +328,8 @@ class NodeBlockClaims:
             for area in areas
             for allocation in self._local.allocations.within(pool_slice.ring, area)
         ]
-        # This node could not return an inherited key without losing the block that contains it.
+        # Avoid blocks with allocations that were inherited from another node, because this node could not
+        # return such an allocation without losing its block.
         inherited = self._blocks_with(pool_slice, filter(self._is_kept_for_other, allocations))
         taken = [*claimed.values(), *skipped, *inherited]
         own = (*self._local.foreign.all(), *filter(self._is_own_record, allocations))
@@ -329,7 +345,7 @@ class NodeBlockClaims:
         ]
         # With a node selector, it is unknown which of the other members need a block.
         ahead = 0 if pool.node_selector else sum(peer < me for peer in lacking)
-        # Blocks that are held for other nodes, or are entirely reserved, are the last resort. A reserved
+        # Blocks that are on hold for other nodes, or are entirely reserved, are the last resort. A reserved
         # block can serve only requests for a static IP.
         for reserved, avoided in ((False, held.values()), (False, ()), (True, ())):
             space = self._local.pools.spaces.get(pool_slice._replace(reserved=reserved))

@@ -15,11 +15,19 @@ from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 UNALIGNED_MAX = 32
-"""The most pool slices whose refills wake the daemon individually. A wake-up costs more than an attempt."""
+"""
+The number of paused pool slices above which wake-up times are rounded, so that refills share them.
+
+Waking the daemon costs more than the refill attempt itself.
+"""
 
 
 class PausedRefills:
-    """Paused searches, indexed by pool slice, query and `resume_at`, which must not change while paused."""
+    """
+    The paused searches, indexed by pool slice, by query, and by the time at which they resume.
+
+    A search's `resume_at` must not change while it is in this queue.
+    """
 
     def __init__(self) -> None:
         self._searches: dict[PoolSlice, dict[SpaceQuery, Search]] = {}

@@ -34,9 +34,10 @@ PeerResponse: TypeAlias = Grant | PieceFindings | SpaceRefusal
 
 REFILL_TIMEOUT_FACTOR = 8
 """
-The factor by which a refill's timeout is longer than usual, because no client is waiting for it.
+The factor by which the timeout is longer for a refill, which only prefetches addresses.
 
-A slow donor still sends its grant. If other donors were asked in the meantime, all of them would grant.
+No client is waiting for a refill, and giving up early is wasteful. A slow donor still sends its grant, so
+this daemon would get addresses from every donor that it had asked in the meantime.
 """
 
 
@@ -44,7 +45,11 @@ class Requester(Protocol):
     """A component that sends requests to owners through `PeerRequests`."""
 
     def handle_response(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
-        """Handles a response, or None if the owner gave none. A grant is already stored and merged."""
+        """
+        Handles an owner's response, or a timeout if `response` is None.
+
+        If the response is a grant, it has already been stored and merged into the ring.
+        """
 
 
 @dataclass(slots=True)

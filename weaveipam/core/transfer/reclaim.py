@@ -1,26 +1,28 @@
 """
 Reclaims addresses that are in use on this daemon, but owned by another one.
 
-This happens when a daemon returns with its pods after it was removed, or after its disk was restored from an
-old snapshot. It also happens while a virtual machine migrates, because containers on two hosts then use its
-addresses. The daemon that has the allocation is called the *user*.
+Such *foreign* addresses appear when a daemon returns with its pods after it was removed, or after its disk
+was restored from an old snapshot. They also appear while a virtual machine migrates, because containers on
+two hosts then use its addresses. The daemon that has the allocation is called the *user*.
 
 - The user requests exactly these addresses from their owner, in a `SpaceRequest` that specifies the key. It
-  repeats the request until it owns the addresses or the key is released, and it tells the owner of a release.
+  repeats the request until it owns the addresses. If the key is released first, it informs the owner.
 - The owner grants the addresses, unless one of its own keys has them too.
 - Until then, the owner reserves them for the user's key as a *loan*, and allocates them to no other key even
-  if the pool is full. So running pods keep their addresses while their daemon waits to be admitted and may
-  not own any. A loan that is not renewed expires after one cooldown, but never while the user is down.
+  if the pool is full. So running pods keep their addresses while their daemon waits to be admitted to the
+  cluster, and may not own any addresses yet. A loan that is not renewed expires after one cooldown, but never
+  while the user is down.
 
-If the key's sticky name was released in the meantime, the key keeps its addresses without the name.
+There are three special cases:
 
-If the owner has inherited the key's durable allocation, and no client has claimed it there, the owner deletes
-its copy, because the clients are still using the daemon that has returned.
-
-If one of the owner's keys has the same addresses, two pods have a duplicate IP. Both daemons list it
-(`conflicts`) until one of the keys is released. Only the containers of one virtual machine may share
-addresses. Their sticky name is transferred as a whole once no container on the owner's node uses it
-(`requests/shared_allocations.py`).
+- If the key had a sticky name that was released in the meantime, the key keeps its addresses without the
+  name.
+- The owner may have *inherited* a copy of the key's durable allocation when the user was removed. Unless a
+  client has used that copy, the owner deletes it, because the clients still talk to the user.
+- If one of the owner's keys has the same addresses, two pods have a duplicate IP. Both daemons list it
+  (`conflicts`) until one of the keys is released. Only the containers of one virtual machine may share
+  addresses. Their sticky name is transferred as a whole once no container on the owner's node uses it
+  (`requests/shared_allocations.py`).
 """
 
 from __future__ import annotations
@@ -128,7 +130,12 @@ class Reclaimer:
         return tuple(loan for loan, _ in self._local.foreign.loans(self._local.rings))
 
     def _request_all(self, now: float) -> list[Step]:
-        """Requests every foreign address. A daemon that is not admitted yet asks only for a loan."""
+        """
+        Requests every foreign address from its owner.
+
+        A daemon that is not admitted yet may not own addresses, so it sends a dry run, which only creates a
+        loan.
+        """
         loans = self._local.foreign.loans(self._local.rings)
         numbers = {foreign: number for number, foreign in self._requested.items()}
         self._requested = {numbers.get(foreign) or self._rng.getrandbits(63): foreign for foreign in loans}
@@ -190,7 +197,8 @@ class Reclaimer:
         is_copy = key in {loan.key, renamed_key(loan.key, self._local.me.name)} and not is_shared(
             key, loan.key
         )
-        # The allocation was transferred to the owner, and then an old disk was restored here.
+        # If the owner has the same key, this daemon transferred the allocation earlier, and has it again only
+        # because an old disk was restored. The local copy is obsolete.
         if allocation is not None and is_copy:
             return AllocationManager(self._local).release([allocation], now, Ending.TRANSFERRED)
         return self._record_response(foreign, key)
@@ -224,21 +232,22 @@ class Reclaimer:
             and request.need is not Need.LOOK
             and self._donor.can_receive(header.sender)
         )
-        # The sender is the daemon from which this one has inherited the allocation, so it gets it back.
+        # This daemon has inherited the allocation from the sender, so it returns the addresses.
         if allocation is not None and _is_inherited(allocation, loan, header.sender):
             if ready and all(self._can_transfer(ring, part) for ring, part in allocation.ranges):
                 return self._hand_back(allocation, header.sender, request.request, now)
             return refuse(header, request, RefusalReason.NOT_READY)
         if allocation is not None and allocation.waits and allocation.name == request.name:
-            # The sender was removed, but its container is still running, so the whole name returns to it in
-            # one grant. A request for the name address cannot trigger that, because it does not show whether
-            # the name still has the addresses that the container uses.
+            # The sender was removed, but its container is still running, so the whole sticky name returns to
+            # it in one grant. Only a request for one of the container's addresses triggers that. A request
+            # for the hidden address that stands for the name does not show whether the name still has the
+            # addresses that the container uses.
             if ready and addresses.start not in NAMES and can_move(self._local, allocation):
                 return self._donor.move_name(allocation, header.sender, now, request.request)
             allocation = allocation if ready and addresses.start in NAMES else None
             ready = ready and allocation is not None
         if ready and allocation is None and self._can_grant(loan):
-            # In case the sender's key has been released since.
+            # Start a cooldown at the receiver, in case its key has released the addresses in the meantime.
             cooling = [CoolingRange(request.ring, addresses)]
             return self._donor.grant(request.ring, addresses, header.sender, request.request, now, cooling)
         if ready and allocation is not None and self._can_move_name(allocation, loan):
@@ -276,7 +285,11 @@ class Reclaimer:
         return next(iter(self._local.allocations.within(loan.ring, loan.range)), None)
 
     def _can_grant(self, loan: Loan) -> bool:
-        """Returns whether this daemon may grant an unused address. `per_node` pools move only blocks."""
+        """
+        Returns whether this daemon may grant an unused address.
+
+        It never may in a `per_node` pool, because such pools transfer only whole blocks.
+        """
         found = self._local.pools.range_at(loan.ring, loan.range.start)
         is_divided = found is not None and found[0] in self._local.pools.divided
         return not is_divided and self._can_transfer(loan.ring, loan.range)
@@ -295,7 +308,7 @@ class Reclaimer:
         )
 
     def _can_move_name(self, allocation: Allocation, loan: Loan) -> bool:
-        """Returns whether a shared name is idle here, and can move to the daemon whose containers use it."""
+        """Returns whether a virtual machine's sticky name is unused here, and can move to the requester."""
         return allocation.waits and is_shared(allocation.key, loan.key) and can_move(self._local, allocation)
 
     def _reserve(self, lent: Lent, allocation: Allocation | None, until: float) -> list[Step]:

@@ -1,9 +1,12 @@
 """
-Decides which addresses to prefetch: more for pools that are running low, and this node's home ranges.
+Decides which addresses a daemon prefetches from other daemons, so that clients rarely have to wait.
 
-Such a background request is called a *refill*. A daemon that has just transferred ranges away requests no
-refill until it has used some of the addresses that it kept. Daemons take turns to fetch their first addresses
-of a new pool, because every grant is gossiped to all members.
+Such a background request is called a *refill*. A daemon refills the pools in which it is running low, and
+collects its *home ranges*, which only its own node is likely to use (`state/home_ranges.py`). A daemon that
+has just transferred ranges away does not refill that pool until it has used some of its remaining addresses.
+
+Every grant is gossiped to all members. So when a new pool appears, the daemons stagger their first refills
+instead of all sending them at the same moment.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ from weaveipam.core.transfer.space_query import SpaceQuery
 REFILL_DOUBLINGS_MAX = 4
 """How many times the pause between refills doubles while no owner has addresses to spare."""
 HOME_DOUBLINGS_MAX = 8
-"""The corresponding limit for home ranges, where other nodes may keep using addresses for a long time."""
+"""How many times the pause doubles for a home range, whose addresses other nodes may use for a long time."""
 
 
 def refill_below(local: LocalState, pool_slice: PoolSlice) -> int:
@@ -52,14 +55,21 @@ class Refiller:
         self._wanted_ranges = False
         """The value of `Leaver.wants_ranges` at the last call of `take_slices`."""
         self._turns_end_at: float | None = None
-        """When the last scheduled turn ends, or None if the pools have not changed since startup."""
+        """
+        The end of the period over which first refills are staggered, or None if no pool has changed yet.
+        """
 
     def take_turns(self, now: float) -> None:
-        """Starts staggering first refills. Call it on a pool change, which all members see together."""
+        """Starts staggering first refills. Call it on a pool change, which reaches all members together."""
         self._turns_end_at = now if self._turns_end_at is None else self._turns_end_at
 
     def begins_at(self, query: SpaceQuery, now: float) -> float:
-        """Returns when a new refill should start: now, or at a random time if it is the slice's first."""
+        """
+        Returns when a new refill should start, in seconds on the monotonic clock.
+
+        That is now, unless the pools have changed and this daemon owns nothing in the slice yet. Such a first
+        refill gets a random time, in a period that follows the periods of earlier first refills.
+        """
         if self._turns_end_at is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
             return now
         turns_s = self._local.settings.turns_s(1 + len(self._membership.alive()))
@@ -67,7 +77,7 @@ class Refiller:
         return self._turns_end_at - turns_s * self._rng.random()
 
     def take_slices(self) -> list[PoolSlice]:
-        """Returns the slices whose `queries` may have changed since the last call, even deleted ones."""
+        """Removes and returns the slices that are queued for a refill check, including deleted ones."""
         pools = self._local.pools
         if self._wanted_ranges != self._leaver.wants_ranges:
             self._wanted_ranges = self._leaver.wants_ranges
@@ -91,6 +101,5 @@ class Refiller:
             return False
         if pool_space.space.free_count >= refill_below(self._local, pool_slice):
             return False
-        return not self._home_ranges.is_for_other_node(
-            pool_slice.pool
-        )  # another node is collecting that pool
+        # Do not refill a pool that is dedicated to another node, because that node is collecting it.
+        return not self._home_ranges.is_for_other_node(pool_slice.pool)

@@ -1,10 +1,10 @@
 """
-Searches other daemons for addresses, either for waiting clients or as a background refill.
+Searches other daemons for addresses, either for waiting clients or as a background *refill*.
 
-There is one search per query, which all clients with that query share. A search asks the owners one after
-another (`donor_choice`). If none of them has a whole free block, it assembles one from pieces
-(`block_assembly`). In a sequential pool, it first asks for addresses below the lowest one that is free
-locally (`sequential_search`).
+A *query* describes the addresses that are needed. There is one search per query, which all clients with that
+query share. A search proceeds in *rounds*, in each of which it asks the owners one after another (see
+`space_query`). If none of them has a whole free block, it assembles one from pieces (`block_assembly`). In a
+sequential pool, it first asks for addresses below the lowest one that is free locally (`sequential_search`).
 
 A search never responds to a client itself. Instead, `take_queries_to_retry` returns the queries whose waiting
 requests should be retried.
@@ -98,7 +98,7 @@ class Searches:
         """
         Returns whether a client may be allocated the lowest address that is free locally.
 
-        In a sequential pool, it may not as long as another owner might have a lower address.
+        In a sequential pool, the client must wait as long as another owner might have a lower address.
         """
         return self._sequential.is_lowest(query, waiting.lowest.get(query, 0))
 
@@ -225,6 +225,7 @@ class Searches:
         # If the ring changes during a round, free addresses may have moved to an owner that has already
         # refused.
         merge_count = self._local.rings.merge_counts.get(query.pool_slice.ring, 0)
+        # A negative count means that no round is in progress.
         if search.merge_count < 0:
             search.begin(self._donors.donors(search), merge_count)
         while search.queue:
@@ -258,7 +259,8 @@ class Searches:
         sent = self._requests.ask(self, query, owner, request, now, tries=1)
         if not sent:
             return []
-        for client in clients:  # `_fail` rejects only the clients that this request represents
+        # Remember which clients were waiting when the request was sent; see `_fail`.
+        for client in clients:
             client.asked.add((owner, self._requests.last_number))
         return sent
 
@@ -274,7 +276,8 @@ class Searches:
             self._note_lowest(search.query)
             self._to_retry[search.query] = None
         elif assembly.outcome is AssemblyOutcome.MOVED and search.attempts + 1 < ATTEMPTS_MAX:
-            search.attempts += 1  # pauses grow, and differ between competing daemons
+            # The pause grows, and is random so that competing daemons do not collide again.
+            search.attempts += 1
             pause_s = Retry(self._local.settings.round_pause_s, doublings=search.attempts).pause_s
             search.again(now + pause_s * (0.5 + self._rng.random()))
         else:
@@ -307,8 +310,9 @@ class Searches:
         del self._searches[query]
         if search.need is not Need.REFILL:
             for waiting in self._waiting.of_query(query):
-                # A client that arrived after the request was sent searches again, because the addresses may
-                # have been released since.
+                # If an owner has reported the addresses as in use, that applies only to the clients that were
+                # waiting when it was asked. Later clients search again, because the addresses may have been
+                # released since.
                 if search.taken is None or search.taken in waiting.asked:
                     waiting.failed[query] = search
             self._to_retry[query] = None

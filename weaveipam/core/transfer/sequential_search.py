@@ -1,9 +1,10 @@
 """
 Searches a sequential pool for a lower address than the lowest one that is free on this daemon.
 
-If at most `DIRECT_MAX` members own lower addresses, they are asked for a grant one after another. If there
-are more, all of them are first asked which address they would grant (`Need.LOOK`), and then only the owner of
-the lowest one is asked to grant it. So a search takes two round trips with any number of owners, and only one
+A sequential pool allocates the lowest free address in the whole cluster, which another member may own. If at
+most `DIRECT_MAX` members own lower addresses, they are asked for a grant one after another. If there are
+more, all of them are first asked in a dry run which address they would grant, and then only the owner of the
+lowest one is asked to grant it. So a search takes two round trips with any number of owners, and only one
 owner transfers anything.
 
 Owners that do not respond or are not ready are skipped. The search can also miss an address that is in
@@ -25,7 +26,7 @@ from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, Pee
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
 DIRECT_MAX = 2
-"""The most owners to ask directly. With so few, asking first what they would grant would not be faster."""
+"""The most owners to ask directly. With so few owners, a dry run would save no time."""
 
 
 class SequentialSearches:
@@ -40,7 +41,7 @@ class SequentialSearches:
         self._donors = donors
         self._local = local
         self._free_from: dict[SpaceQuery, dict[Peer, float]] = {}
-        """For each query and owner, the address below which that owner is taken to have nothing free."""
+        """For each query and owner, a lower bound: the owner is assumed to have no free address below it."""
 
     def __len__(self) -> int:
         return len(self._free_from)

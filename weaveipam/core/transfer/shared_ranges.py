@@ -1,10 +1,10 @@
 """
 Prevents a range that all nodes allocate from, such as a Multus network's, from depending on one node.
 
-Refills balance whole pools, so a small range inside a pool can end up with a single daemon. Other daemons do
-not know about the range until they have a pod in it. If its owner failed, the owner's pods could then not
-restart on any other node. So a daemon that allocates from such a range keeps at most half of the range as
-free addresses, and grants the rest to other members.
+Daemons balance their free addresses per pool, so a small range inside a pool can end up with a single owner.
+Other daemons do not know about the range until they have a pod in it. If the owner failed, its pods could
+then not restart on any other node. So a daemon that allocates from such a *shared range* keeps at most half
+of it as free addresses, and grants the *surplus* to other members.
 """
 
 from __future__ import annotations
@@ -46,7 +46,12 @@ class SharedRanges:
                     yield ring, surplus
 
     def _find_surplus(self, pool_slice: PoolSlice, parts: list[Range]) -> Range | None:
-        """Returns free addresses in `parts` beyond half of their total size, as one range, or None."""
+        """
+        Returns free addresses to give away, if more than half of the addresses in `parts` are free here.
+
+        The result is a single range, so it may be only a part of the surplus. None means that there is no
+        surplus, or that the pool slice is exempt.
+        """
         pool, pool_space = self._local.pools[pool_slice.pool], self._local.pools.spaces[pool_slice]
         if pool_slice.reserved or pool.per_node or only_host(pool.node_selector):
             return None

@@ -1,7 +1,9 @@
 """
 The data types of a search for addresses: what is needed (`SpaceQuery`), and the progress so far (`Search`).
 
-`search.py` drives the searches and sends their requests.
+A daemon that lacks addresses searches for them by asking their owners. Either a client is waiting for the
+result, or the search is a *refill*, which prefetches addresses in the background. `search.py` drives the
+searches and sends their requests.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ class SpaceQuery(NamedTuple):
 
     @property
     def is_refill(self) -> bool:
-        """Whether any single address of the pool slice matches, as for an ordinary refill."""
+        """Whether any single address of the pool slice satisfies the query."""
         return self.size == 1 and not self.within
 
 
@@ -47,25 +49,33 @@ class Search:
     """
     The state of one search for addresses: which owners to ask next, and when to give up.
 
-    In each *round*, a search asks all owners of matching addresses, one after another. If a round yields no
-    grant but the ring changed during it, the search repeats the round, because free addresses may have moved
-    to an owner that it had already asked. If the ring did not change, or after `FREE_ROUNDS_MAX` repeats, the
-    search also asks for addresses in cooldown. It fails after a round for those in which the ring did not
-    change.
+    In each *round*, a search asks all owners of matching addresses, one after another. If the ring changes
+    during an unsuccessful round, the round is repeated, because free addresses may have moved to an owner
+    that was already asked. A search for a client has two phases:
+
+    1. It asks for free addresses, and repeats that round at most `FREE_ROUNDS_MAX` times.
+    2. It also asks for addresses in cooldown. If such a round finds nothing, and the ring has not changed in
+    the meantime, the search fails.
+
+    A refill fails after its first unsuccessful round. So does a search for specific addresses that their
+    owner reports as in use.
     """
 
     query: SpaceQuery
     need: Need
+    """How urgently the addresses are needed. It also determines the phase of the search."""
     queue: list[Peer] = field(default_factory=list)
     """The owners that have yet to be asked in this round, in order."""
     tries: Counter[Peer] = field(default_factory=Counter)
     """How many times each owner has failed to respond in this round."""
     merge_count: int = -1
-    """The ring's merge count at the start of the round, or -1 if no round is in progress."""
+    """How often the ring had changed when the round started, or -1 if no round is in progress."""
     resume_at: float = math.inf
     """When to start the next round, in seconds on the monotonic clock."""
     taken: tuple[Peer, int] | None = None
-    """The owner that reported all matching addresses as in use, and the number of the request to it."""
+    """
+    The owner that reported all matching addresses as in use, and the number of the request that it refused.
+    """
     repeats: int = 0
     """The number of rounds that were repeated because the ring changed."""
     attempts: int = 0
@@ -79,12 +89,12 @@ class Search:
     failed: bool = False
     """Whether the last round has ended the search without a result."""
     found_none: bool = False
-    """For a refill, whether a client's search for the same query has failed since the last attempt."""
+    """For a refill, whether a client's search for the same query has failed since the refill last ran."""
     best_candidate: tuple[Range, int] | None = None
     """The candidate block with the most free addresses, and the number of those addresses."""
 
     def begin(self, owners: Iterable[Peer], merge_count: int) -> None:
-        """Starts a round that asks `owners` in order, given the current merge count of the ring."""
+        """Starts a round that asks `owners` in order. `merge_count` counts the ring's changes so far."""
         self.queue, self.merge_count, self.tries, self.silent = [*owners], merge_count, Counter(), []
 
     def end_round(self, merge_count: int, now: float, pause_s: float) -> None:

@@ -1,4 +1,9 @@
-"""The allocation requests that cannot be served yet, usually for lack of local addresses."""
+"""
+The allocation requests that cannot be served yet, usually for lack of local addresses.
+
+While such a request waits, the daemon searches other daemons for addresses that match the request's *query*
+(see `search`).
+"""
 
 from __future__ import annotations
 
@@ -48,7 +53,9 @@ class WaitingClients:
     def __init__(self) -> None:
         self.needs_name_pool = False
         """
-        Whether a request has started to wait for a pool of name addresses, and `NamePools` has yet to notice.
+        Whether a waiting request uses a sticky name, but its network has no pool for names yet.
+
+        `NamePools`, which creates such pools, resets this flag.
         """
         self._waiting: dict[int, WaitingClient] = {}
 

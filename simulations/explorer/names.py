@@ -90,7 +90,7 @@ def revived_record(owner: Member, listed: Iterable[NameRecord], number: int) -> 
 
 
 def _store(member: Member, rules: Rules) -> NameStore:
-    return NameStore(member.names.names, rules, member.names.ended, member.names.listed)
+    return NameStore(member.names.names, rules, member.names.ended, member.names.list_number)
 
 
 def _entry(member: Member, address: int, action: NameAction) -> NameEntry:

@@ -179,7 +179,7 @@ def _allocations(records: Sequence[Record]) -> list[Leased]:
     """
     Returns the allocations to keep, skipping any whose key or addresses are already taken.
 
-    Allocations in unacknowledged grants return to this daemon, as they do in `Donor.end_grants`.
+    Allocations in unacknowledged grants return to this daemon, as they do in `Donor.cancel_grants`.
     """
     stored = [record for record in records if isinstance(record, Leased)]
     grants = [record for record in records if isinstance(record, PendingGrant) and not record.acknowledged]

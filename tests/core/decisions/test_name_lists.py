@@ -100,7 +100,7 @@ def test_a_crash_between_two_pages_loses_no_name(victim: str, effects: int) -> N
     it.dies = lambda _name: False
     it.lose_power(victim)
 
-    assert names(it, victim) == IN_USE or not stored(it, victim).listed
+    assert names(it, victim) == IN_USE or not stored(it, victim).list_number
     it.start(victim)
     it.run(30)
     assert electors(it) == "abd"

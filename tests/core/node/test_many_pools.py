@@ -163,7 +163,7 @@ def layout(pools: Pools) -> object:
         [(pools.range_at(ring, at), pools.preallocated_to(ring, Range(at, at + 1))) for ring, at in places],
         [(pool, pools.parent(pool.name)) for pool in pools],
         (pools.names("default"), pools.has_kinds("default"), pools.size, pools.counts),
-        (pools.disabled_or_limited, pools.selective),
+        (pools.disabled_or_limited, pools.client_dependent),
     )
 
 

@@ -29,8 +29,8 @@ from weaveipam.core.protocol.requests.membership import GetDecisionProgress, Lea
 from weaveipam.core.protocol.requests.pools import ChangePool
 from weaveipam.core.protocol.requests.remote import AskMembers
 from weaveipam.core.protocol.values import IDLE_LABEL, NAMES, STATEFUL_POD_LABEL
-from weaveipam.core.state.name_store import ENDS_MAX
-from weaveipam.core.state.sticky_names import RESERVED_S
+from weaveipam.core.state.name_store import TOMBSTONES_MAX
+from weaveipam.core.state.sticky_names import PROVISIONAL_TTL_S
 
 pytestmark = pytest.mark.slow
 
@@ -107,7 +107,7 @@ def test_a_record_that_an_elector_has_failed_to_delete_does_not_win(between: str
     assert all(isinstance(release(it, "b", f"old-{index}"), Released) for index in range(8))
     for index in range(4):
         given(it, "b", sticky(f"new-{index}", exactly=had[index]))
-    for index in range(ENDS_MAX if between == "a new list" else 0):
+    for index in range(TOMBSTONES_MAX if between == "a new list" else 0):
         it.answer("b", Allocate(f"key-{index}", cluster_wide=True, wait_s=4.0))
         it.answer("b", Release(f"key-{index}"))
     if between == "a new elector":
@@ -241,7 +241,7 @@ def test_no_client_gets_addresses_that_the_electors_lack() -> None:
     it.run(3)
     assert it.answer("b", sticky("db")).reason is Reason.NOT_READY
     it.lose()
-    it.run(RESERVED_S)
+    it.run(PROVISIONAL_TTL_S)
 
     assert kept(it) == []
     assert not any(stored(it, name, "StoredName") for name in "abc")

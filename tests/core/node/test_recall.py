@@ -13,7 +13,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, GetAllocations, Release, Released, Want
 from weaveipam.core.protocol.requests.membership import RemovePeers
 from weaveipam.core.protocol.values import Assigned
-from weaveipam.core.state.name_store import ENDS_MAX
+from weaveipam.core.state.name_store import TOMBSTONES_MAX
 
 
 @pytest.fixture
@@ -227,7 +227,7 @@ def test_the_standby_learns_the_releases_that_it_has_missed(two: Cluster) -> Non
 def test_a_list_replaces_the_ends_at_the_standby(two: Cluster) -> None:
     """A list replaces the standby's end records, so that they do not accumulate. Other records stay."""
     had = give(two, "a", "stays")
-    keys = [f"vm{number}" for number in range(ENDS_MAX + 10)]
+    keys = [f"vm{number}" for number in range(TOMBSTONES_MAX + 10)]
     for key in keys:
         give(two, "a", key)
     two.run(2)
@@ -266,7 +266,7 @@ def test_a_standby_ends_its_copy_of_its_own_record(two: Cluster) -> None:
     The address goes to the elector, which is then lost.
     """
     (address,) = give(two, "b", "vm")
-    keys = [f"vm{number}" for number in range(ENDS_MAX + 10)]
+    keys = [f"vm{number}" for number in range(TOMBSTONES_MAX + 10)]
     for key in keys:
         give(two, "a", key)
     two.run(2)

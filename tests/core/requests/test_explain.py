@@ -43,7 +43,7 @@ def waiting(*, taken: SpaceQuery | None = None) -> WaitingClient:
     """A request. With `taken`, an owner has said that the addresses of that query are in use."""
     one = WaitingClient(1, Allocate("k", wait_s=3.0), 3.0)
     if taken is not None:
-        one.failed[taken] = Search(taken, Need.FREE, taken=(OTHER, 1))
+        one.failed[taken] = Search(taken, Need.FREE, in_use_at=(OTHER, 1))
     return one
 
 
@@ -148,7 +148,7 @@ def test_a_late_refusal_names_silent_members() -> None:
     """A timeout names the unresponsive members, including those of earlier searches for the request."""
     goal = SpaceQuery(BLUE, (), 1)
     one = waiting()
-    one.failed[goal] = Search(goal, Need.FREE, silent=[OTHER])
+    one.failed[goal] = Search(goal, Need.FREE, unresponsive=[OTHER])
     search = Search(goal, Need.FREE, tries=Counter({Peer("third", 1): 1}))
 
     assert "no response from other, third. Try again." in why_late(one, search, "")

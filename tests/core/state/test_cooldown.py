@@ -81,7 +81,7 @@ def test_addresses_set_aside_stay_on_disk_and_cool_again(both: tuple[Pools, Cool
     assert written(records, held) == ({Range(4, 6), Range(6, 8)}, set())
     assert held.spaces[BLUE].space.free_within(Range(0, 6)) == 0
 
-    told = records.end(held, [RingRanges(V4, (Range(0, 32),))])
+    told = records.begin_pool_change(held, [RingRanges(V4, (Range(0, 32),))])
     assert {Cooling(V4, addresses) for addresses in (Range(4, 6), Range(6, 8), Range(20, 24))} == set(told)
     fresh = pools(blue=7)
     for cooling in told:

@@ -6,7 +6,7 @@ import pytest
 
 from weaveipam.config.pools import parse_pool
 from weaveipam.core.protocol.values import Pool
-from weaveipam.core.state.families import serving_all, with_keeps_families
+from weaveipam.core.state.families import default_family_pools, with_keeps_families
 
 FOUR = parse_pool({"name": "four", "ranges": "10.0.0.0/24"})
 SIX = parse_pool({"name": "six", "ranges": "fd00::/64"})
@@ -41,9 +41,9 @@ def test_only_an_ipv6_pool_of_the_first_release_serves_all(
 
     This holds whether the cluster was formed with its IPv4 pool or without pools.
     """
-    assert serves == ("six" in serving_all((four, six), (four,) if is_initial else ()))
+    assert serves == ("six" in default_family_pools((four, six), (four,) if is_initial else ()))
 
 
 def test_the_pools_that_a_cluster_was_formed_with_serve_all() -> None:
     """The pools that a cluster was formed with serve all clients, regardless of their gateways."""
-    assert {"four", "six"} == serving_all((FOUR, SIX), (FOUR, SIX))
+    assert {"four", "six"} == default_family_pools((FOUR, SIX), (FOUR, SIX))

@@ -23,7 +23,7 @@ from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
-from weaveipam.core.transfer.block_assembly import WAVE_PIECES, Assembly, AssemblyOutcome
+from weaveipam.core.transfer.block_assembly import BATCH_PIECES, Assembly, AssemblyOutcome
 from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse
 from weaveipam.core.transfer.space_query import Search, SpaceQuery
 
@@ -125,7 +125,7 @@ def test_a_refused_piece_allows_another_attempt() -> None:
     world.find()
     world.refuse()
 
-    assert world.assembly.outcome is AssemblyOutcome.MOVED
+    assert world.assembly.outcome is AssemblyOutcome.RETRY
     assert world.search.best_candidate == (Range(0, 32), 32)
 
 
@@ -134,7 +134,7 @@ def test_fails_if_no_candidate_is_free() -> None:
     world = World()
     world.refuse()
 
-    assert world.assembly.outcome is AssemblyOutcome.NOTHING
+    assert world.assembly.outcome is AssemblyOutcome.NONE_FREE
     assert world.search.best_candidate == (Range(0, 32), 16)
 
 
@@ -146,8 +146,8 @@ def test_a_silent_owner_is_asked_again_and_reported() -> None:
         world.hear(world.requests.wake(world.requests.wake_at))
 
     assert len(world.sent) == SETTINGS.donor_tries
-    assert world.search.silent == [YOU]
-    assert world.assembly.outcome is AssemblyOutcome.NOTHING
+    assert world.search.unresponsive == [YOU]
+    assert world.assembly.outcome is AssemblyOutcome.NONE_FREE
 
 
 def test_removed_owners_are_not_asked() -> None:
@@ -155,12 +155,12 @@ def test_removed_owners_are_not_asked() -> None:
     world = World(gone=frozenset([YOU]))
 
     assert world.sent == []
-    assert world.assembly.outcome is AssemblyOutcome.NOTHING
+    assert world.assembly.outcome is AssemblyOutcome.NONE_FREE
 
 
 def test_pieces_are_asked_about_in_waves() -> None:
     """The owners are asked about some candidates at a time, and about each one once."""
-    owners = (ME, YOU) * (WAVE_PIECES + 2)
+    owners = (ME, YOU) * (BATCH_PIECES + 2)
     runs = [Run(at, at + 1, Token(9, 9), owner, owner) for at, owner in enumerate(owners)]
     wide = Pool("blue", "default", (PoolRange(Family.V4, Range(0, len(runs)), 20),))
     world = World(
@@ -175,4 +175,4 @@ def test_pieces_are_asked_about_in_waves() -> None:
             world.hear(
                 world.requests.receive(YOU, SpaceRefusal(survey.request, RefusalReason.NONE_FREE), 0.0)
             )
-    assert sizes == [WAVE_PIECES, 2]
+    assert sizes == [BATCH_PIECES, 2]

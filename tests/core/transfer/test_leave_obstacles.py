@@ -9,11 +9,11 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.leave_obstacles import (
     SHOWN_MAX,
+    explain_blocked_finish,
+    explain_blocked_start,
+    explain_blocked_transfer,
     obstacles,
     owned,
-    why_not_begin,
-    why_not_end,
-    why_not_transfer,
 )
 
 RING = RingId("default", Family.V4)
@@ -40,7 +40,9 @@ def test_a_daemon_without_pods_can_leave() -> None:
     world = World()
     world.allocate("claim", world.mine.start, durable=True)
 
-    assert ["", "", ""] == [why(world.local) for why in (why_not_begin, why_not_transfer, why_not_end)]
+    assert ["", "", ""] == [
+        why(world.local) for why in (explain_blocked_start, explain_blocked_transfer, explain_blocked_finish)
+    ]
     assert [] == obstacles(world.local)
 
 
@@ -50,8 +52,8 @@ def test_pods_prevent_a_leave() -> None:
     for number in range(SHOWN_MAX + 2):
         world.allocate(f"pod{number}", world.mine.start + number, durable=False)
 
-    assert "can release the allocations of pod" in why_not_begin(world.local)
-    assert " and 2 more; drain this node first" in why_not_begin(world.local)
+    assert "can release the allocations of pod" in explain_blocked_start(world.local)
+    assert " and 2 more; drain this node first" in explain_blocked_start(world.local)
     assert SHOWN_MAX + 2 == len(obstacles(world.local))
 
 
@@ -61,5 +63,5 @@ def test_foreign_addresses_prevent_a_leave() -> None:
     theirs = next(run.start for run in world.local.rings[RING] if run.owner == OTHER)
     world.allocate("claim", theirs, durable=True)
 
-    for why in (why_not_begin, why_not_transfer, why_not_end):
+    for why in (explain_blocked_start, explain_blocked_transfer, explain_blocked_finish):
         assert "another daemon owns: claim (" in why(world.local)

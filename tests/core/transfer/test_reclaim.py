@@ -166,7 +166,7 @@ def test_an_address_with_two_users_is_reported_at_both() -> None:
     steps = owner.reclaimer.handle_request(user.header, asked, 0.0)
     (refusal,) = messages(steps)
     assert refusal == SpaceRefusal(asked.request, RefusalReason.TAKEN, other)
-    here = user.reclaimer.refused(owner.header, refusal, 0.0)
+    here = user.reclaimer.handle_refusal(owner.header, refusal, 0.0)
     reports = [step for step in (*steps, *(here or ())) if isinstance(step, Report)]
     assert ["address-in-use-twice"] * 2 == [report.event for report in reports]
     assert user.reclaimer.conflicting_key(Loan(V4, Range(3, 4), "web"), B) == "db"
@@ -185,7 +185,7 @@ def test_a_key_transferred_before_a_disk_restore_is_released_here() -> None:
     assert isinstance(asked, SpaceRequest)
     (refusal,) = messages(owner.reclaimer.handle_request(user.header, asked, 0.0))
     assert isinstance(refusal, SpaceRefusal)
-    user.reclaimer.refused(owner.header, refusal, 0.0)
+    user.reclaimer.handle_refusal(owner.header, refusal, 0.0)
 
     assert not user.local.allocations
 

@@ -19,9 +19,9 @@ TRIES_MAX = 3
 
 def ended(search: Search, moves: int = 0, now: float = 0.0, moved: int = 0) -> Search:
     """All owners refuse in one round, while the ring changes `moved` times."""
-    search.begin((A, B), moves)
+    search.begin_round((A, B), moves)
     while search.queue:
-        search.refused(search.queue.pop(0), RefusalReason.NONE_FREE, TRIES_MAX)
+        search.record_refusal(search.queue.pop(0), RefusalReason.NONE_FREE, TRIES_MAX)
     search.end_round(moves + moved, now, PAUSE_S)
     return search
 
@@ -57,21 +57,21 @@ def test_cooling_addresses_are_searched_though_the_ring_keeps_changing() -> None
 def test_a_silent_owner_is_asked_a_few_times() -> None:
     """An unresponsive owner is retried a few times, after the others, and then counts as unreachable."""
     search = Search(QUERY, Need.FREE)
-    search.begin((A, B), 0)
+    search.begin_round((A, B), 0)
     asked = []
     while search.queue:
         asked.append(search.queue.pop(0))
-        search.refused(asked[-1], None, TRIES_MAX)
+        search.record_refusal(asked[-1], None, TRIES_MAX)
 
     assert [A, B] * TRIES_MAX == asked
-    assert [A, B] == search.silent
+    assert [A, B] == search.unresponsive
 
 
 def test_an_address_in_use_ends_the_search() -> None:
     """If the requested address is in use, no owner is asked for cooling ones."""
     search = Search(QUERY, Need.FREE)
-    search.begin((A,), 0)
-    search.taken = (search.queue.pop(0), 7)
+    search.begin_round((A,), 0)
+    search.in_use_at = (search.queue.pop(0), 7)
     search.end_round(1, 0.0, PAUSE_S)
 
     assert (True, math.inf) == (search.failed, search.resume_at)

@@ -178,7 +178,7 @@ DEFECTS = (
     defect(
         "grant-not-repeated",
         "A grant is sent once, whether it is acknowledged or not.",
-        Mutation(Grants.add, "self._repeat(record, request).start(now)", "self._repeat(record, request)"),
+        Mutation(Grants.add, "self._track(record, request).start(now)", "self._track(record, request)"),
         caught_by="convergence",
         seed=10,
     ),
@@ -555,7 +555,7 @@ DEFECTS = (
     defect(
         "end-of-name-not-stored",
         "Electors only delete the record of a released name, so the one that was away brings it back.",
-        Mutation(NameStore.end, "self._rules.stores_ends()", "False"),
+        Mutation(NameStore.add_tombstones, "self._rules.stores_ends()", "False"),
         Mutation(StaleRecords._may_be_released, "record.token < run.token", "False"),  # it would repair this
         caught_by="names",
         seed=21,

@@ -148,7 +148,7 @@ class BackupClaimer(RecordClaimer):
 
     def _per_node_pool(self, network: str, each: RecordedRange) -> Pool | None:
         """Returns the pool that contains an address if the pool has `per_node` blocks, otherwise None."""
-        found = self._find_pool(network, each) if self._index.divided else None
+        found = self._find_pool(network, each) if self._index.per_node_pools else None
         return found[0] if found and block_size(found[0], each.family) else None
 
     def _block_holder(self, network: str, each: RecordedRange) -> str:

@@ -120,11 +120,11 @@ def _node_blocks(restorer: PoolRestorer, members: Members, *, dry_run: bool) -> 
 
     For new pools, this waits until the nodes have claimed their blocks, or predicts the blocks in a dry run.
     """
-    if not restorer.pools.divided:
+    if not restorer.pools.per_node_pools:
         return {}
     new = [
         restorer.pools[name]
-        for name in sorted(restorer.pools.divided)
+        for name in sorted(restorer.pools.per_node_pools)
         if restorer.actions.get(name) == "create"
     ]
     nodes = [name for name, _ in members.running]

@@ -134,7 +134,7 @@ class Adoption:
     def _reopen(self, ring: RingId, ranges: Sequence[Range]) -> None:
         """Returns inherited addresses to their pool with a cooldown, unless they are allocated."""
         for addresses in ranges:
-            self._local.start_cooldown(ring, addresses, self._now, withheld=True)
+            self._local.start_cooldown(ring, addresses, self._now, include_untracked=True)
 
 
 def _slices(holders: Mapping[int, str], size: int) -> tuple[KeptSlice, ...]:

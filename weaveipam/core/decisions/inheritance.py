@@ -32,8 +32,8 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.newest_record import conflicting_allocations, drop_outdated, is_same
 from weaveipam.core.state.replicas import as_inherited, is_durable_record, record_place
 from weaveipam.core.state.rings import RingChange
-from weaveipam.core.state.sticky_names import can_keep, has_name, lose_name
-from weaveipam.core.transfer.grant_contents import keep_allocation
+from weaveipam.core.state.sticky_names import can_adopt, is_already_here, lose_name
+from weaveipam.core.transfer.grant_contents import adopt_allocation
 
 
 def gained_ranges(
@@ -172,7 +172,7 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
     stored: list[Leased] = []
     reports: list[Report] = []
     for allocation, holder in kept:
-        if not can_keep(local, allocation):
+        if not can_adopt(local, allocation):
             if not _is_stored(local, allocation):
                 reports.append(lose_name(local, allocation))
         elif allocation.waits:
@@ -182,7 +182,7 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
             local.receive_allocation(idle)
             stored.append(Leased(idle))
         else:
-            adopted, conflicts = keep_allocation(local, as_inherited(allocation, holder), holder)
+            adopted, conflicts = adopt_allocation(local, as_inherited(allocation, holder), holder)
             if adopted is not None:
                 stored.append(Leased(adopted))
             reports += conflicts
@@ -192,7 +192,7 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
 def _is_stored(local: LocalState, allocation: Allocation) -> bool:
     """Returns whether this daemon already has the allocation, because it has rejoined with its old store."""
     if allocation.name:
-        return has_name(local, allocation)
+        return is_already_here(local, allocation)
     ring, address = record_place(allocation)
     return is_same(local.allocations.at(ring, address.start), allocation)
 

@@ -161,7 +161,7 @@ class NameLists:
         new = lists.promised[member] = _PagedPromise(promise)
 
         def take(page: NamePage, now: float) -> list[Step]:
-            new.names += map(self._local.names.shared, page.names)
+            new.names += map(self._local.names.intern, page.names)
             new.ended += page.ended
             new.is_complete = page.is_last
             return count(member, new.with_records(), now) if new.is_complete else []

@@ -75,7 +75,7 @@ class IdentityChange:
         identity = new_identity.next_identity(known, self._rng)
         kept = frozenset(self._manager.local.names.keys() if why.keeps_names else ())
         records = [key for key in self._records() if key not in kept]
-        returned, reports = self._manager.donor.end_grants()
+        returned, reports = self._manager.donor.cancel_grants()
         return (
             *self._manager.allocator.replies.refuse_all(new_identity.NEW_IDENTITY_DETAIL),
             *(step for step in self._manager.name_releases.wake(math.inf) if isinstance(step, Reply)),

@@ -63,10 +63,10 @@ from weaveipam.core.transfer.donor_choice import DonorChoice
 from weaveipam.core.transfer.gateway_claims import GatewayClaims
 from weaveipam.core.transfer.grant_contents import (
     accept_contents,
-    end_stale_waits,
     is_accepted_whole,
     is_withheld,
     parts_of,
+    resolve_stale_waits,
 )
 from weaveipam.core.transfer.leave import WHY_LEAVING, Leaver
 from weaveipam.core.transfer.node_block_claims import NodeBlockClaims
@@ -142,7 +142,7 @@ class AddressManager:
         self.leaver.restore(other_records, now)
         self.names.recall.restore(other_records)
         self.rollback.restore((record for record in other_records if isinstance(record, RollbackMark)), now)
-        return [*self.local.restore(genesis, pools, records, now), *end_stale_waits(self.local, now)]
+        return [*self.local.restore(genesis, pools, records, now), *resolve_stale_waits(self.local, now)]
 
     def serve(self, now: float) -> list[Step]:
         """Starts serving requests, beginning with those that are already waiting."""
@@ -208,7 +208,7 @@ class AddressManager:
         if changes.pools:
             self._searches.follow_pools()
             if self.serving and self.readiness.admitted:
-                self._refiller.take_turns(now)
+                self._refiller.start_staggering(now)
         if affects_all or changes.gained or changes.lost or changes.freed:
             self.donor.defragment_timer.start(now)
         if changes.gained:
@@ -254,7 +254,7 @@ class AddressManager:
         if request.at:
             self.local.clock_offset_s = request.at - now
         steps = self.leaver.note_client_request()
-        refusal = self.leaver.refuses(request)
+        refusal = self.leaver.check_request(request)
         if refusal is not None:
             return [*steps, Reply(request_id, refusal)]
         steps += self.allocator.allocate(request_id, request, now)
@@ -285,7 +285,9 @@ class AddressManager:
 
         The caller must pass a successful response through `name_releases` before it sends it.
         """
-        transferred = None if request.key is None else self.leaver.transferred(request.network, request.key)
+        transferred = (
+            None if request.key is None else self.leaver.check_transferred(request.network, request.key)
+        )
         if transferred is not None:
             return [Reply(request_id, transferred)]
         if request.key is not None and request.address is not None:
@@ -338,7 +340,7 @@ class AddressManager:
                 return self._receive_grant(header, message, now)
             case GrantAck():
                 steps = self.donor.grants.acknowledged(message.grant, header.sender)
-                return [*steps, *self.leaver.acknowledged(header, now)]
+                return [*steps, *self.leaver.handle_grant_ack(header, now)]
             case SpaceRefusal():
                 return self._receive_refusal(header, message, now)
             case PieceSurvey():
@@ -394,7 +396,7 @@ class AddressManager:
 
     def _receive_refusal(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step]:
         """Handles an owner's rejection of a request for addresses, so that the next owner can be asked."""
-        reclaimed = self.reclaimer.refused(header, refusal, now)
+        reclaimed = self.reclaimer.handle_refusal(header, refusal, now)
         if reclaimed is not None:
             return reclaimed
         # The owner of a name does not transfer it while it is in use, and reports its allocation instead.

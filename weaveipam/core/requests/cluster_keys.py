@@ -24,7 +24,12 @@ from weaveipam.core.requests.shared_allocations import join
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import Pools
-from weaveipam.core.state.sticky_names import is_reserved, name_address, requested_allocation, sticky_name_of
+from weaveipam.core.state.sticky_names import (
+    is_provisional,
+    name_address,
+    requested_allocation,
+    sticky_name_of,
+)
 from weaveipam.core.transfer.donor import Donor, refuse
 from weaveipam.core.transfer.waiting_clients import WaitingClients
 
@@ -57,7 +62,7 @@ class ClusterKeys:
         """
         allocation = requested_allocation(self._local, request)
         not_ready = refuse(header, request, RefusalReason.NOT_READY)
-        if (allocation is None or is_reserved(allocation)) and self._is_allocating(request):
+        if (allocation is None or is_provisional(allocation)) and self._is_allocating(request):
             return not_ready
         if allocation is None or not allocation.cluster_wide:
             return self._donor.handle_request(header, request, now)

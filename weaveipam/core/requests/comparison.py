@@ -57,7 +57,7 @@ class Comparison:
         by_place = {record.place: record for record in records or ()}
         outdated = [
             allocation
-            for allocation in self._local.allocations.marks.doubted()
+            for allocation in self._local.allocations.marks.unverified()
             if not self._survives(
                 allocation, by_place.get(record_place(allocation)), is_known=records is not None
             )
@@ -119,7 +119,7 @@ class Comparison:
         if on_disk is not None and is_same(on_disk, kept):
             local.allocations.marks.set(on_disk, local.allocations.marks.of(on_disk) or self._unproven)
             return []
-        if local.names.has_ended(record):
+        if local.names.has_tombstone(record):
             return self._end_record(record) if is_earlier else []
         if not kept.name:
             kept = kept._replace(key=self._key_for(kept, record.origin, is_earlier=is_earlier))
@@ -156,4 +156,4 @@ class Comparison:
     def _end_record(self, record: NameRecord) -> list[Step]:
         """Stores and queues the tombstone that an earlier identity failed to send for a record."""
         self._local.allocations.queue_for_replication(record.place)
-        return [*self._local.names.end([NameRecord(record.ring, record.address, record.token)])]
+        return [*self._local.names.add_tombstones([NameRecord(record.ring, record.address, record.token)])]

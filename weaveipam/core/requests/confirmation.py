@@ -48,7 +48,7 @@ class Confirmation:
 
     def of(self, allocation: Allocation) -> OwnerResponse:
         """Returns the owners' verdict on an allocation, in constant time if this daemon is the owner."""
-        if self._local.allocations.marks.is_doubted(allocation):
+        if self._local.allocations.marks.is_unverified(allocation):
             return OwnerResponse.AWAITED  # the disk may be outdated, and the electors may know of a release
         if not self._local.foreign.includes(allocation):
             return OwnerResponse.CONFIRMED

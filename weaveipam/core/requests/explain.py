@@ -57,7 +57,7 @@ def _why_not_exact(
     if here is not None:
         return _in_use(target, f"by key {here.key} at this node")
     run = local.rings[query.ring].at(addresses.start)
-    if any(search.taken for search in waiting.failed.values()):
+    if any(search.in_use_at for search in waiting.failed.values()):
         return _in_use(target, "here" if run is None else f"at {run.owner.name}")
     if run is None or run.owner in reachable:
         return None
@@ -268,7 +268,7 @@ def why_late(waiting: WaitingClient, search: Search | None, why_not_ready: str) 
     searches = [*waiting.failed.values()]
     if search is not None:
         searches.append(search)
-    silent = {peer.name for search in searches for peer in (*search.silent, *search.tries)}
+    silent = {peer.name for search in searches for peer in (*search.unresponsive, *search.tries)}
     suffix = f": no response from {listed(sorted(silent))}" if silent else ""
     return (
         f"no other daemon transferred addresses to this one within {waiting.request.wait_s:g} s{suffix}. Try "

@@ -519,9 +519,9 @@ class NameClaims:
         self._not_owned.pop(place, None)
         if allocation is not None and not local.has_received(*place):
             self._not_owned[place] = None
-        if allocation is not None and local.allocations.marks.is_doubted(allocation):
+        if allocation is not None and local.allocations.marks.is_unverified(allocation):
             return []  # storing its record could mask a release by an earlier identity
-        if (end := local.names.end_of(place)) is not None and local.is_earlier(self._holder(place)):
+        if (end := local.names.tombstone_at(place)) is not None and local.is_earlier(self._holder(place)):
             self._begin(NameAction.END, end)
         reconcile = self._reconcile if is_name_place(place) else self._nameless_records.reconcile
         return reconcile(place, now)

@@ -24,7 +24,7 @@ from weaveipam.core.requests.supply import Supply, allocation_for
 from weaveipam.core.requests.swap import exchange, reusable
 from weaveipam.core.state.allocation_manager import AllocationManager, Taken
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.sticky_names import as_reserved, lacks_name_pool, name_place, sticky_name_of
+from weaveipam.core.state.sticky_names import as_provisional, lacks_name_pool, name_place, sticky_name_of
 from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
@@ -119,7 +119,7 @@ class NewNames:
         if not is_sticky:
             allocation = allocation._replace(durable=False)  # until a quorum has stored it
         else:
-            boot, allocation = "", as_reserved(allocation, is_new=replaced is None)
+            boot, allocation = "", as_provisional(allocation, is_new=replaced is None)
             if self._local.has_received(*allocation.name_place):
                 # Raise the token, so that the name's new record supersedes earlier ones.
                 steps += self._local.restate(*allocation.name_place, now)

@@ -31,7 +31,7 @@ class NodeBlockLimits:
 
     @property
     def _divided(self) -> set[str]:
-        return self._local.pools.divided
+        return self._local.pools.per_node_pools
 
     def limit(
         self, queries: Sequence[AddressQuery], *, sticky: bool, restoring: bool = False

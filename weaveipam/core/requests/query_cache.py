@@ -44,7 +44,7 @@ def cache_key(request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] 
 
 def _selective_pools(pools: Pools, network: str) -> list[str]:
     """Returns a network's pools that have preallocations, or selectors for pods or namespaces."""
-    return [name for name in pools.selective if pools.serves(network, name)]
+    return [name for name in pools.client_dependent if pools.serves(network, name)]
 
 
 def _has_preallocations(pools: Pools, network: str) -> bool:

@@ -77,7 +77,7 @@ class Recall:
         """Returns whether an earlier identity's records have yet to be fetched. If so, schedules that."""
         local = self._local
         is_due = not self._is_done and (self._was_removed or any(map(local.is_earlier, local.rings.owners)))
-        if not (is_due or local.allocations.marks.has_doubted):
+        if not (is_due or local.allocations.marks.has_unverified):
             return False
         if self._fetch is None:
             self._retry.at = -math.inf
@@ -92,7 +92,7 @@ class Recall:
 
     def _is_in_question(self, allocation: Allocation) -> bool:
         """Returns whether the electors' records may show that an allocation on the disk is outdated."""
-        if self._local.allocations.marks.is_doubted(allocation):
+        if self._local.allocations.marks.is_unverified(allocation):
             return True
         return (
             is_durable_record(allocation) and self._local.foreign.includes(allocation) and self._is_pending()
@@ -238,7 +238,7 @@ class Recall:
         earlier identities own.
         """
         local = self._local
-        for ring, address in chain(places, map(record_place, local.allocations.marks.doubted())):
+        for ring, address in chain(places, map(record_place, local.allocations.marks.unverified())):
             yield RingRanges(ring, (address,))
         for peer in filter(local.is_earlier, local.rings.owners):
             for ring, runs in local.rings.all().items():

@@ -91,7 +91,7 @@ class RecordFetch:
             self.unable.add(member)
             return ()
         # If a complete list of names has replaced the member's records since the first page, start over.
-        if source.pages and source.pages[0].listed != page.listed:
+        if source.pages and source.pages[0].list_number != page.listed:
             self._sources[member] = self._new_source()
             return ()
         if not self._is_brief:

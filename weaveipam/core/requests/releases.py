@@ -94,7 +94,7 @@ class Releases:
         kept for sticky names are not affected.
         """
         if request.boot:
-            unused, steps = self._allocation_manager.of_earlier_boots(
+            unused, steps = self._allocation_manager.find_from_earlier_boots(
                 request.network, request.prefix, request.boot
             )
         else:

@@ -21,7 +21,7 @@ from weaveipam.core.requests.resolve import AddressQuery, repeated, resolve, sat
 from weaveipam.core.requests.supply import allocation_for
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.sticky_names import is_reserved, sticky_name_of
+from weaveipam.core.state.sticky_names import is_provisional, sticky_name_of
 from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
@@ -133,7 +133,7 @@ class Repeats:
             )
         elif (refusal := why_over_node_limit(self._local, existing)) is not None:
             return self._replies.refuse(waiting, refusal)
-        elif is_reserved(existing) and not self._names.may_respond(existing.name_place, now):
+        elif is_provisional(existing) and not self._names.may_respond(existing.name_place, now):
             return self._replies.wait_for_electors(waiting)
         else:
             allocation = allocation_for(request, existing.addresses, existing.name)

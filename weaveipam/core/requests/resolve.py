@@ -270,7 +270,9 @@ def _default_families(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
     clients. See `state.families`.
     """
     sources = [name for name in names if pools.has_family(name, Family.V4)]
-    sources = [*sources, *(name for name in names if name in pools.serving_all)] if sources else [*names]
+    sources = (
+        [*sources, *(name for name in names if name in pools.default_family_pools)] if sources else [*names]
+    )
     return _families_of(sources, pools)
 
 

@@ -59,9 +59,9 @@ class Shortage:
                 waiting.query = wanted
                 return self._searches.start(wanted, now)
         reachable, failed = self._searches.reachable(), waiting.failed.values()
-        silent = any(reachable.intersection(search.silent) for search in failed)
+        silent = any(reachable.intersection(search.unresponsive) for search in failed)
         unsure = silent or self.is_for_other_node(query) or self._has_unknown_owner(query)
-        if unsure and not any(search.taken for search in failed):
+        if unsure and not any(search.in_use_at for search in failed):
             # Search again after a pause, because a member that did not respond or is not known yet may have
             # addresses.
             waiting.failed.clear()

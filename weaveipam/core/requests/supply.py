@@ -77,7 +77,7 @@ class Supply:
         """
         request = waiting.request
         taken: list[Taken] = []
-        steps: list[Step] = [*self.gateways.reserve_named(request)]
+        steps: list[Step] = [*self.gateways.reserve_listed(request)]
         for query in queries:
             found = self._take(query, waiting)
             while found is not None and (gateway := self.gateways.reserve_taken(request, found)) is not None:

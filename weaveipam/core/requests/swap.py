@@ -14,7 +14,7 @@ from weaveipam.core.protocol.records import Leased
 from weaveipam.core.protocol.values import Allocation, Assigned, RingId
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.sticky_names import is_reserved
+from weaveipam.core.state.sticky_names import is_provisional
 
 
 def reusable(kept: Allocation, queries: Sequence[AddressQuery]) -> tuple[Assigned | None, ...]:
@@ -44,7 +44,7 @@ def exchange(local: LocalState, kept: Allocation, given: Allocation, now: float)
     Returns:
         The write to persist before the client gets its response.
     """
-    if not is_reserved(kept):
+    if not is_provisional(kept):
         local.lost_names.exchange(kept)
     local.allocations.remove(kept)
     local.allocations.add(given)

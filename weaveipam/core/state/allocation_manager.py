@@ -178,7 +178,7 @@ class AllocationManager:
         allocations.expirations.begin(now)
         return renewed, Persist((Leased(renewed, boot),), (), _durability(renewed))
 
-    def of_earlier_boots(
+    def find_from_earlier_boots(
         self, network: str | None, prefix: str, boot: str
     ) -> tuple[tuple[Allocation, ...], list[Persist]]:
         """
@@ -201,9 +201,11 @@ class AllocationManager:
         ]
         without_boot = [pod for pod in pods if pod.labels and (pod.network, pod.key) not in allocations.boots]
         allocations.boots |= {(pod.network, pod.key): boot for pod in without_boot}
-        earlier = tuple(pod for pod in pods if allocations.boots.get((pod.network, pod.key), boot) != boot)
+        earlier_pods = tuple(
+            pod for pod in pods if allocations.boots.get((pod.network, pod.key), boot) != boot
+        )
         records = tuple(Leased(allocation, boot) for allocation in without_boot)
-        return earlier, [Persist(records, (), _durability(*without_boot))] if records else []
+        return earlier_pods, [Persist(records, (), _durability(*without_boot))] if records else []
 
     def take_expired(self, now: float) -> tuple[Allocation, ...]:
         """Returns up to `EXPIRED_MAX` allocations whose `ttl` has expired. The caller must release them."""
@@ -231,8 +233,8 @@ class AllocationManager:
             local.changes.freed = True
             is_sticky = allocation.name and not (allocation.waits or allocation.cluster_wide)
             if is_sticky and not local.foreign.includes(allocation):
-                kept = local.with_timestamp(allocation.as_kept(), now)
-                steps.append(self.move_to_key(allocation, kept, ending=ending))
+                idle_allocation = local.with_timestamp(allocation.as_kept(), now)
+                steps.append(self.move_to_key(allocation, idle_allocation, ending=ending))
             else:
                 released.append(allocation)
         ended: list[RecordKey] = []
@@ -240,7 +242,7 @@ class AllocationManager:
             # A replicated allocation whose addresses have another owner may date from before this daemon took
             # a new identity. In that case the electors' record belongs to the earlier identity.
             if local.foreign.includes(allocation) and local.allocations.marks.is_confirmed(allocation):
-                steps += self._end_earlier_record(allocation)
+                steps += self._store_tombstone(allocation)
             local.foreign.remove(allocation)
             local.allocations.remove(allocation, ending)
             ended.append(Leased(allocation).record_key)
@@ -252,7 +254,7 @@ class AllocationManager:
                 steps += local.restate(*record_place(allocation), now)
         return [*steps, Persist((), tuple(ended), _durability(*released))] if ended else steps
 
-    def _end_earlier_record(self, allocation: Allocation) -> list[Persist]:
+    def _store_tombstone(self, allocation: Allocation) -> list[Persist]:
         """
         Stores a tombstone for a record that an earlier identity of this daemon sent to the electors.
 
@@ -263,7 +265,7 @@ class AllocationManager:
         run = self._local.rings[ring].at(address.start)
         if run is None or not self._local.is_earlier(run.owner):
             return []
-        return self._local.names.end([NameRecord(ring, address, run.token)])
+        return self._local.names.add_tombstones([NameRecord(ring, address, run.token)])
 
     def save_marks(self) -> list[Persist]:
         """

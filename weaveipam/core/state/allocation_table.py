@@ -115,10 +115,10 @@ class AllocationTable:
         If `network` is None, all networks are searched. Takes O(n) time.
         """
         tables = self._by_key.values() if network is None else (self._by_key.get(network, {}),)
-        found = [allocation for by_key in tables for allocation in by_key.values()]
+        matches = [allocation for by_key in tables for allocation in by_key.values()]
         for label in labels:
-            found = [allocation for allocation in found if label in allocation.labels]
-        return found
+            matches = [allocation for allocation in matches if label in allocation.labels]
+        return matches
 
     def allocated_ranges(self) -> dict[RingId, tuple[Range, ...]]:
         """Returns all allocated addresses by ring, as sorted, disjoint ranges with adjacent ones merged."""
@@ -139,22 +139,24 @@ class AllocationTable:
         Like `within`, the first call after a change sorts the ring's allocated addresses.
         """
         by_start, starts = self._by_start.get(ring, {}), self._starts(ring)
-        inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
-        if not inside and not self._block_starts.get(ring):
+        starts_inside = starts[bisect_left(starts, addresses.start) : bisect_left(starts, addresses.stop)]
+        if not starts_inside and not self._block_starts.get(ring):
             return []
         # First treat every allocation as a single address. A stretch of consecutive addresses begins where
         # the previous address is not allocated, ends where the next one is not, and is cut off at the range's
         # bounds.
-        firsts = [start for start in inside if start - 1 not in by_start or start == addresses.start]
-        stops = [start + 1 for start in inside if start + 1 not in by_start or start + 1 == addresses.stop]
-        found, blocks = [*map(Range, firsts, stops)], self._block_starts.get(ring, [])
+        firsts = [start for start in starts_inside if start - 1 not in by_start or start == addresses.start]
+        stops = [
+            start + 1 for start in starts_inside if start + 1 not in by_start or start + 1 == addresses.stop
+        ]
+        stretches, blocks = [*map(Range, firsts, stops)], self._block_starts.get(ring, [])
         # Then add the blocks at their full size, including the last one that starts before the range, because
         # it may reach into the range.
         nearby_blocks = blocks[
             max(0, bisect_left(blocks, addresses.start) - 1) : bisect_left(blocks, addresses.stop)
         ]
         block_ranges = ranges_in_ring(ring, (by_start[start] for start in nearby_blocks))
-        return [*meeting(union((*found, *block_ranges)), addresses)] if block_ranges else found
+        return [*meeting(union((*stretches, *block_ranges)), addresses)] if block_ranges else stretches
 
     def _starts(self, ring: RingId) -> list[int]:
         """Returns the sorted first addresses of all allocated ranges in a ring."""
@@ -174,10 +176,10 @@ class AllocationTable:
         if index < 0:
             return None
         block = by_start[starts[index]]
-        within = any(
+        contains_address = any(
             assigned.family is ring.family and address in assigned.range for assigned in block.addresses
         )
-        return block if within else None
+        return block if contains_address else None
 
     def within(self, ring: RingId, addresses: Range) -> list[Allocation]:
         """
@@ -192,10 +194,10 @@ class AllocationTable:
         starts = self._starts(ring)
         others = starts[bisect_right(starts, addresses.start) : bisect_left(starts, addresses.stop)]
         # Deduplicate by key, because an allocation can have several addresses in the range.
-        found = {by_start[start].key: by_start[start] for start in others}
-        return [*found.values()] if first is None else [*({first.key: first} | found).values()]
+        by_key = {by_start[start].key: by_start[start] for start in others}
+        return [*by_key.values()] if first is None else [*({first.key: first} | by_key).values()]
 
-    def each_in(self, ring: RingId, addresses: Range) -> Iterator[Allocation]:
+    def iter_starting_in(self, ring: RingId, addresses: Range) -> Iterator[Allocation]:
         """
         Yields the allocations that start in a range, in no particular order.
 
@@ -243,14 +245,14 @@ class AllocationTable:
         The result is sorted by network and key. If `network` is None, all networks are searched.
         """
         if network is None:
-            return [found for name in self.networks() for found in self.starting_with(name, prefix)]
+            return [allocation for name in self.networks() for allocation in self.starting_with(name, prefix)]
         by_key = self._by_key.get(network, {})
-        shared = {
+        shared_keys = {
             key
             for (container_network, container), key in self._shared.items()
             if container_network == network and container.startswith(prefix)
         }
-        return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared]
+        return [by_key[key] for key in sorted(by_key) if key.startswith(prefix) or key in shared_keys]
 
     def queue_all_names(self) -> None:
         """Queues all names for replication, in `changed_names`. Takes O(n) time."""
@@ -377,5 +379,5 @@ def ranges_by_ring(allocations: Iterable[Allocation]) -> dict[RingId, list[Range
 
 def ranges_in_ring(ring: RingId, allocations: Iterable[Allocation]) -> list[Range]:
     """Returns the sorted address ranges that the allocations have in one ring."""
-    ranges = (each for allocation in allocations for each in allocation.ranges)
+    ranges = (ring_range for allocation in allocations for ring_range in allocation.ranges)
     return sorted(addresses for ring_id, addresses in ranges if ring_id == ring)

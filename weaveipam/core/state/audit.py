@@ -37,10 +37,10 @@ def audit(local: LocalState, page: PoolPage | None = None) -> list[Problem]:
     for ring in rings:
         # Merge adjacent ranges, because they may belong to two pools and one run may span both.
         domain = union(local.pools.domain(ring))
-        found = violations(local.rings[ring], domain)
+        ring_violations = violations(local.rings[ring], domain)
         problems += [
             Problem("ring-unsound", f"ring {ring}: {violation}. This is a bug: {REPORT_BUG}")
-            for violation in found
+            for violation in ring_violations
         ]
     for pool_slice in chain(*map(local.pools.slices_of, pools)):
         problems += _check_counters(local, pool_slice)
@@ -53,16 +53,16 @@ def pod_problems(local: LocalState) -> list[Problem]:
     """Reports this node's allocations that seem to have no pod, and its pods that have no allocation."""
     problems: list[Problem] = []
     for network in local.allocations.networks():
-        found = [
+        orphans = [
             format_range(allocation.given[0].family, allocation.given[0].range)
             for key in local.vanished.keys
             if (allocation := local.allocations.get(network, key)) is not None
         ]
-        if not found:
+        if not orphans:
             continue
         detail = (
-            f"the pods with these addresses seem to be gone: {listed(found)}. If no container uses an "
-            f"address, release it: weaveipam release --node {local.me.name} --address {found[0]}"
+            f"the pods with these addresses seem to be gone: {listed(orphans)}. If no container uses an "
+            f"address, release it: weaveipam release --node {local.me.name} --address {orphans[0]}"
         )
         if network != DEFAULT_NETWORK:
             detail += f" --network {network}"
@@ -94,11 +94,11 @@ def unreachable_owners(local: LocalState, reachable: Collection[Peer]) -> dict[P
 
 def _hold_problems(pool: Pool) -> list[Problem]:
     """Reports a pool whose addresses are still on hold, because a restore from a backup has not finished."""
-    held = [format_range(part.family, addresses) for part in pool.ranges for addresses in held_in(part)]
-    if not held:
+    on_hold = [format_range(part.family, addresses) for part in pool.ranges for addresses in held_in(part)]
+    if not on_hold:
         return []
     detail = (
-        f"pool {pool.name} holds {listed(held)} for a restore that has not finished, so no client can get "
+        f"pool {pool.name} holds {listed(on_hold)} for a restore that has not finished, so no client can get "
         "these addresses. Unless the restore is still running, repeat weaveipam backup restore, or abandon "
         f"it: weaveipam pool change {pool.name} --clear hold"
     )
@@ -111,28 +111,28 @@ def _check_counters(local: LocalState, pool_slice: PoolSlice) -> list[Problem]:
     runs = [
         run for addresses in pool_space.assignable for run in ring.within(addresses) if run.owner == local.me
     ]
-    mine = subtract((run.range for run in runs), local.awaited(runs))
+    owned_ranges = subtract((run.range for run in runs), local.awaited(runs))
     allocated = [
         part
-        for each in pool_space.assignable
-        for part in local.allocations.allocated_ranges_in(pool_slice.ring, each)
+        for assignable_range in pool_space.assignable
+        for part in local.allocations.allocated_ranges_in(pool_slice.ring, assignable_range)
     ]
-    withheld = (local.loans.ranges, local.cooldowns.withheld)
+    range_getters = (local.loans.ranges, local.cooldowns.withheld)
     unavailable = (
         *allocated,
         *(
             addresses
-            for ranges in withheld
-            for addresses in _assignable_within(pool_space, ranges(pool_slice.ring))
+            for get_ranges in range_getters
+            for addresses in _assignable_within(pool_space, get_ranges(pool_slice.ring))
         ),
     )
-    owned, free = _size(mine), _size(subtract(mine, unavailable))
-    counted = pool_space.space.free_count + pool_space.space.cooling_count
-    if (owned, free) == (pool_space.owned, counted) and pool_space.used == _size(allocated):
+    owned, free = _size(owned_ranges), _size(subtract(owned_ranges, unavailable))
+    unused_count = pool_space.space.free_count + pool_space.space.cooling_count
+    if (owned, free) == (pool_space.owned, unused_count) and pool_space.used == _size(allocated):
         return []
     detail = (
         f"pool {pool_slice.pool}, ring {pool_slice.ring}: by the accounts {pool_space.owned} owned, "
-        f"{counted} free or cooling and {pool_space.used} in use; by ring and leases {owned}, {free}, "
+        f"{unused_count} free or cooling and {pool_space.used} in use; by ring and leases {owned}, {free}, "
         f"{_size(allocated)}. This is a bug: {REPORT_BUG}"
     )
     return [Problem("accounts-wrong", detail)]

@@ -28,7 +28,7 @@ class CooldownRecords:
     def __init__(self) -> None:
         self._stored: dict[tuple[RingId, int], Range] = {}
         """The ranges on disk, including uncommitted writes, by ring and first address."""
-        self._aside: dict[tuple[RingId, int], Range] = {}
+        self._suspended: dict[tuple[RingId, int], Range] = {}
         """
         The ranges whose cooldown is suspended, by ring and first address.
 
@@ -54,7 +54,7 @@ class CooldownRecords:
             sorted(Cooling(ring, addresses).record_key for (ring, _), addresses in self._stored.items())
         )
 
-    def end(self, pools: Pools, region: Iterable[RingRanges]) -> list[Cooling]:
+    def begin_pool_change(self, pools: Pools, region: Iterable[RingRanges]) -> list[Cooling]:
         """
         Prepares for a pool change: stops withholding addresses, and returns the cooling ranges in `region`.
 
@@ -69,8 +69,8 @@ class CooldownRecords:
             for pool_space, piece in pools.spaces_in(span.ring, addresses)
             for cooling in pool_space.space.cooling_within(piece)
         ]
-        cooling += [Cooling(ring, addresses) for (ring, _), addresses in self._aside.items()]
-        self._aside.clear()
+        cooling += [Cooling(ring, addresses) for (ring, _), addresses in self._suspended.items()]
+        self._suspended.clear()
         self._withheld.clear()
         self._changed.update(((record.ring, record.range.start), None) for record in cooling)
         return cooling
@@ -84,13 +84,13 @@ class CooldownRecords:
         self._withheld = {span.ring: span.ranges for span in spans}
         for ring, ranges in self._withheld.items():
             for addresses in ranges:
-                self.set_aside(pools, ring, addresses)
+                self.remove_withheld(pools, ring, addresses)
 
     def withheld(self, ring: RingId) -> tuple[Range, ...]:
         """Returns the withheld addresses of a ring, as sorted, disjoint ranges."""
         return self._withheld.get(ring, ())
 
-    def set_aside(self, pools: Pools, ring: RingId, addresses: Range) -> None:
+    def remove_withheld(self, pools: Pools, ring: RingId, addresses: Range) -> None:
         """
         Removes the withheld addresses within a range from the free and cooling addresses.
 
@@ -99,7 +99,7 @@ class CooldownRecords:
         for overlap in meeting(self.withheld(ring), addresses):
             for pool_space, piece in pools.spaces_in(ring, overlap):
                 for cooling in pool_space.space.cooling_within(piece):
-                    self._aside[ring, cooling.start] = cooling
+                    self._suspended[ring, cooling.start] = cooling
                     self._changed[ring, cooling.start] = None
             pools.remove_free(ring, overlap)
 
@@ -124,13 +124,13 @@ class CooldownRecords:
         changed, self._changed = self._changed, {}
         put: list[Record] = []
         delete: list[RecordKey] = []
-        for place, cooling in changed.items():
-            addresses = cooling or self._aside.get(place)
-            stored = self._stored.get(place)
+        for key, cooling in changed.items():
+            addresses = cooling or self._suspended.get(key)
+            stored = self._stored.get(key)
             if addresses is not None and addresses != stored:
-                self._stored[place] = addresses
-                put.append(Cooling(place[0], addresses))
+                self._stored[key] = addresses
+                put.append(Cooling(key[0], addresses))
             elif addresses is None and stored is not None:
-                del self._stored[place]
-                delete.append(Cooling(place[0], stored).record_key)
+                del self._stored[key]
+                delete.append(Cooling(key[0], stored).record_key)
         return Persist(tuple(put), tuple(delete), Durability.PROCESS) if put or delete else None

@@ -104,15 +104,15 @@ class Expirations:
             now: Seconds on the monotonic clock.
             limit: The most heap entries to examine. If more are due, `wake_at` stays at or before `now`.
         """
-        found: list[AllocationKey] = []
+        expired_keys: list[AllocationKey] = []
         for _ in range(limit):
             if not self._heap or self._heap[0][0] > now:
                 break
             if self._validate_top():
                 _, key = heapq.heappop(self._heap)
                 del self._expires_at[key]
-                found.append(key)
-        return found
+                expired_keys.append(key)
+        return expired_keys
 
     def _validate_top(self) -> bool:
         """Returns True if the top heap entry is current. Otherwise moves or removes it, and returns False."""

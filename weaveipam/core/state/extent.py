@@ -15,7 +15,7 @@ from ring.address import Range, meeting, subtract, union
 from ring.ring import EMPTY, Ring
 from weaveipam.core.protocol.decisions import PoolDifference, RingRanges
 from weaveipam.core.protocol.values import Pool, PoolRange, RingId, by_ring
-from weaveipam.core.state.nesting import Nest, moved, nest
+from weaveipam.core.state.nesting import PoolHierarchy, moved, nest
 
 _FAMILY = attrgetter("family")
 _SPACE_SETTINGS = attrgetter(
@@ -56,24 +56,24 @@ def removed_ranges(before: Collection[Pool], after: Collection[Pool]) -> tuple[R
 
 def changed_ranges(changes: Iterable[PoolDifference]) -> tuple[RingRanges, ...]:
     """Returns the addresses whose pool, pool range or allocation rules are affected by the changes."""
-    found: dict[RingId, list[Range]] = {}
+    ranges_by_ring: dict[RingId, list[Range]] = {}
     for _, before, after in changes:
         # The family and first address of each range that the change leaves exactly as it is.
-        kept: Collection[tuple[int, int]] = ()
-        if before is not None and after is not None and allocates_alike(before, after):
+        unchanged_starts: Collection[tuple[int, int]] = ()
+        if before is not None and after is not None and same_space_settings(before, after):
             if before.ranges is after.ranges:
                 continue
             old = {(part.family, part.range.start): part for part in before.ranges}
-            places = (((part.family, part.range.start), part) for part in after.ranges)
-            kept = {place for place, part in places if _is_same(old.get(place), part)}
+            keyed_parts = (((part.family, part.range.start), part) for part in after.ranges)
+            unchanged_starts = {key for key, part in keyed_parts if _is_same(old.get(key), part)}
         for pool in filter(None, (before, after)):
             for family, parts in groupby(pool.ranges, key=_FAMILY):
-                ranges = (part.range for part in parts if (family, part.range.start) not in kept)
-                found.setdefault(RingId(pool.network, family), []).extend(ranges)
-    return _spans({ring: union(ranges) for ring, ranges in found.items()})
+                ranges = (part.range for part in parts if (family, part.range.start) not in unchanged_starts)
+                ranges_by_ring.setdefault(RingId(pool.network, family), []).extend(ranges)
+    return _spans({ring: union(ranges) for ring, ranges in ranges_by_ring.items()})
 
 
-def allocates_alike(pool: Pool, other: Pool) -> bool:
+def same_space_settings(pool: Pool, other: Pool) -> bool:
     """
     Returns whether two versions of a pool agree in all settings that affect its free space.
 
@@ -129,7 +129,9 @@ def _difference(pools: Iterable[Pool], others: Collection[Pool]) -> dict[RingId,
     return {ring: subtract(ranges, other_ranges.get(ring, ())) for ring, ranges in candidates.items()}
 
 
-def _newly_excluded(before: Pool | None, after: Pool, nest_before: Nest) -> dict[RingId, list[Range]]:
+def _newly_excluded(
+    before: Pool | None, after: Pool, nest_before: PoolHierarchy
+) -> dict[RingId, list[Range]]:
     """Returns the addresses that stay in a pool, but are newly excluded."""
     if before is None or before.ranges == after.ranges:
         return {}
@@ -152,9 +154,9 @@ def _newly_excluded(before: Pool | None, after: Pool, nest_before: Nest) -> dict
 
 def _ranges(pools: Iterable[Pool], *, excluded: bool = False) -> dict[RingId, tuple[Range, ...]]:
     """Returns the addresses of the pools by ring, or with `excluded` only their excluded addresses."""
-    found: dict[RingId, list[Range]] = {}
+    ranges_by_ring: dict[RingId, list[Range]] = {}
     for pool in pools:
         for addresses in pool.ranges:
             ranges = addresses.excluded if excluded else (addresses.range,)
-            found.setdefault(RingId(pool.network, addresses.family), []).extend(ranges)
-    return {ring: union(ranges) for ring, ranges in found.items()}
+            ranges_by_ring.setdefault(RingId(pool.network, addresses.family), []).extend(ranges)
+    return {ring: union(ranges) for ring, ranges in ranges_by_ring.items()}

@@ -24,11 +24,11 @@ def with_keeps_families(pool: Pool, current: Pool | None) -> Pool:
 
     `current` is the stored pool that it replaces, if any.
     """
-    is_old = current is not None and _is_only_ipv6(current) and _may_be_old(current)
-    return replace(pool, keeps_families=_is_only_ipv6(pool) and not is_old)
+    is_legacy = current is not None and _is_only_ipv6(current) and _may_be_legacy(current)
+    return replace(pool, keeps_families=_is_only_ipv6(pool) and not is_legacy)
 
 
-def serving_all(pools: Collection[Pool], initial: Collection[Pool]) -> frozenset[str]:
+def default_family_pools(pools: Collection[Pool], initial: Collection[Pool]) -> frozenset[str]:
     """
     Returns the names of the pools whose address families apply to a request that specifies no family.
 
@@ -39,13 +39,15 @@ def serving_all(pools: Collection[Pool], initial: Collection[Pool]) -> frozenset
         pools: The current pools.
         initial: The pools that the cluster was formed with.
     """
-    old = [pool for pool in pools if _may_be_old(pool)]
+    legacy_pools = [pool for pool in pools if _may_be_legacy(pool)]
     # If the cluster was formed without pools, a legacy pool with IPv4 ranges is the only sign of 0.1.0.
-    is_old_cluster = all(map(_may_be_old, initial)) if initial else not all(map(_is_only_ipv6, old))
-    return frozenset(pool.name for pool in (*initial, *(old if is_old_cluster else ())))
+    is_legacy_cluster = (
+        all(map(_may_be_legacy, initial)) if initial else not all(map(_is_only_ipv6, legacy_pools))
+    )
+    return frozenset(pool.name for pool in (*initial, *(legacy_pools if is_legacy_cluster else ())))
 
 
-def _may_be_old(pool: Pool) -> bool:
+def _may_be_legacy(pool: Pool) -> bool:
     """Returns whether release 0.1.0 may have created a pool."""
     return not pool.keeps_families and not any(map(is_default, pool.ranges))
 

@@ -83,12 +83,14 @@ class ForeignAllocations:
         """
         if not self._entries or any(addresses.size > 1 for addresses in ranges):
             return [*self._entries.values()]
-        found = (self._allocations.at(ring, addresses.start) for addresses in ranges)
-        return [allocation for allocation in found if allocation is not None and self.includes(allocation)]
+        allocations = (self._allocations.at(ring, addresses.start) for addresses in ranges)
+        return [
+            allocation for allocation in allocations if allocation is not None and self.includes(allocation)
+        ]
 
     def loans(self, rings: Rings) -> list[tuple[Loan, Peer]]:
         """Returns all foreign addresses, each with its owner."""
-        return [found for allocation in self._entries.values() for found in self.loans_of(allocation, rings)]
+        return [entry for allocation in self._entries.values() for entry in self.loans_of(allocation, rings)]
 
     def all(self) -> tuple[Allocation, ...]:
         """Returns all foreign allocations."""
@@ -105,15 +107,15 @@ class ForeignAllocations:
 
     def loans_of(self, allocation: Allocation, rings: Rings) -> list[tuple[Loan, Peer]]:
         """Returns the addresses of an allocation that other daemons own, each with its owner."""
-        found: list[tuple[Loan, Peer]] = []
+        loans: list[tuple[Loan, Peer]] = []
         for ring, addresses in allocation.ranges:
             by_owner: dict[Peer, list[Range]] = {}
             for run in rings[ring].within(addresses):
                 if run.owner != self._me:
                     by_owner.setdefault(run.owner, []).append(run.range)
             pieces = ((owner, piece) for owner, ranges in by_owner.items() for piece in union(ranges))
-            found += [(Loan(ring, piece, allocation.key), owner) for owner, piece in pieces]
-        return found
+            loans += [(Loan(ring, piece, allocation.key), owner) for owner, piece in pieces]
+        return loans
 
 
 class LentAddresses:
@@ -151,7 +153,7 @@ class LentAddresses:
         """Returns the loans that overlap a range."""
         return [lent for lent in self.of(ring) if lent.loan.range.meet(addresses)]
 
-    def keep(self, lent: Lent, until: float) -> bool:
+    def add_or_extend(self, lent: Lent, until: float) -> bool:
         """
         Adds a loan, or extends it to `until`. A new loan is ignored if there are already `LOANS_MAX`.
 
@@ -166,21 +168,21 @@ class LentAddresses:
             self._by_ring.pop(lent.loan.ring, None)
         return before != lent
 
-    def release(self, user: Peer, request: int) -> None:
+    def release(self, holder: Peer, request: int) -> None:
         """
         Marks a loan as released, so that the next `remove_ended` removes it.
 
         The loan is identified by its holder and the number of the holder's request.
         """
         for key, (lent, _) in self._entries.items():
-            if (lent.holder, lent.request) == (user, request):
+            if (lent.holder, lent.request) == (holder, request):
                 self._entries[key] = lent, -math.inf
 
     def due(self, now: float) -> list[Lent]:
         """Returns the loans that have expired, excluding those that their holders have released."""
         return [lent for lent, until in self._entries.values() if -math.inf < until <= now]
 
-    def end(self, now: float) -> list[Lent]:
+    def remove_ended(self, now: float) -> list[Lent]:
         """Removes and returns the loans that were released or have expired."""
         ended = [lent for lent, until in self._entries.values() if until <= now]
         for lent in ended:
@@ -190,8 +192,8 @@ class LentAddresses:
 
     def _cached(self, ring: RingId) -> tuple[tuple[Lent, ...], tuple[Range, ...]]:
         if ring not in self._by_ring:
-            found = [self._entries[key][0] for key in self.keys()]
-            loans = tuple(lent for lent in found if lent.loan.ring == ring)
+            all_loans = [self._entries[key][0] for key in self.keys()]
+            loans = tuple(lent for lent in all_loans if lent.loan.ring == ring)
             self._by_ring[ring] = loans, union(lent.loan.range for lent in loans)
         return self._by_ring[ring]
 

@@ -65,12 +65,12 @@ class GatewayReservations:
         self.claims: dict[tuple[RingId, int], GatewayClaim] = {}
         """The open claims, by ring and gateway address."""
 
-    def reserve_named(self, request: Allocate) -> list[Persist]:
+    def reserve_listed(self, request: Allocate) -> list[Persist]:
         """Reserves the gateways that a request lists explicitly. Commit the writes before responding."""
         return [
-            reserved
+            write
             for family, address in request.gateways.named
-            if (reserved := self._reserve(request, family, address)) is not None
+            if (write := self._reserve(request, family, address)) is not None
         ]
 
     def reserve_taken(self, request: Allocate, taken: Taken) -> Persist | None:
@@ -91,19 +91,19 @@ class GatewayReservations:
         is_first = request.gateways.first and address == _gateway_of(assigned)
         return self._allocate(request.gateways.network, ring, assigned) if is_first else None
 
-    def reserve_first(self, request: Allocate, given: Iterable[Assigned]) -> list[Persist]:
+    def reserve_first(self, request: Allocate, client_addresses: Iterable[Assigned]) -> list[Persist]:
         """
-        Reserves the first address of each subnet in `given`, if the client uses it as the gateway.
+        Reserves the first address of each subnet in `client_addresses`, if the client uses it as the gateway.
 
         Commit the writes before responding.
         """
         if not request.gateways.first:
             return []
-        gateways = ((assigned.family, _gateway_of(assigned)) for assigned in given)
+        gateways = ((assigned.family, _gateway_of(assigned)) for assigned in client_addresses)
         return [
-            reserved
+            write
             for family, address in gateways
-            if address is not None and (reserved := self._reserve(request, family, address)) is not None
+            if address is not None and (write := self._reserve(request, family, address)) is not None
         ]
 
     def slice_of(self, ring: RingId, address: int) -> PoolSlice | None:
@@ -113,7 +113,7 @@ class GatewayReservations:
         None means that the address needs no protection, because it is never allocated dynamically.
         """
         addresses = Range(address, address + 1)
-        pool_slice = next((found for found, _ in self._local.pools.areas_in(ring, addresses)), None)
+        pool_slice = next((area_slice for area_slice, _ in self._local.pools.areas_in(ring, addresses)), None)
         if pool_slice is None or pool_slice.reserved:
             return None
         # In a `per_node` pool, the gateway of a node's block is never allocated anyway, and a router may be

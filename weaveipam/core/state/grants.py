@@ -74,9 +74,9 @@ class Grants:
             if record.acknowledged:
                 self._delivered.append(record)
             else:
-                self._repeat(record, UNSOLICITED).soon(now)
+                self._track(record, UNSOLICITED).soon(now)
 
-    def _repeat(self, record: PendingGrant, request: int) -> Retry:
+    def _track(self, record: PendingGrant, request: int) -> Retry:
         """Registers a grant as unacknowledged, and returns its timer for the caller to start."""
         retry = Retry(self._settings.repeat_s, PAUSE_MAX * self._settings.repeat_s)
         self._unacknowledged[record.grant] = _Unacknowledged(record, request, retry)
@@ -101,7 +101,7 @@ class Grants:
     def add(self, record: PendingGrant, request: int, now: float) -> None:
         """Starts tracking a grant that the caller is about to persist and send."""
         self._note_allocations(record)
-        self._repeat(record, request).start(now)
+        self._track(record, request).start(now)
         if request != UNSOLICITED:
             self._granted_requests[record.receiver, request] = record.grant
         while len(self._granted_requests) > GRANTED_REQUESTS_MAX:
@@ -130,8 +130,12 @@ class Grants:
         The receiver writes a newer token only after the grant has arrived. Call this before a decision
         changes the owners of the same addresses, which would erase that evidence.
         """
-        found = [record for record in self.records() if _has_arrived(record, rings)]
-        return [persist for record in found for persist in self.acknowledged(record.grant, record.receiver)]
+        arrived_grants = [record for record in self.records() if _has_arrived(record, rings)]
+        return [
+            persist
+            for record in arrived_grants
+            for persist in self.acknowledged(record.grant, record.receiver)
+        ]
 
     def receiver_of(self, network: str, key: str) -> Peer | None:
         """Returns the daemon to which a key's allocation was transferred, or None if it was not."""
@@ -174,23 +178,23 @@ class Grants:
             The cancelled grants may include acknowledged ones.
         """
         shrunk: list[PendingGrant] = []
-        void = [record for record in self._delivered if remaining_part(record) is None]
-        self._delivered = [record for record in self._delivered if record not in void]
+        cancelled = [record for record in self._delivered if remaining_part(record) is None]
+        self._delivered = [record for record in self._delivered if record not in cancelled]
         for number, pending in list(self._unacknowledged.items()):
             remaining = remaining_part(pending.record)
             if remaining is None:
-                void.append(self._unacknowledged.pop(number).record)
+                cancelled.append(self._unacknowledged.pop(number).record)
             elif remaining != pending.record:
                 pending.record = remaining
                 shrunk.append(remaining)
         for key, receiver in [
             ((allocation.network, allocation.key), record.receiver)
-            for record in void
+            for record in cancelled
             for allocation in record.allocations
         ]:
             if self._receivers.get(key) == receiver:  # otherwise it has been transferred again since
                 del self._receivers[key]
-        return shrunk, void
+        return shrunk, cancelled
 
     def wake(self, membership: MembershipView, now: float) -> list[SendMessage]:
         """Retransmits the grants that are due, skipping receivers whose endpoint is unknown."""
@@ -214,9 +218,9 @@ def _has_arrived(record: PendingGrant, rings: Rings) -> bool:
     # moves a sticky name, only the hidden address that stands for the name counts, because the other
     # addresses can get a newer token even without the grant.
     return any(
-        stated.token > run.token and stated.token.epoch > 0
+        current_run.token > run.token and current_run.token.epoch > 0
         for ring, run in names or runs
-        for stated in rings[ring].within(run.range)
+        for current_run in rings[ring].within(run.range)
     )
 
 

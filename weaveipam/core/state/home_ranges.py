@@ -100,15 +100,15 @@ class HomeRanges:
         pools = self._local.pools
         if self._revision is not pools.revision or self._labels is not self._local.node_labels:
             self._revision, self._labels, self._cache = pools.revision, self._local.node_labels, {}
-        found = self._cache.get(pool_slice)
-        if found is None:
-            found = self._cache[pool_slice] = self._find(pool_slice)
-        return found
+        ranges = self._cache.get(pool_slice)
+        if ranges is None:
+            ranges = self._cache[pool_slice] = self._find(pool_slice)
+        return ranges
 
     def inside(self, ring: RingId, ranges: Iterable[Range] = (_EVERYTHING,)) -> list[Range]:
         """Returns the home ranges of all pool slices that overlap the given ranges of a ring."""
         areas = (self._local.pools.areas_in(ring, addresses) for addresses in ranges)
-        slices = dict.fromkeys(pool_slice for found in areas for pool_slice, _ in found)
+        slices = dict.fromkeys(pool_slice for slice_areas in areas for pool_slice, _ in slice_areas)
         return [part for pool_slice in slices for part in self.of(pool_slice)]
 
     def is_for_other_node(self, pool: str) -> bool:
@@ -126,7 +126,7 @@ class HomeRanges:
         host = only_host(pools[pool_slice.pool].node_selector)
         if host is not None and not self.is_for_other_node(pool_slice.pool):
             return pool_space.assignable
-        found: list[Range] = []
+        home_ranges: list[Range] = []
         for within in (within for ring, within in self._requested if ring == pool_slice.ring):
             requested = [
                 overlap
@@ -135,5 +135,5 @@ class HomeRanges:
             ]
             # Neither a single address nor the whole slice counts as a home range.
             if 1 < sum(addresses.size for addresses in requested) < pool_space.size:
-                found += requested
-        return union(found)
+                home_ranges += requested
+        return union(home_ranges)

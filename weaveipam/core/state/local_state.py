@@ -120,7 +120,7 @@ class LocalState:
         self.trust = TrustFilter(me)
         self.advise = advise
         """Returns advice about unresponsive members, for error messages."""
-        self._coalescer = Coalescer(me, settings.coalesce_s, self._restatable)
+        self._coalescer = Coalescer(me, settings.coalesce_s, self._may_restate)
 
     def set_object_labels(self, labels: Iterable[tuple[str, str]]) -> None:
         """Replaces the labels that come from this host's Kubernetes Node object."""
@@ -166,15 +166,15 @@ class LocalState:
             self.allocations.add(record.allocation, record.boot, record.containers)
         self.allocations.marks.restore(allocation_records, self.me)
         for lent in (record for record in records if isinstance(record, Lent)):
-            self.loans.keep(lent, now + self.settings.unrenewed_loan_s)
+            self.loans.add_or_extend(lent, now + self.settings.unrenewed_loan_s)
         self._fill_spaces()
         self.cooldowns.restore(record for record in records if isinstance(record, Cooling))
         frozen = [record for record in records if isinstance(record, Frozen)]  # COMPAT(0.1.0, stored)
         for cooling in (record for record in records if isinstance(record, Cooling | Frozen)):
             self.start_cooldown(cooling.ring, cooling.range, now)
         self._reuse_order.restore(self.pools, (record for record in records if isinstance(record, Cooled)))
-        ended = Persist((), tuple(record.record_key for record in frozen), Durability.PROCESS)
-        return [*division, ended] if frozen else division
+        delete_frozen = Persist((), tuple(record.record_key for record in frozen), Durability.PROCESS)
+        return [*division, delete_frozen] if frozen else division
 
     def _pools_of(self, pools: Iterable[Pool], genesis: ClusterGenesis) -> Pools:
         return Pools(pools, self.settings.cooldown_s, genesis.pools)
@@ -205,14 +205,14 @@ class LocalState:
         for ring, run in self.rings.owned():
             if not self._is_awaited(run):
                 self.pools.gain(ring, run.range)
-        taken = [
+        used_ranges = [
             (ring, addresses)
             for ring, ranges in self.allocations.allocated_ranges().items()
             for addresses in ranges
         ]
-        for ring, addresses in taken:  # merged ranges, because there may be a million allocations
+        for ring, addresses in used_ranges:  # merged ranges, because there may be a million allocations
             self.pools.mark_used(ring, addresses)
-        if not all(self.has_received(ring, addresses) for ring, addresses in taken):
+        if not all(self.has_received(ring, addresses) for ring, addresses in used_ranges):
             for allocation in self.allocations:
                 self._track_if_foreign(allocation)
         for ring in self.pools.rings():
@@ -266,7 +266,9 @@ class LocalState:
         """Returns the write that brings the stored cooldowns up to date, or None if they already are."""
         return self.cooldowns.take_write(self.pools)
 
-    def start_cooldown(self, ring: RingId, addresses: Range, now: float, *, withheld: bool = False) -> None:
+    def start_cooldown(
+        self, ring: RingId, addresses: Range, now: float, *, include_untracked: bool = False
+    ) -> None:
         """
         Starts a full cooldown for the free and cooling addresses within a range.
 
@@ -274,31 +276,31 @@ class LocalState:
             ring: The ring that contains the range.
             addresses: The range to cool down.
             now: Seconds on the monotonic clock.
-            withheld: Whether to include owned addresses that are neither free nor allocated, such as those of
-                a loan that has just ended.
+            include_untracked: Whether to include owned addresses that are neither free nor allocated, such as
+                those of a loan that has just ended.
         """
         parts: Sequence[Range] = (addresses,)
-        if withheld:
+        if include_untracked:
             allocated = (loan.range for loan in self.allocations.allocated_parts(ring, addresses))
-            parts = subtract(self.exclusive(ring, addresses), allocated)
+            parts = subtract(self.usable_parts(ring, addresses), allocated)
         for part in parts:
             for pool_space, piece in self.pools.spaces_in(ring, part):
                 unused = pool_space.space.remove(piece)
-                if withheld:
+                if include_untracked:
                     unused = (piece,)  # the space does not track such addresses
                 for cooling in unused:
                     pool_space.space.release(cooling, now)
-        self.cooldowns.set_aside(self.pools, ring, addresses)
+        self.cooldowns.remove_withheld(self.pools, ring, addresses)
 
     def release(self, ring: RingId, assigned: Assigned, now: float) -> None:
         """Marks released addresses as unused, and starts the cooldown of those that this daemon may reuse."""
         self.pools.unmark_used(ring, assigned.range)
-        for owned in self.exclusive(ring, assigned.range):
+        for owned in self.usable_parts(ring, assigned.range):
             for pool_space, addresses in self.pools.spaces_in(ring, owned):
                 pool_space.space.release(addresses, now)
-            self.cooldowns.set_aside(self.pools, ring, owned)
+            self.cooldowns.remove_withheld(self.pools, ring, owned)
 
-    def exclusive(self, ring: RingId, addresses: Range) -> tuple[Range, ...]:
+    def usable_parts(self, ring: RingId, addresses: Range) -> tuple[Range, ...]:
         """Returns the addresses of a range that this daemon owns, has received, and has not lent."""
         return subtract(self._received(ring, addresses), meeting(self.loans.ranges(ring), addresses))
 
@@ -317,18 +319,20 @@ class LocalState:
         """
         added: list[Lent] = []
         for record in lent:
-            if self.rings.owns(record.loan.ring, record.loan.range) and self.loans.keep(record, until):
+            if self.rings.owns(record.loan.ring, record.loan.range) and self.loans.add_or_extend(
+                record, until
+            ):
                 self.pools.remove_free(record.loan.ring, record.loan.range)
                 added.append(record)
         return [Persist(tuple(added), (), Durability.HOST)] if added else []
 
     def end_loans(self, now: float) -> list[Step]:
         """Ends the loans that were released or not renewed in time, and starts their cooldown."""
-        ended = self.loans.end(now)
+        ended = self.loans.remove_ended(now)
         if not ended:
             return []
         for lent in ended:
-            self.start_cooldown(lent.loan.ring, lent.loan.range, now, withheld=True)
+            self.start_cooldown(lent.loan.ring, lent.loan.range, now, include_untracked=True)
         return [Persist((), tuple(lent.record_key for lent in ended), Durability.PROCESS)]
 
     # Decisions
@@ -348,7 +352,7 @@ class LocalState:
         changes = differences(self.pools.listed, pools)
         region = merge_spans((*changed_ranges(changes), *self.cooldowns.all_withheld()))
         writes: list[Persist | None] = [Persist((), (), Durability.PROCESS)]
-        cooling = self.cooldowns.end(self.pools, region)
+        cooling = self.cooldowns.begin_pool_change(self.pools, region)
         affected = self.pools.overlapping(region)
         cooled = self._reuse_order.withdraw(
             part for pool in affected for part in self.pools.slices_of(pool.name)
@@ -359,7 +363,7 @@ class LocalState:
         self.pools.change(pools, changes, region)
         for span in region:
             writes.append(self.rings.remove(span.ring, self.pools.outside(span)))
-            self._refill_spaces(span)
+            self._rebuild_spaces(span)
         for record in cooling:
             self.start_cooldown(record.ring, record.range, now)
         self._reuse_order.restore(self.pools, cooled)
@@ -381,21 +385,21 @@ class LocalState:
                     loan.range.size for loan in self.allocations.allocated_parts(ring, piece)
                 )
 
-    def _refill_spaces(self, span: RingRanges) -> None:
+    def _rebuild_spaces(self, span: RingRanges) -> None:
         """Rebuilds the free space and the counters of a span after `_empty_spaces`."""
         ring, lent = span.ring, self.loans.ranges(span.ring)
         in_use = self.allocations.has_any(ring)
         for addresses in span.ranges:
             for owned in self._received(ring, addresses):
                 self.pools.gain(ring, owned)
-            taken = (
+            used_ranges = (
                 union(loan.range for loan in self.allocations.allocated_parts(ring, addresses))
                 if in_use
                 else ()
             )
-            for piece in taken:
+            for piece in used_ranges:
                 self.pools.mark_used(ring, piece)
-            if not all(self.has_received(ring, piece) for piece in taken):
+            if not all(self.has_received(ring, piece) for piece in used_ranges):
                 for allocation in self.allocations.within(ring, addresses):
                     self._track_if_foreign(allocation)
             for piece in meeting(lent, addresses):
@@ -445,11 +449,13 @@ class LocalState:
         if decided.runs and not self.pools.covers(decided.ring, decided.runs[0].start, decided.runs[-1].stop):
             runs = (part for run in decided.runs for part in self.pools.clip(decided.ring, run))
         change = self.merge(decided.ring, Ring.of(runs))
-        mine = (run.range for run in change.won if run.owner == run.author == self.me)
+        own_ranges = (run.range for run in change.won if run.owner == run.author == self.me)
         was_awaiting = change.won and any(map(self._is_awaited, before.owned_by(self.me)))
         # These are the runs that this daemon's new runs have replaced. Some of them may have been awaited.
-        earlier = (run for addresses in mine for run in before.within(addresses)) if was_awaiting else ()
-        for awaited in self.awaited(earlier):
+        replaced_runs = (
+            (run for addresses in own_ranges for run in before.within(addresses)) if was_awaiting else ()
+        )
+        for awaited in self.awaited(replaced_runs):
             self.receive_awaited(decided.ring, awaited, now)  # the decision has superseded the grant
         for gained in change.gained:
             if gained.start in NAMES:
@@ -644,7 +650,7 @@ class LocalState:
                 break
         return steps
 
-    def _restatable(self, ring: RingId, run: Run) -> bool:
+    def _may_restate(self, ring: RingId, run: Run) -> bool:
         """Returns whether this daemon may give a run a new token. It must own the run, and have its grant."""
         if run.owner != self.me or self._is_awaited(run):
             return False

@@ -36,7 +36,7 @@ from weaveipam.core.state.rings import combine
 Place: TypeAlias = tuple[RingId, Range]
 """The ring and single address under which a record is filed. For a name, that is its name address."""
 
-ENDS_MAX = 256
+TOMBSTONES_MAX = 256
 """How many tombstones an elector stores before it asks for a new list, or more if it has more records."""
 
 
@@ -47,7 +47,7 @@ class NameList(NamedTuple):
     """The records."""
     ended: tuple[NameRecord, ...] = ()
     """The tombstones."""
-    listed: int = 0
+    list_number: int = 0
     """The number of the decision that delivered the member's last complete list, or 0 if there was none."""
 
 
@@ -73,13 +73,13 @@ class NameStore:
         self,
         records: Iterable[NameRecord] = (),
         rules: Rules = RULES,
-        ended: Iterable[NameRecord] = (),
-        listed: int = 0,
+        tombstones: Iterable[NameRecord] = (),
+        list_number: int = 0,
     ) -> None:
         self._rules = rules
         self._records: dict[Place, NameRecord] = {}
-        self._ended: dict[Place, NameRecord] = {}
-        self._listed = listed
+        self._tombstones: dict[Place, NameRecord] = {}
+        self._list_number = list_number
         """
         The number of the decision whose ballot delivered the last complete list, or 0 if there was none.
         """
@@ -87,8 +87,8 @@ class NameStore:
         """The records and the tombstones that `clear` has left on disk for `sweep` to delete."""
         self._index: list[Place] | None = None
         """The sorted places of all records and tombstones, including some deleted ones. `page` builds it."""
-        _keep_newest(self._ended, ended)
-        _keep_newest(self._records, filterfalse(self.has_ended, records))
+        _keep_newest(self._tombstones, tombstones)
+        _keep_newest(self._records, filterfalse(self.has_tombstone, records))
         self._nameless = {place for place in self._records if place[1].start not in NAMES}
         """The places of the records that belong to durable allocations without a name."""
 
@@ -98,18 +98,20 @@ class NameStore:
 
         This generator yields after every `size` records, so that the caller can do other work in between.
         """
-        latest = max((known.listed for known in lists), default=0)
-        for page in in_pages(chain.from_iterable(known.ended for known in lists), size):
-            _keep_newest(self._ended, page)
+        latest_number = max((name_list.list_number for name_list in lists), default=0)
+        for page in in_pages(chain.from_iterable(name_list.ended for name_list in lists), size):
+            _keep_newest(self._tombstones, page)
             yield
-        for known in lists:
-            is_latest = known.listed == latest
-            for page in in_pages(known.names, size):
+        for name_list in lists:
+            is_latest = name_list.list_number == latest_number
+            for page in in_pages(name_list.names, size):
                 # A member that has missed the latest list may have records that this list has superseded.
                 valid = (
-                    record for record in page if is_latest or not self._rules.is_outdated(record, latest)
+                    record
+                    for record in page
+                    if is_latest or not self._rules.is_outdated(record, latest_number)
                 )
-                _keep_newest(self._records, filterfalse(self.has_ended, valid))
+                _keep_newest(self._records, filterfalse(self.has_tombstone, valid))
                 yield
 
     @classmethod
@@ -117,12 +119,12 @@ class NameStore:
         """Creates a store from the records on disk."""
         return cls(
             (record.name for record in records if isinstance(record, StoredName)),
-            ended=(record.name for record in records if isinstance(record, EndedName)),
-            listed=next((record.number for record in records if isinstance(record, NamesListed)), 0),
+            tombstones=(record.name for record in records if isinstance(record, EndedName)),
+            list_number=next((record.number for record in records if isinstance(record, NamesListed)), 0),
         )
 
     def __bool__(self) -> bool:
-        return bool(self._records or self._ended or self._listed)
+        return bool(self._records or self._tombstones or self._list_number)
 
     def __len__(self) -> int:
         return len(self._records)
@@ -135,7 +137,7 @@ class NameStore:
     @property
     def size(self) -> int:
         """The number of records and tombstones."""
-        return len(self._records) + len(self._ended)
+        return len(self._records) + len(self._tombstones)
 
     @property
     def has_garbage(self) -> bool:
@@ -145,20 +147,20 @@ class NameStore:
     @property
     def needs_list(self) -> bool:
         """Whether so many tombstones have accumulated that a decision should replace them with a new list."""
-        return len(self._ended) > max(ENDS_MAX, len(self._records))
+        return len(self._tombstones) > max(TOMBSTONES_MAX, len(self._records))
 
     def get(self, place: Place) -> NameRecord | None:
         """Returns the record at a place, or None."""
         return self._records.get(place)
 
-    def shared(self, record: NameRecord) -> NameRecord:
+    def intern(self, record: NameRecord) -> NameRecord:
         """
         Returns the stored record if it equals `record`, and otherwise `record` itself.
 
         Like `sys.intern`, this saves memory by letting equal values be one object.
         """
-        known = self._records.get(record.place, record)
-        return known if known == record else record
+        stored_record = self._records.get(record.place, record)
+        return stored_record if stored_record == record else record
 
     def by_place(self) -> dict[Place, NameRecord]:
         """Returns a copy of the mapping from places to records."""
@@ -166,7 +168,7 @@ class NameStore:
 
     def snapshot(self) -> NameList:
         """Returns the same contents as `as_list`, but faster, because they are not sorted."""
-        return NameList(tuple(self._records.values()), tuple(self._ended.values()), self._listed)
+        return NameList(tuple(self._records.values()), tuple(self._tombstones.values()), self._list_number)
 
     def all(self) -> tuple[NameRecord, ...]:
         """Returns all records, sorted by ring and address."""
@@ -174,13 +176,21 @@ class NameStore:
 
     def as_list(self) -> NameList:
         """Returns the store's sorted contents, for use in a promise."""
-        return NameList(self.all(), tuple(self._ended[place] for place in sorted(self._ended)), self._listed)
+        return NameList(
+            self.all(),
+            tuple(self._tombstones[place] for place in sorted(self._tombstones)),
+            self._list_number,
+        )
 
     def keys(self) -> tuple[RecordKey, ...]:
         """Returns the keys of everything that this store has on disk, including garbage."""
-        names, ended, listed = self.as_list()
-        names, ended = (*names, *self._garbage[0].values()), (*ended, *self._garbage[1].values())
-        stored = (*map(StoredName, names), *map(EndedName, ended), *([NamesListed(listed)] if listed else ()))
+        names, tombstones, list_number = self.as_list()
+        names, tombstones = (*names, *self._garbage[0].values()), (*tombstones, *self._garbage[1].values())
+        stored = (
+            *map(StoredName, names),
+            *map(EndedName, tombstones),
+            *([NamesListed(list_number)] if list_number else ()),
+        )
         return tuple(record.record_key for record in stored)
 
     def store(self, records: Iterable[NameRecord], number: int = 0) -> list[Persist]:
@@ -191,18 +201,20 @@ class NameStore:
         """
         changed: dict[Place, NameRecord] = {}
         for record in records:
-            known = self._records.get(record.place)
-            newest = replace(record if known is None else max(record, known, key=_version), number=number)
-            if newest != known and not self.has_ended(newest):
+            stored_record = self._records.get(record.place)
+            newest = replace(
+                record if stored_record is None else max(record, stored_record, key=_version), number=number
+            )
+            if newest != stored_record and not self.has_tombstone(newest):
                 self._records[record.place] = changed[record.place] = newest
         return self._write(tuple(map(StoredName, changed.values())), ())
 
     def take_list(self, records: Iterable[NameRecord], number: int) -> list[Persist]:
         """Replaces the store's contents with the list from a ballot for decision `number`, in one write."""
-        intake = ListReceiver(self, number)
-        return [combine(*intake.add(records), *chain(*intake.finish(None)))]
+        receiver = ListReceiver(self, number)
+        return [combine(*receiver.add(records), *chain(*receiver.finish(None)))]
 
-    def set_listed(self, number: int, put: Iterable[NameRecord], delete: Iterable[Place]) -> list[Persist]:
+    def complete_list(self, number: int, put: Iterable[NameRecord], delete: Iterable[Place]) -> list[Persist]:
         """
         Finishes storing the list of decision `number`, and records that the list is complete.
 
@@ -210,23 +222,26 @@ class NameStore:
         """
         records = {record.place: replace(record, number=number) for record in put}
         names = [self._records.pop(place) for place in delete]
-        ended = [self._ended.pop(place) for place in records if place in self._ended]
+        tombstones = [self._tombstones.pop(place) for place in records if place in self._tombstones]
         self._records.update(records)
-        self._listed = number
+        self._list_number = number
         stored: tuple[Record, ...] = (NamesListed(number), *map(StoredName, records.values()))
-        return self._write(stored, (*map(StoredName, names), *map(EndedName, ended)))
+        return self._write(stored, (*map(StoredName, names), *map(EndedName, tombstones)))
 
-    def forget_ends(self, count: int | None) -> list[Persist]:
+    def delete_tombstones(self, count: int | None) -> list[Persist]:
         """Deletes `count` tombstones, or all if it is None. Call it only after a list has superseded them."""
-        return self._write((), map(EndedName, _pop(self._ended, count)))
+        return self._write((), map(EndedName, _pop(self._tombstones, count)))
 
     def drop(self, is_obsolete: Callable[[NameRecord], bool]) -> list[Persist]:
         """Deletes the records and tombstones that a decision has made obsolete at all electors."""
         names = [
             self._records.pop(record.place) for record in list(filter(is_obsolete, self._records.values()))
         ]
-        ended = [self._ended.pop(record.place) for record in list(filter(is_obsolete, self._ended.values()))]
-        return self._write((), (*map(StoredName, names), *map(EndedName, ended)))
+        tombstones = [
+            self._tombstones.pop(record.place)
+            for record in list(filter(is_obsolete, self._tombstones.values()))
+        ]
+        return self._write((), (*map(StoredName, names), *map(EndedName, tombstones)))
 
     def clear(self, count: int | None = None) -> list[Persist]:
         """
@@ -234,10 +249,10 @@ class NameStore:
 
         At most `count` records are deleted from disk now, or all if it is None. `sweep` deletes the rest.
         """
-        writes = self._write((), [NamesListed(self._listed)] if self._listed else ())
+        writes = self._write((), [NamesListed(self._list_number)] if self._list_number else ())
         if self.size:
-            self._garbage = self._records, self._ended
-        self._records, self._ended, self._listed, self._nameless = {}, {}, 0, set()
+            self._garbage = self._records, self._tombstones
+        self._records, self._tombstones, self._list_number, self._nameless = {}, {}, 0, set()
         return [*writes, *self.sweep(count)]
 
     def sweep(self, count: int | None = None) -> list[Persist]:
@@ -248,11 +263,11 @@ class NameStore:
         """
         if not self.has_garbage:
             return []
-        records, ended = self._garbage
+        records, tombstones = self._garbage
         names = _pop(records, count)
         deleted: tuple[Record, ...] = (
             *map(StoredName, names),
-            *map(EndedName, () if records else _pop(ended, count)),
+            *map(EndedName, () if records else _pop(tombstones, count)),
         )
         return [Persist((), tuple(record.record_key for record in deleted), Durability.HOST)]
 
@@ -267,57 +282,63 @@ class NameStore:
         stores = [entry.record for entry in entries if entry.action is NameAction.STORE]
         # If a name has lost its previous addresses, its tombstone lists them. The reply passes them on, so
         # that the name's next client can be informed.
-        ends = (self._ended.get(record.place) for record in stores if record.place not in self._records)
-        lost = tuple(end.kept for end in ends if end is not None and end.kept is not None)
-        writes = self.end(entry.record for entry in entries if entry.action is NameAction.END)
+        tombstones = (
+            self._tombstones.get(record.place) for record in stores if record.place not in self._records
+        )
+        lost = tuple(
+            tombstone.kept for tombstone in tombstones if tombstone is not None and tombstone.kept is not None
+        )
+        writes = self.add_tombstones(entry.record for entry in entries if entry.action is NameAction.END)
         writes += self.store(stores, number)
         return writes, NameReply(tuple(entry.request for entry in entries), in_use, lost)
 
     def page(self, query: RecordQuery, size: int) -> RecordPage:
         """Returns up to `size` records and tombstones that match a query. The sorted index is cached."""
         if self._index is None:
-            self._index = sorted(self._records | self._ended, key=_start)
+            self._index = sorted(self._records | self._tombstones, key=_start)
         index, places = self._index, list[Place]()
         for ring, part in ((span.ring, part) for span in query.spans for part in span.ranges):
             first, stop = (bisect_left(index, (ring, at), key=_start) for at in (part.start, part.stop))
-            known = (
+            matches = (
                 place for place in map(index.__getitem__, range(first, stop)) if self._matches(place, query)
             )
-            places += islice(known, size - len(places))
+            places += islice(matches, size - len(places))
         names = tuple(filter(None, map(self._records.get, places)))
         if query.is_brief:
             return RecordPage(tuple(replace(name, kept=None) for name in names), (), 0, len(places) == size)
-        ended = tuple(filter(None, map(self._ended.get, places)))
-        return RecordPage(names, ended, self._listed, len(places) == size)
+        tombstones = tuple(filter(None, map(self._tombstones.get, places)))
+        return RecordPage(names, tombstones, self._list_number, len(places) == size)
 
     def _matches(self, place: Place, query: RecordQuery) -> bool:
         if (record := self._records.get(place)) is not None:
             return query.origin in {"", record.origin}
-        return place in self._ended and not query.is_brief
+        return place in self._tombstones and not query.is_brief
 
-    def end_of(self, place: Place) -> NameRecord | None:
+    def tombstone_at(self, place: Place) -> NameRecord | None:
         """Returns the latest tombstone at a place, or None."""
-        return self._ended.get(place)
+        return self._tombstones.get(place)
 
-    def end(self, records: Iterable[NameRecord]) -> list[Persist]:
+    def add_tombstones(self, records: Iterable[NameRecord]) -> list[Persist]:
         """Stores tombstones, and deletes the records that they supersede."""
         put: list[Record] = []
         delete: list[Record] = []
         for record in records:
-            known = self._records.get(record.place)
-            if self.has_ended(record) or (known and not self._rules.ends_name(known, record)):
+            stored_record = self._records.get(record.place)
+            if self.has_tombstone(record) or (
+                stored_record and not self._rules.ends_name(stored_record, record)
+            ):
                 continue
-            if known is not None:
+            if stored_record is not None:
                 delete.append(StoredName(self._records.pop(record.place)))
             if self._rules.stores_ends():
-                self._ended[record.place] = record
+                self._tombstones[record.place] = record
                 put.append(EndedName(record))
         return self._write(put, delete)
 
-    def has_ended(self, record: NameRecord) -> bool:
+    def has_tombstone(self, record: NameRecord) -> bool:
         """Returns whether a stored tombstone supersedes a record."""
-        end = self._ended.get(record.place)
-        return end is not None and record.token <= end.token
+        tombstone = self._tombstones.get(record.place)
+        return tombstone is not None and record.token <= tombstone.token
 
     def _write(self, put: Sequence[Record], delete: Iterable[Record]) -> list[Persist]:
         """
@@ -356,28 +377,30 @@ class ListReceiver:
         self._number = number
         self._unlisted = store.by_place()
         """The stored records that have not appeared in the list so far."""
-        self._older: list[NameRecord] = []
+        self._superseded: list[NameRecord] = []
         """The records in the list that `store` would reject, because of a newer record or a tombstone."""
 
     def add(self, records: Iterable[NameRecord]) -> list[Persist]:
         """Stores the next page of the list."""
         new = []
         for record in records:
-            known = self._unlisted.pop(record.place, None)
-            if known is not None and _version(known) > _version(record):
-                self._older.append(record)
+            stored_record = self._unlisted.pop(record.place, None)
+            if stored_record is not None and _version(stored_record) > _version(record):
+                self._superseded.append(record)
             elif (
-                known is None or not known.number or (known.token, known.kept) != (record.token, record.kept)
+                stored_record is None
+                or not stored_record.number
+                or (stored_record.token, stored_record.kept) != (record.token, record.kept)
             ):
                 new.append(record)
         writes = self._store.store(new, self._number)
-        self._older += (record for record in new if self._store.get(record.place) is None)
+        self._superseded += (record for record in new if self._store.get(record.place) is None)
         return writes
 
     def finish(self, size: int | None) -> Iterator[list[Persist]]:
         """Yields the write that completes the list, then writes that delete `size` tombstones each."""
-        yield self._store.set_listed(self._number, self._older, self._unlisted)
-        while writes := self._store.forget_ends(size):
+        yield self._store.complete_list(self._number, self._superseded, self._unlisted)
+        while writes := self._store.delete_tombstones(size):
             yield writes
 
 
@@ -394,8 +417,11 @@ def _nameless_places(records: Iterable[Record]) -> Iterator[Place]:
 def _keep_newest(newest: dict[Place, NameRecord], records: Iterable[NameRecord]) -> None:
     """Adds records to `newest`, and keeps the newer one where two have the same place."""
     for record in records:
-        known = newest.setdefault(record.place, record)
-        if known is not record and (_version(record), record.number) >= (_version(known), known.number):
+        previous = newest.setdefault(record.place, record)
+        if previous is not record and (_version(record), record.number) >= (
+            _version(previous),
+            previous.number,
+        ):
             newest[record.place] = record
 
 

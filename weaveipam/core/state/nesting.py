@@ -18,7 +18,7 @@ from weaveipam.core.protocol.values import Pool, PoolRange
 
 
 @dataclass(frozen=True, slots=True)
-class Nest:
+class PoolHierarchy:
     """The parent and the children of each nested pool."""
 
     parents: Mapping[str, str]
@@ -32,7 +32,7 @@ class Nest:
         return subtract((pool_range.range,), nested) if nested else (pool_range.range,)
 
 
-def nest(pools: Iterable[Pool]) -> Nest:
+def nest(pools: Iterable[Pool]) -> PoolHierarchy:
     """
     Finds the parent and the children of each pool that has a kind.
 
@@ -61,7 +61,7 @@ def nest(pools: Iterable[Pool]) -> Nest:
             parents[name] = ancestors[-1][3]
             children.setdefault(ancestors[-1][3], []).append(addresses)
         ancestors.append((network, family, addresses, name))
-    return Nest(parents, {name: tuple(ranges) for name, ranges in children.items()})
+    return PoolHierarchy(parents, {name: tuple(ranges) for name, ranges in children.items()})
 
 
 def prefix_of(pool: Pool) -> Prefix:
@@ -105,10 +105,10 @@ def moved(before: Collection[Pool], after: Collection[Pool]) -> Iterator[tuple[P
     nest_before, nest_after = nest(before), nest(after)
     pools_after = {pool.name: pool for pool in after}
     for pool in with_kind:
-        kept: list[Range] = []
+        remaining_ranges: list[Range] = []
         if (changed := pools_after.get(pool.name)) is not None:
             for pool_range in changed.ranges:
-                kept += nest_after.own_ranges(changed, pool_range)
+                remaining_ranges += nest_after.own_ranges(changed, pool_range)
         for pool_range in pool.ranges:
-            for addresses in subtract(nest_before.own_ranges(pool, pool_range), kept):
+            for addresses in subtract(nest_before.own_ranges(pool, pool_range), remaining_ranges):
                 yield pool, pool_range, addresses

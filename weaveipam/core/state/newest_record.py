@@ -32,10 +32,10 @@ class ConflictingAllocations(NamedTuple):
 
 
 def conflicting_allocations(
-    local: LocalState, kept: Allocation, is_from_disk: Callable[[Allocation], bool]
+    local: LocalState, replica: Allocation, is_from_disk: Callable[[Allocation], bool]
 ) -> ConflictingAllocations:
     """
-    Finds the local allocations that conflict with `kept`, which an earlier identity sent to the electors.
+    Finds the local allocations that conflict with `replica`, which an earlier identity sent to the electors.
 
     `is_from_disk` returns whether a local allocation dates from an earlier identity too. Only such an
     allocation can be older than the record, and both timestamps then come from the same host's clock.
@@ -44,26 +44,26 @@ def conflicting_allocations(
     that very second, so a durable allocation on disk wins a tie, unless its replica mark is unverified (see
     `replica_marks`).
     """
-    rivals = {
+    conflicting = {
         allocation.key: allocation
-        for ring, part in kept.ranges
+        for ring, part in replica.ranges
         for allocation in local.allocations.within(ring, part)
     }
-    if (same_key := local.allocations.get(kept.network, kept.key)) is not None:
-        rivals[same_key.key] = same_key
-    found = ConflictingAllocations([], [])
-    for allocation in rivals.values():
-        wins_tie = is_durable_record(allocation) and not local.allocations.marks.is_doubted(allocation)
-        is_older = is_from_disk(allocation) and (allocation.since, wins_tie) <= (kept.since, False)
-        (found.older if is_older else found.others).append(allocation)
-    return found
+    if (same_key := local.allocations.get(replica.network, replica.key)) is not None:
+        conflicting[same_key.key] = same_key
+    conflicts = ConflictingAllocations([], [])
+    for allocation in conflicting.values():
+        wins_tie = is_durable_record(allocation) and not local.allocations.marks.is_unverified(allocation)
+        is_older = is_from_disk(allocation) and (allocation.since, wins_tie) <= (replica.since, False)
+        (conflicts.older if is_older else conflicts.others).append(allocation)
+    return conflicts
 
 
-def is_same(allocation: Allocation | None, kept: Allocation | None) -> bool:
-    """Returns whether `kept` is the replica of `allocation`, even if a transfer has renamed either key."""
-    if allocation is None or kept is None or kept.ranges != allocation.ranges:
+def is_same(allocation: Allocation | None, replica: Allocation | None) -> bool:
+    """Returns whether `replica` is a copy of `allocation`, even if a transfer has renamed either key."""
+    if allocation is None or replica is None or replica.ranges != allocation.ranges:
         return False
-    shorter, longer = sorted((allocation.key, kept.key), key=len)
+    shorter, longer = sorted((allocation.key, replica.key), key=len)
     return shorter == longer or longer.startswith(renamed_key(shorter, ""))
 
 
@@ -79,10 +79,13 @@ def drop_outdated(
     for allocation in allocations:
         if record_place(allocation) == newer:
             local.allocations.marks.forget(allocation)
-    return [*AllocationManager(local).release(allocations, now, Ending.RELEASED), *_reports(allocations)]
+    return [
+        *AllocationManager(local).release(allocations, now, Ending.RELEASED),
+        *_report_outdated(allocations),
+    ]
 
 
-def _reports(allocations: Iterable[Allocation]) -> Iterable[Report]:
+def _report_outdated(allocations: Iterable[Allocation]) -> Iterable[Report]:
     for allocation in filter(is_durable_record, allocations):
         text = ranges_in_words(allocation.ranges[: len(allocation.given)])
         yield Report.warning(

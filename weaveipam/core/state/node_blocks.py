@@ -67,7 +67,7 @@ def usable_blocks(addresses: Iterable[Range], node_block: NodeBlock) -> tuple[Ra
     (Range(start=256, stop=768),)
     """
     size = 1 << (node_block.family.bits - node_block.prefix_length)
-    found: list[Range] = []
+    blocks: list[Range] = []
     for part in addresses:
         # Round outwards to block boundaries.
         start, stop = part.start // size * size, -(-part.stop // size) * size
@@ -78,8 +78,8 @@ def usable_blocks(addresses: Iterable[Range], node_block: NodeBlock) -> tuple[Ra
         if pod_subnet(last, node_block).usable.meet(part) is None:
             stop -= size
         if start < stop:
-            found.append(Range(start, stop))
-    return union(found)
+            blocks.append(Range(start, stop))
+    return union(blocks)
 
 
 def blocks_of(ring: Ring, areas: Sequence[Range], size: int) -> dict[Peer, Range]:
@@ -95,11 +95,11 @@ def blocks_of(ring: Ring, areas: Sequence[Range], size: int) -> dict[Peer, Range
     """
     best: dict[Peer, tuple[int, Range]] = {}
     for area in areas:
-        for owner, epoch, addresses in _claimed(ring, area):
+        for owner, epoch, addresses in _claimed_ranges(ring, area):
             # Round up to the next block boundary.
             start = -(-addresses.start // size) * size
-            known = best.get(owner)
-            if start + size <= addresses.stop and (known is None or epoch > known[0]):
+            previous_best = best.get(owner)
+            if start + size <= addresses.stop and (previous_best is None or epoch > previous_best[0]):
                 best[owner] = (epoch, Range(start, start + size))
     return {owner: block for owner, (_, block) in best.items()}
 
@@ -113,7 +113,7 @@ def block_of(peer: Peer, ring: Ring, areas: Sequence[Range], size: int) -> Range
     return blocks_of(Ring.of(ring.owned_by(peer)), areas, size).get(peer)
 
 
-def _claimed(ring: Ring, area: Range) -> Iterator[tuple[Peer, int, Range]]:
+def _claimed_ranges(ring: Ring, area: Range) -> Iterator[tuple[Peer, int, Range]]:
     """
     Yields the owner, epoch and range of the ring entries that their owners wrote themselves.
 
@@ -148,7 +148,11 @@ def claim(ring: Ring, areas: Sequence[Range], block: Range, me: Peer) -> Ring:
 
 
 def spare_blocks(
-    ring: Ring, areas: Sequence[Range], size: int, taken: Collection[Range], reachable: Container[Peer]
+    ring: Ring,
+    areas: Sequence[Range],
+    size: int,
+    excluded_blocks: Collection[Range],
+    reachable: Container[Peer],
 ) -> Iterator[Range]:
     """
     Yields the blocks that this daemon could claim, lowest first.
@@ -157,10 +161,10 @@ def spare_blocks(
         ring: The ring that contains the pool.
         areas: The sorted, disjoint ranges to search.
         size: The number of addresses in a block.
-        taken: The blocks to skip.
+        excluded_blocks: The blocks to skip.
         reachable: This daemon and the members that it can reach. Blocks with other owners are skipped.
     """
-    starts = {addresses.start for addresses in taken}
+    starts = {addresses.start for addresses in excluded_blocks}
     examined = 0
     for area in areas:
         # Round up to the next block boundary.

@@ -32,9 +32,9 @@ from weaveipam.core.protocol.decisions import PoolDifference, RingRanges, differ
 from weaveipam.core.protocol.messages.membership import FreeHint
 from weaveipam.core.protocol.name_pools import is_automatic, is_for_names
 from weaveipam.core.protocol.values import NAMES, Assigned, Order, Pool, PoolRange, RingId
-from weaveipam.core.state.extent import allocates_alike, changed_ranges
-from weaveipam.core.state.families import serving_all
-from weaveipam.core.state.nesting import Nest, nest
+from weaveipam.core.state.extent import changed_ranges, same_space_settings
+from weaveipam.core.state.families import default_family_pools
+from weaveipam.core.state.nesting import PoolHierarchy, nest
 from weaveipam.core.state.range_map import RangeMap
 
 HINTS_BYTES = 512
@@ -86,7 +86,7 @@ class PoolSpace:
         """The number of assignable addresses that this daemon owns."""
         self.used = 0
         """The number of addresses that are allocated here, even if another daemon now owns them."""
-        self.in_surplus = False
+        self.has_donated = False
         """
         Whether this daemon has transferred addresses away, and has allocated none since.
 
@@ -115,7 +115,7 @@ class PoolSpace:
         """
         self.assignable, removed = spliced(self.assignable, region, assignable)
         self.size += sum(addresses.size for addresses in assignable) - removed
-        self.in_surplus, self.collecting = False, None
+        self.has_donated, self.collecting = False, None
 
 
 class _Layout:
@@ -169,9 +169,9 @@ class Pools:
         """The number of pools and the number of their ranges, excluding pools that the daemons create."""
         self.disabled_or_limited: set[str] = set()
         """The pools that may reject a request despite free addresses: disabled, or with a `node_limit`."""
-        self.divided: set[str] = set()
+        self.per_node_pools: set[str] = set()
         """The pools with `per_node`."""
-        self.selective: set[str] = set()
+        self.client_dependent: set[str] = set()
         """The pools that depend on the client: those with pre-allocations, or pod or namespace selectors."""
         self.for_services: set[str] = set()
         """The pools for Service addresses."""
@@ -210,13 +210,13 @@ class Pools:
         return result
 
     @property
-    def serving_all(self) -> frozenset[str]:
+    def default_family_pools(self) -> frozenset[str]:
         """
         The names of the pools whose address families apply to a request that specifies none.
 
         Pools with IPv4 ranges serve such a request in any case; see `families`.
         """
-        return self._derive("serving all", lambda: serving_all(self.listed, self.initial))
+        return self._derive("default families", lambda: default_family_pools(self.listed, self.initial))
 
     def names(self, network: str) -> tuple[str, ...]:
         """Returns the sorted names of a network's pools, excluding pools of name addresses."""
@@ -278,8 +278,8 @@ class Pools:
 
         This must be fast, because it is called for every run that a peer sends.
         """
-        found = self._layouts.get(ring, _NO_LAYOUT).whole.at(start)
-        return found is not None and stop <= found[0].stop
+        entry = self._layouts.get(ring, _NO_LAYOUT).whole.at(start)
+        return entry is not None and stop <= entry[0].stop
 
     def clip(self, ring: RingId, run: Run) -> Iterator[Run]:
         """Yields the parts of a run that lie within the ring's pools, in order."""
@@ -295,13 +295,13 @@ class Pools:
         for span in spans:
             ranges = self._layouts.get(span.ring, _NO_LAYOUT).ranges
             inner.update(name for part in span.ranges for (name, _), _ in ranges.within(part))
-        found: set[str] = set()
+        pool_names: set[str] = set()
         for innermost in inner:
             name = innermost
-            while name and name not in found:
-                found.add(name)
+            while name and name not in pool_names:
+                pool_names.add(name)
                 name = self.parent(name)
-        return tuple(self._pools[name] for name in sorted(found))
+        return tuple(self._pools[name] for name in sorted(pool_names))
 
     def relevant_to(self, put: Iterable[Pool], drop: Iterable[str]) -> tuple[Pool, ...]:
         """
@@ -325,8 +325,8 @@ class Pools:
 
     def has_family(self, pool: str, family: Family) -> bool:
         """Returns whether a pool exists and has ranges in a family."""
-        found = self._pools.get(pool)
-        return found is not None and PoolSlice(pool, RingId(found.network, family)) in self.spaces
+        definition = self._pools.get(pool)
+        return definition is not None and PoolSlice(pool, RingId(definition.network, family)) in self.spaces
 
     def is_all_reserved(self, pool: str, family: Family) -> bool:
         """Returns whether a pool has assignable addresses in a family, and all of them are reserved."""
@@ -354,8 +354,8 @@ class Pools:
 
     def range_at(self, ring: RingId, address: int) -> tuple[str, PoolRange] | None:
         """Returns the name and range of the pool that contains an address, or None if no pool does."""
-        found = self._layouts.get(ring, _NO_LAYOUT).ranges.at(address)
-        return None if found is None else found[1]
+        entry = self._layouts.get(ring, _NO_LAYOUT).ranges.at(address)
+        return None if entry is None else entry[1]
 
     def assigned(self, ring: RingId, addresses: Range) -> Assigned:
         """
@@ -363,9 +363,9 @@ class Pools:
 
         The addresses must lie within a single pool range.
         """
-        found = self.range_at(ring, addresses.start)
-        assert found is not None, "no pool has these addresses"
-        pool, pool_range = found
+        entry = self.range_at(ring, addresses.start)
+        assert entry is not None, "no pool has these addresses"
+        pool, pool_range = entry
         link = (pool_range.prefix_length, pool_range.gateway, pool_range.attributes)
         return Assigned(pool, ring.family, addresses, *link)
 
@@ -379,11 +379,11 @@ class Pools:
 
     def is_unused(self, ring: RingId, addresses: Range) -> bool:
         """Returns whether every address of a range is free or cooling on this daemon."""
-        found = self.spaces_in(ring, addresses)
+        parts = self.spaces_in(ring, addresses)
         return addresses.size == sum(
             pool_space.space.free_within(addresses)
             + sum(cooling.size for cooling in pool_space.space.cooling_within(addresses))
-            for pool_space, addresses in found
+            for pool_space, addresses in parts
         )
 
     def gain(self, ring: RingId, addresses: Range) -> None:
@@ -397,7 +397,7 @@ class Pools:
         for pool_space, piece in self.spaces_in(ring, addresses):
             pool_space.space.remove(piece)
             pool_space.owned -= piece.size
-            pool_space.in_surplus = True
+            pool_space.has_donated = True
 
     def remove_free(self, ring: RingId, addresses: Range) -> None:
         """Removes a range from the free and cooling addresses, so that it cannot be allocated or granted."""
@@ -497,16 +497,16 @@ class Pools:
         if pool.disabled or pool.node_limit is not None:
             self.disabled_or_limited.add(pool.name)
         if pool.per_node:
-            self.divided.add(pool.name)
+            self.per_node_pools.add(pool.name)
         if pool.preallocations or pool.namespace_selector or pool.pod_selector:
-            self.selective.add(pool.name)
+            self.client_dependent.add(pool.name)
         if pool.holds_services:
             self.for_services.add(pool.name)
 
     def _unregister(self, pool: Pool, after: Pool | None) -> None:
         """Undoes `_register`, and drops the spaces that `after`, the pool's next version, cannot reuse."""
-        is_alike = after is not None and allocates_alike(pool, after)
-        families = {part.family for part in after.ranges} if after is not None and is_alike else ()
+        keeps_spaces = after is not None and same_space_settings(pool, after)
+        families = {part.family for part in after.ranges} if after is not None and keeps_spaces else ()
         for pool_slice in self.slices_of(pool.name):
             if pool_slice.ring.family not in families:
                 self._drop_space(pool_slice)
@@ -515,9 +515,14 @@ class Pools:
             del names[bisect_left(names, pool.name)]
             if not names:
                 del self._names[pool.network]
-        for names_with_trait in (self.disabled_or_limited, self.divided, self.selective, self.for_services):
+        for names_with_trait in (
+            self.disabled_or_limited,
+            self.per_node_pools,
+            self.client_dependent,
+            self.for_services,
+        ):
             names_with_trait.discard(pool.name)
-        if not is_alike:
+        if not keeps_spaces:
             self._parents.pop(pool.name, None)
         self._count(pool, -1)
         del self._pools[pool.name]
@@ -541,7 +546,7 @@ class Pools:
         if not whole.ranges:
             del self._layouts[ring]
 
-    def _add_pool(self, pool: Pool, nesting: Nest, within: Mapping[RingId, Sequence[Range]]) -> None:
+    def _add_pool(self, pool: Pool, nesting: PoolHierarchy, within: Mapping[RingId, Sequence[Range]]) -> None:
         """Indexes a pool's addresses within a region. `nesting` must include all pools in that region."""
         for family, parts in groupby(pool.ranges, key=attrgetter("family")):
             ring = RingId(pool.network, family)
@@ -579,11 +584,11 @@ class Pools:
             for addresses in subtract(pieces, children) if children else pieces:
                 self._layouts[ring].ranges.put(addresses, (pool.name, part))
                 own.append(addresses)
-        joined = union(own)
-        for addresses in joined:
+        merged_ranges = union(own)
+        for addresses in merged_ranges:
             self._layouts[ring].whole.put(addresses, None)
             self.size += addresses.size
-        return joined
+        return merged_ranges
 
     def _set_space(self, pool_slice: PoolSlice, region: Sequence[Range], assignable: Sequence[Range]) -> None:
         """Sets a slice's addresses within a region. A reserved slice exists only while it has addresses."""

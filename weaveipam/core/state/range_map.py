@@ -36,10 +36,10 @@ class RangeMap(Generic[_T]):
     def within(self, addresses: Range) -> Iterator[tuple[_T, Range]]:
         """Yields each value within a range, together with the part of the range that has it, in order."""
         for index in range(*self._overlapping(addresses)):
-            found = self.ranges[index]
-            if found.start < addresses.start or addresses.stop < found.stop:
-                found = Range(max(found.start, addresses.start), min(found.stop, addresses.stop))
-            yield self._values[index], found
+            overlap = self.ranges[index]
+            if overlap.start < addresses.start or addresses.stop < overlap.stop:
+                overlap = Range(max(overlap.start, addresses.start), min(overlap.stop, addresses.stop))
+            yield self._values[index], overlap
 
     def put(self, addresses: Range, value: _T) -> None:
         """Assigns a value to a range. None of its addresses may have a value yet."""
@@ -66,17 +66,17 @@ class RangeMap(Generic[_T]):
             return 0
         first, last = self.ranges[low], self.ranges[high - 1]
         # The first and the last range keep the parts that extend beyond the cleared range.
-        kept: list[Range] = []
+        remainders: list[Range] = []
         values: list[_T] = []
         if first.start < addresses.start:
-            kept.append(Range(first.start, addresses.start))
+            remainders.append(Range(first.start, addresses.start))
             values.append(self._values[low])
         if addresses.stop < last.stop:
-            kept.append(Range(addresses.stop, last.stop))
+            remainders.append(Range(addresses.stop, last.stop))
             values.append(self._values[high - 1])
-        size = sum(part.size for part in self.ranges[low:high]) - sum(part.size for part in kept)
-        self.ranges[low:high], self._values[low:high] = kept, values
-        self._starts[low:high] = [part.start for part in kept]
+        size = sum(part.size for part in self.ranges[low:high]) - sum(part.size for part in remainders)
+        self.ranges[low:high], self._values[low:high] = remainders, values
+        self._starts[low:high] = [part.start for part in remainders]
         return size
 
     def _overlapping(self, addresses: Range) -> tuple[int, int]:

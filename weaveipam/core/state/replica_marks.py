@@ -24,40 +24,40 @@ class ReplicaMarks:
 
     def __init__(self) -> None:
         self._marks: dict[tuple[str, str], ReplicaMark] = {}
-        self._doubted: dict[tuple[str, str], Allocation] = {}
+        self._unverified: dict[tuple[str, str], Allocation] = {}
         self._unsaved: dict[tuple[str, str], Allocation] = {}
         """The allocations whose marks have changed, but have not been written yet."""
 
     def restore(self, records: Iterable[Leased], me: Peer) -> None:
         """Loads the marks from stored records."""
         # Equal marks share one object, which saves memory.
-        shared: dict[ReplicaMark, ReplicaMark] = {}
+        interned: dict[ReplicaMark, ReplicaMark] = {}
         for record in records:
             if (mark := record.replicated) is not None:
-                self._marks[_key(record.allocation)] = shared.setdefault(mark, mark)
+                self._marks[_key(record.allocation)] = interned.setdefault(mark, mark)
                 if mark.incarnation != me.incarnation:
-                    self._doubted[_key(record.allocation)] = record.allocation
+                    self._unverified[_key(record.allocation)] = record.allocation
 
     def of(self, allocation: Allocation) -> ReplicaMark | None:
         """Returns the mark of an allocation, or None if it has none."""
         return self._marks.get(_key(allocation))
 
     @property
-    def has_doubted(self) -> bool:
-        """Whether any allocation is doubted."""
-        return bool(self._doubted)
+    def has_unverified(self) -> bool:
+        """Whether any mark is unverified."""
+        return bool(self._unverified)
 
-    def doubted(self) -> list[Allocation]:
+    def unverified(self) -> list[Allocation]:
         """Returns the allocations whose marks are unverified, sorted by network and key."""
-        return [self._doubted[key] for key in sorted(self._doubted)]
+        return [self._unverified[key] for key in sorted(self._unverified)]
 
-    def is_doubted(self, allocation: Allocation) -> bool:
+    def is_unverified(self, allocation: Allocation) -> bool:
         """Returns whether an allocation's mark dates from an earlier identity, and is not verified yet."""
-        return bool(self._doubted) and _key(allocation) in self._doubted
+        return bool(self._unverified) and _key(allocation) in self._unverified
 
     def is_confirmed(self, allocation: Allocation) -> bool:
         """Returns whether the current identity knows that an allocation has been replicated."""
-        return _key(allocation) in self._marks and not self.is_doubted(allocation)
+        return _key(allocation) in self._marks and not self.is_unverified(allocation)
 
     def set(self, allocation: Allocation, mark: ReplicaMark | None) -> None:
         """Sets an allocation's mark on behalf of the current identity, or clears it if `mark` is None."""
@@ -70,8 +70,8 @@ class ReplicaMarks:
     def forget(self, allocation: Allocation) -> None:
         """Forgets the mark of an allocation, typically because the allocation is being removed."""
         if self._marks or self._unsaved:
-            for known in (self._marks, self._doubted, self._unsaved):
-                known.pop(_key(allocation), None)
+            for table in (self._marks, self._unverified, self._unsaved):
+                table.pop(_key(allocation), None)
 
     def take_unsaved(self) -> Iterable[Allocation]:
         """Returns the allocations whose marks have changed since the last call."""

@@ -124,8 +124,8 @@ class Rings:
 
         The grant may not have arrived yet. `LocalState.has_received` checks that too.
         """
-        mine = (run.size for run in self[ring].within(addresses) if run.owner == self._me)
-        return sum(mine) == addresses.size
+        owned_sizes = (run.size for run in self[ring].within(addresses) if run.owner == self._me)
+        return sum(owned_sizes) == addresses.size
 
     def all(self) -> Mapping[RingId, Ring]:
         """Returns all rings that have runs, by ID."""
@@ -139,8 +139,8 @@ class Rings:
 
     def matches(self, ownership: Ownership) -> bool:
         """Returns whether a message contains exactly the runs of this daemon's ring."""
-        mine = self[ownership.ring]
-        return len(mine) == len(ownership.runs) and tuple(mine) == ownership.runs
+        local_ring = self[ownership.ring]
+        return len(local_ring) == len(ownership.runs) and tuple(local_ring) == ownership.runs
 
     def knows(self, ownership: Ownership) -> bool:
         """
@@ -151,14 +151,14 @@ class Rings:
         """
         if self.matches(ownership):
             return True
-        mine = self[ownership.ring]
+        local_ring = self[ownership.ring]
         for run in ownership.runs:
-            known = mine.at(run.start)
-            if known is None or known.stop < run.stop:
+            local_run = local_ring.at(run.start)
+            if local_run is None or local_run.stop < run.stop:
                 return False
             # `[2:]` is the statement: token, owner and author. A different one may be new, unless its token
             # is older.
-            if known[2:] != run[2:] and known.token <= run.token:
+            if local_run[2:] != run[2:] and local_run.token <= run.token:
                 return False
         return True
 
@@ -170,14 +170,14 @@ class Rings:
         statement. If it forgot such a statement while other members know it, the daemon would have to assume
         that its disk was rolled back, and take a new identity.
         """
-        mine = self[ring]
-        merged = merge(mine, incoming)
+        local_ring = self[ring]
+        merged = merge(local_ring, incoming)
         if not merged.won:
             return RingChange(ring, (), (), (), merged.conflicts, None)
         self._rings[ring] = merged.ring
         self._count(ring, merged.removed, merged.added)
         self.merge_counts[ring] = self.merge_counts.get(ring, 0) + 1
-        gained, lost = self._gained_and_lost(mine, merged.won)
+        gained, lost = self._gained_and_lost(local_ring, merged.won)
         durable = gained or lost or any(run.author == self._me for run in merged.won)
         persist = _write(
             ring, merged.removed, merged.added, Durability.HOST if durable else Durability.PROCESS
@@ -221,8 +221,8 @@ class Rings:
         Merge the message's runs before calling this.
         """
         peer_runs = frozenset(share.runs)
-        mine = self[share.ring].starting(Range(share.low, share.high))
-        runs = tuple(run for run in mine if run not in peer_runs)
+        local_runs = self[share.ring].starting(Range(share.low, share.high))
+        runs = tuple(run for run in local_runs if run not in peer_runs)
         return RingShare(share.low, share.high, False, share.ring, runs) if runs else None
 
     def audit(self) -> bool:
@@ -321,13 +321,15 @@ def combine(*persists: Persist | None) -> Persist:
     writes = [persist for persist in persists if persist is not None]
     if len(writes) == 1:
         return writes[0]
-    kept: list[list[Record]] = []
+    surviving_puts: list[list[Record]] = []
     deleted_later: set[RecordKey] = set()
     for write in reversed(writes):  # a write applies its deletions before its puts
-        kept.append([put for put in write.put if not deleted_later or put.record_key not in deleted_later])
+        surviving_puts.append(
+            [put for put in write.put if not deleted_later or put.record_key not in deleted_later]
+        )
         deleted_later.update(write.delete)
     return Persist(
-        tuple(record for put in reversed(kept) for record in put),
+        tuple(record for put in reversed(surviving_puts) for record in put),
         tuple(key for write in writes for key in write.delete),
         max(write.durability for write in writes),
     )

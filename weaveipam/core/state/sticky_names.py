@@ -38,7 +38,7 @@ from weaveipam.core.state.name_store import Place
 from weaveipam.core.state.pools import Pools
 from weaveipam.core.state.replicas import inherited_from, record_place, replica_of
 
-RESERVED_S = 60
+PROVISIONAL_TTL_S = 60
 """Seconds after which a new name's provisional allocation expires, if no client has received it."""
 
 
@@ -92,16 +92,16 @@ def name_record(local: LocalState, place: Place, allocation: Allocation | None =
     return NameRecord(ring, address, run.token, replica_of(allocation), origin=origin)
 
 
-def as_reserved(allocation: Allocation, *, is_new: bool) -> Allocation:
+def as_provisional(allocation: Allocation, *, is_new: bool) -> Allocation:
     """
     Returns a provisional allocation, which protects a name's new addresses until the electors store them.
 
-    If the name is new, the allocation expires after `RESERVED_S` unless a client has received it by then.
+    If the name is new, the allocation expires after `PROVISIONAL_TTL_S` unless a client receives it.
     """
-    return allocation.as_kept()._replace(durable=False, ttl_s=RESERVED_S if is_new else None)
+    return allocation.as_kept()._replace(durable=False, ttl_s=PROVISIONAL_TTL_S if is_new else None)
 
 
-def is_reserved(allocation: Allocation) -> bool:
+def is_provisional(allocation: Allocation) -> bool:
     """Returns whether an allocation is provisional, which means that no client has seen its addresses yet."""
     return allocation.waits and not allocation.durable
 
@@ -116,11 +116,11 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
     """
     marks = local.allocations.marks
     for ring in local.pools.rings():
-        for allocation in local.allocations.each_in(ring, NAMES):
+        for allocation in local.allocations.iter_starting_in(ring, NAMES):
             if (
                 allocation.name
                 and local.has_received(*allocation.name_place)
-                and not marks.is_doubted(allocation)
+                and not marks.is_unverified(allocation)
             ):
                 yield name_record(local, allocation.name_place, allocation)
     for grant in tuple(local.grants.records()):
@@ -134,7 +134,7 @@ def own_names(local: LocalState) -> Iterator[NameRecord]:
                 yield record
 
 
-def can_keep(local: LocalState, kept: Allocation) -> bool:
+def can_adopt(local: LocalState, allocation: Allocation) -> bool:
     """
     Returns whether this daemon can take over an allocation from another daemon.
 
@@ -148,25 +148,25 @@ def can_keep(local: LocalState, kept: Allocation) -> bool:
             and not local.allocations.within(ring, addresses)
             and bool(local.loans.meeting(ring, addresses))
         )
-        for ring, addresses in kept.ranges
+        for ring, addresses in allocation.ranges
     )
 
 
-def has_name(local: LocalState, kept: Allocation) -> bool:
+def is_already_here(local: LocalState, other: Allocation) -> bool:
     """Returns whether this daemon already has an allocation with the same name and the same addresses."""
-    ring, address = kept.name_place
+    ring, address = other.name_place
     allocation = local.allocations.at(ring, address.start)
-    return allocation is not None and allocation.ranges == kept.ranges
+    return allocation is not None and allocation.ranges == other.ranges
 
 
-def lose_name(local: LocalState, kept: Allocation) -> Report:
+def lose_name(local: LocalState, allocation: Allocation) -> Report:
     """
     Reports that an allocation has lost its addresses, and has the electors delete its record.
 
     This happens if another key uses the addresses, or if they are no longer in any pool.
     """
-    local.allocations.queue_for_replication(record_place(kept))
-    return local.lost_names.lose(kept)
+    local.allocations.queue_for_replication(record_place(allocation))
+    return local.lost_names.lose(allocation)
 
 
 def is_name_address(within: Sequence[Range]) -> bool:
@@ -189,14 +189,14 @@ def grantable_allocation(local: LocalState, request: SpaceRequest) -> Allocation
     would not accept them.
     """
     allocation = requested_allocation(local, request)
-    if allocation is None or not allocation.waits or not can_move(local, allocation):
+    if allocation is None or not allocation.waits or not can_transfer_allocation(local, allocation):
         return None
     if any(local.loans.meeting(ring, addresses) for ring, addresses in allocation.ranges):
         return None
     return allocation
 
 
-def can_move(local: LocalState, allocation: Allocation) -> bool:
+def can_transfer_allocation(local: LocalState, allocation: Allocation) -> bool:
     """
     Returns whether this daemon may transfer the addresses of an allocation, whether or not it is in use.
 
@@ -220,11 +220,11 @@ def shared_allocation(local: LocalState, request: SpaceRequest) -> Allocation | 
     if allocation is None or not allocation.name:
         return None
     key = shared_key(allocation.name)
-    lent = [
+    borrowing_keys = [
         lent.loan.key
         for ring, addresses in allocation.ranges
         for lent in local.loans.meeting(ring, addresses)
     ]
-    if allocation.shared or (allocation.waits and key in lent):
+    if allocation.shared or (allocation.waits and key in borrowing_keys):
         return allocation._replace(key=key, durable=False)
     return None

@@ -31,7 +31,7 @@ from weaveipam.core.transfer.block_candidates import BlockPiece, Candidate, cand
 from weaveipam.core.transfer.peer_requests import PeerRequest, PeerRequests, PeerResponse, Requester
 from weaveipam.core.transfer.space_query import Search
 
-WAVE_PIECES = 128
+BATCH_PIECES = 128
 """The number of pieces to survey in one batch. A candidate block is never split across batches."""
 
 
@@ -40,9 +40,9 @@ class AssemblyOutcome(Enum):
 
     FOUND = auto()
     """This daemon owns a whole block."""
-    NOTHING = auto()
+    NONE_FREE = auto()
     """No candidate is completely free."""
-    MOVED = auto()
+    RETRY = auto()
     """The ring has changed, or an owner did not grant its piece. Another attempt may succeed."""
 
 
@@ -77,7 +77,7 @@ class Assembly:
         """How often the ring had changed at the start, to detect whether it changes during the assembly."""
         area, space = self._pool_space.assignable, self._pool_space.space
         self._queue = candidates(search.query, self._rings[pool_slice.ring], area, space, local.me, reachable)
-        self._wave: list[Candidate] = []
+        self._batch: list[Candidate] = []
         """The candidates whose owners are currently being surveyed."""
         self._free: set[BlockPiece] = set()
         """The pieces that their owners have reported as free."""
@@ -102,7 +102,7 @@ class Assembly:
             self._free.update(BlockPiece(addresses, owner) for addresses in response.free)
         elif not isinstance(response, Grant):
             if response is None or response.reason is RefusalReason.NOT_READY:
-                self._search.silent.append(owner)
+                self._search.unresponsive.append(owner)
             if self._target is not None:
                 why = "did not answer" if response is None else "refused"
                 return self._fail(self._target, f"{owner} {why}")
@@ -116,10 +116,10 @@ class Assembly:
             if self._target is not None:
                 return self._collect(self._target, now)
             if not self._queue:
-                moved = self._merge_count != self._rings.merge_counts.get(
+                has_changed = self._merge_count != self._rings.merge_counts.get(
                     self._search.query.pool_slice.ring, 0
                 )
-                self.outcome = AssemblyOutcome.MOVED if moved else AssemblyOutcome.NOTHING
+                self.outcome = AssemblyOutcome.RETRY if has_changed else AssemblyOutcome.NONE_FREE
                 return []
             if requests := self._survey(now):
                 return requests
@@ -132,23 +132,23 @@ class Assembly:
         The candidate with the most free addresses is also recorded in the search, for the error message if
         the search fails.
         """
-        for candidate in self._wave:
+        for candidate in self._batch:
             free = [piece.addresses.size for piece in candidate.pieces if piece in self._free]
             count = sum(free) + sum(own.size for own in candidate.own)
             if self._search.best_candidate is None or count > self._search.best_candidate[1]:
                 self._search.best_candidate = candidate.block, count
             if self._target is None and len(free) == len(candidate.pieces):
                 self._target = candidate
-        self._wave = []
+        self._batch = []
 
     def _survey(self, now: float) -> list[Step]:
         """Asks the owners which pieces of the next batch of candidates are free."""
         query = self._search.query
         pieces: dict[Peer, list[Range]] = {}
         count = 0
-        while self._queue and (not count or count + len(self._queue[0].pieces) <= WAVE_PIECES):
+        while self._queue and (not count or count + len(self._queue[0].pieces) <= BATCH_PIECES):
             candidate = self._queue.pop(0)
-            self._wave.append(candidate)
+            self._batch.append(candidate)
             count += len(candidate.pieces)
             for piece in candidate.pieces:
                 pieces.setdefault(piece.owner, []).append(piece.addresses)
@@ -172,6 +172,6 @@ class Assembly:
         return requests or self._fail(target, "an owner is gone")
 
     def _fail(self, target: Candidate, why: str) -> list[Step]:
-        self.outcome = AssemblyOutcome.MOVED
+        self.outcome = AssemblyOutcome.RETRY
         text = format_range(self._search.query.pool_slice.ring.family, target.block)
         return [Report.info("block-given-up", range=text, why=why)]

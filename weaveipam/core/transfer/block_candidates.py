@@ -63,7 +63,7 @@ def candidates(
 
     Cost: linear in the number of runs, not in the number of addresses.
     """
-    found: list[Candidate] = []
+    blocks: list[Candidate] = []
     for area in assignable:
         # Consider only blocks in which a run starts. A block with a single owner cannot be free, or that
         # owner would have granted it.
@@ -81,8 +81,8 @@ def candidates(
                     and all(piece.owner in reachable for piece in others)
                     and all(space.free_within(addresses) == addresses.size for addresses in own)
                 ):
-                    found.append(Candidate(block, own, others))
-    return sorted(found, key=_rank)
+                    blocks.append(Candidate(block, own, others))
+    return sorted(blocks, key=_rank)
 
 
 def _rank(candidate: Candidate) -> tuple[int, int, int, int]:

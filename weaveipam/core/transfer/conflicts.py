@@ -35,14 +35,14 @@ def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
     """Returns all conflicts that this daemon knows of."""
     foreign: list[Foreign] = []
     lent: list[LentOut] = []
-    twice: list[UsedTwice] = []
+    duplicates: list[UsedTwice] = []
     for loan, owner in local.foreign.loans(local.rings):
         is_reserved = reclaimer.is_reserved(loan, owner)
         foreign.append(Foreign(loan.ring, loan.range, loan.key, owner, is_reserved))
         other = reclaimer.conflicting_key(loan, owner)
         if other:
             holders = KeyHolder(loan.key, local.me), KeyHolder(other, owner)
-            twice.append(UsedTwice(loan.ring, loan.range, *holders))
+            duplicates.append(UsedTwice(loan.ring, loan.range, *holders))
     for ring in local.pools.rings():
         for loan, holder in ((lent.loan, lent.holder) for lent in local.loans.of(ring)):
             if not local.rings.owns(ring, loan.range):
@@ -51,22 +51,22 @@ def all_conflicts(local: LocalState, reclaimer: Reclaimer) -> Conflicts:
             for allocation in local.allocations.within(ring, loan.range):
                 if not is_shared(allocation.key, loan.key):
                     holders = KeyHolder(loan.key, holder), KeyHolder(allocation.key, local.me)
-                    twice.append(UsedTwice(ring, loan.range, *holders))
-    foreign.sort(key=lambda found: (found.ring, found.range, found.key))
-    return Conflicts(tuple(foreign), tuple(lent), tuple(twice))
+                    duplicates.append(UsedTwice(ring, loan.range, *holders))
+    foreign.sort(key=lambda entry: (entry.ring, entry.range, entry.key))
+    return Conflicts(tuple(foreign), tuple(lent), tuple(duplicates))
 
 
-def conflict_problems(found: Conflicts) -> list[Problem]:
+def conflict_problems(report: Conflicts) -> list[Problem]:
     """Describes the conflicts that need an operator's attention. Foreign addresses are grouped by owner."""
-    problems = [Problem("in-use-twice", describe_conflict(twice)) for twice in found.twice]
-    reported = {(twice.ring, twice.range) for twice in found.twice}
+    problems = [Problem("in-use-twice", describe_conflict(duplicate)) for duplicate in report.twice]
+    reported = {(duplicate.ring, duplicate.range) for duplicate in report.twice}
     foreign = [
         foreign
-        for foreign in found.foreign
+        for foreign in report.foreign
         if (foreign.ring, foreign.range) not in reported and not _is_migrating(foreign)
     ]
-    by_owner = sorted(foreign, key=lambda found: (found.adopted, found.owner, found.ring, found.range))
-    for (adopted, owner), group in groupby(by_owner, key=lambda found: (found.adopted, found.owner)):
+    by_owner = sorted(foreign, key=lambda entry: (entry.adopted, entry.owner, entry.ring, entry.range))
+    for (adopted, owner), group in groupby(by_owner, key=lambda entry: (entry.adopted, entry.owner)):
         conflicts = list(group)
         count = sum(foreign.range.size for foreign in conflicts)
         ranges = listed([range_in_words(foreign.ring.family, foreign.range) for foreign in conflicts])

@@ -62,11 +62,11 @@ class Cordon:
         """The members that have reported since the last `wake` that they accept addresses."""
         self._notified: set[Peer] = set()
         """The members that have been notified of the cordon."""
-        self._notices = Retry(local.settings.donor_timeout_s, PAUSE_MAX * local.settings.donor_timeout_s)
+        self._notice_timer = Retry(local.settings.donor_timeout_s, PAUSE_MAX * local.settings.donor_timeout_s)
         """The timer for the next notices. Its pause doubles while no member accepts."""
         self._postponed = 0
         """How many times in a row waiting clients have postponed the handover."""
-        self._starts = -1
+        self._checked_starts = -1
         """
         The value of `DefragmentTimer.starts` when this daemon last found nothing to hand over.
 
@@ -77,12 +77,12 @@ class Cordon:
         """Starts or ends the cordon; see `SetCordoned`. Addresses that were handed over do not return."""
         if may_stay != self._local.cordons.may_stay:
             self._local.cordons.may_stay = may_stay
-            self._notices.soon(now)
+            self._notice_timer.soon(now)
         if cordoned == self._local.cordons.here:
             return []
         self._local.cordons.here, self._local.changes.conditions = cordoned, True
         notified, self._notified, self._accepting = self._notified, set(), set()
-        self._notices.soon(now)
+        self._notice_timer.soon(now)
         self._postponed = 0
         if cordoned:
             self.wake_at = now + self._local.settings.donor_timeout_s
@@ -136,7 +136,7 @@ class Cordon:
         for bundle in bundles(self._local, receivers):
             steps += donor.transfer(bundle, now, event="space-spared")
         if steps:
-            self._notices.soon(now)
+            self._notice_timer.soon(now)
             self._postponed = 0
         # Leave it to the receivers to gossip the new owners. Otherwise the gossip could overtake a grant, and
         # the receiver would allocate addresses before the grant tells it which of them are in cooldown.
@@ -150,18 +150,18 @@ class Cordon:
         daemon their spare ranges.
         """
         starts = self._donor.defragment_timer.starts
-        is_due = now >= self._notices.at
+        is_due = now >= self._notice_timer.at
         # Send notices early only if addresses may have become free, and the timer is not backing off.
-        if not is_due and (self._notices.doublings or starts == self._starts):
+        if not is_due and (self._notice_timer.doublings or starts == self._checked_starts):
             return []
         if idle_names(self._local) or spare_ranges(self._local):
-            others = min(NOTIFIED_MIN << self._notices.doublings, NOTIFIED_MAX)
-            self._notices.again(now)
+            others = min(NOTIFIED_MIN << self._notice_timer.doublings, NOTIFIED_MAX)
+            self._notice_timer.again(now)
             return self._notify(others)
-        self._starts, self._notices.doublings = starts, 0
+        self._checked_starts, self._notice_timer.doublings = starts, 0
         if not is_due:
             return []
-        self._notices.at = now + self._local.cordons.repeat_s
+        self._notice_timer.at = now + self._local.cordons.repeat_s
         return self._notify(0)
 
     def _notify(self, others: int) -> list[Step]:

@@ -19,7 +19,7 @@ from ring.ring import Peer, Ring
 from ring.space import largest_block
 from weaveipam.core.protocol.values import NAMES, Allocation, RingId, by_ring
 from weaveipam.core.state.local_state import LocalState
-from weaveipam.core.state.sticky_names import can_move
+from weaveipam.core.state.sticky_names import can_transfer_allocation
 from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.grant_selection import SHARE_MIN
 from weaveipam.core.transfer.leave_plan import RangeBundle, transferable
@@ -40,28 +40,28 @@ def idle_names(local: LocalState) -> list[Allocation]:
     return [
         allocation
         for allocation in local.allocations
-        if allocation.waits and can_move(local, allocation)
+        if allocation.waits and can_transfer_allocation(local, allocation)
         if not any(local.loans.meeting(ring, addresses) for ring, addresses in allocation.ranges)
     ]
 
 
 def spare_ranges(local: LocalState) -> dict[RingId, list[Range]]:
     """Returns the sorted, unused ranges to hand over, by ring. Rings without any are omitted."""
-    taken = local.allocations.allocated_ranges()
+    allocated = local.allocations.allocated_ranges()
     spare: dict[RingId, list[Range]] = {}
     for ring, ranges in by_ring(transferable(local)).items():
-        kept = union((*taken.get(ring, ()), *local.loans.ranges(ring), *_blocks(local, ring)))
-        unused = subtract(ranges, kept)
+        needed_ranges = union((*allocated.get(ring, ()), *local.loans.ranges(ring), *_blocks(local, ring)))
+        unused = subtract(ranges, needed_ranges)
         if local.cordons.may_stay:
-            unused = subtract(unused, _reserve(local, ring, unused))
-        if found := _limit_fragmentation(local.rings[ring], local.me, unused):
-            spare[ring] = found
+            unused = subtract(unused, _choose_reserve(local, ring, unused))
+        if ring_spare := _limit_fragmentation(local.rings[ring], local.me, unused):
+            spare[ring] = ring_spare
     return spare
 
 
 def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[RangeBundle]:
     """Divides the spare ranges among the receivers, and returns one grant's worth per receiver and ring."""
-    found: list[RangeBundle] = []
+    all_bundles: list[RangeBundle] = []
     for ring, ranges in spare_ranges(local).items():
         owners = local.rings[ring]
         others = (run for run in owners if run.owner != local.me)
@@ -70,8 +70,8 @@ def bundles(local: LocalState, receivers: Sequence[Peer]) -> list[RangeBundle]:
         parts: dict[Peer, list[tuple[RingId, Range]]] = {}
         for addresses, receiver in new_owners(view, [local.me], receivers):
             parts.setdefault(receiver, []).append((ring, addresses))
-        found += [RangeBundle(receiver, tuple(granted)) for receiver, granted in parts.items()]
-    return found
+        all_bundles += [RangeBundle(receiver, tuple(granted)) for receiver, granted in parts.items()]
+    return all_bundles
 
 
 def ring_neighbours(local: LocalState) -> set[Peer]:
@@ -88,7 +88,7 @@ def _blocks(local: LocalState, ring: RingId) -> list[Range]:
     return [*own_blocks(local, ring), *(space.collecting for space in spaces if space.collecting)]
 
 
-def _reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) -> list[Range]:
+def _choose_reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) -> list[Range]:
     """
     Returns the unused addresses to keep in reserve, taken from the largest aligned blocks.
 
@@ -98,19 +98,19 @@ def _reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) -> list[R
     for pool_slice, pool_space in local.pools.spaces.items():
         if pool_slice.ring != ring or pool_slice.reserved or local.pools[pool_slice.pool].per_node:
             continue
-        wanted = min(SHARE_MIN, pool_space.size // (2 * len(local.rings.owners)))
+        missing_count = min(SHARE_MIN, pool_space.size // (2 * len(local.rings.owners)))
         # Round up to whole blocks.
-        wanted += -wanted % (pool_space.block or 1)
+        missing_count += -missing_count % (pool_space.block or 1)
         remaining = [
             overlap
             for part in unused
             for overlap in meeting(pool_space.assignable, part)
             if overlap.start not in NAMES
         ]
-        while wanted > 0 and remaining:
+        while missing_count > 0 and remaining:
             block = max(map(largest_block, remaining), key=lambda addresses: addresses.size)
-            reserve.append(Range(block.start, block.start + min(wanted, block.size)))
-            wanted -= block.size
+            reserve.append(Range(block.start, block.start + min(missing_count, block.size)))
+            missing_count -= block.size
             remaining = list(subtract(remaining, [block]))
     return sorted(reserve)
 
@@ -118,13 +118,13 @@ def _reserve(local: LocalState, ring: RingId, unused: Sequence[Range]) -> list[R
 def _limit_fragmentation(ring: Ring, me: Peer, unused: Sequence[Range]) -> list[Range]:
     """Returns `unused` without the small gaps whose transfer would fragment the ring too much."""
 
-    def divides(addresses: Range) -> bool:
+    def splits_own_range(addresses: Range) -> bool:
         adjacent = (ring.at(addresses.start - 1), ring.at(addresses.stop))
         return all(run is not None and run.owner == me for run in adjacent)
 
     # Transferring a gap between two of this daemon's ranges splits a range. Allow that for the largest gaps
     # until there are `FRAGMENTS_MAX` ranges, and beyond that only for large gaps.
     fragments = len(ring.ranges_of(me))
-    gaps = sorted(filter(divides, unused), key=lambda addresses: -addresses.size)
-    kept = {gap for gap in gaps[max(0, FRAGMENTS_MAX - fragments) :] if gap.size < LARGE_GAP_SIZE}
-    return [addresses for addresses in unused if addresses not in kept]
+    gaps = sorted(filter(splits_own_range, unused), key=lambda addresses: -addresses.size)
+    small_gaps = {gap for gap in gaps[max(0, FRAGMENTS_MAX - fragments) :] if gap.size < LARGE_GAP_SIZE}
+    return [addresses for addresses in unused if addresses not in small_gaps]

@@ -63,7 +63,7 @@ class DefragmentTimer:
         """
         When the scan is due, in seconds on the monotonic clock, or `math.inf` if there is nothing to grant.
         """
-        self._since = -math.inf
+        self._first_scheduled_at = -math.inf
         """When the pending scan was first scheduled, before any postponement."""
         self.starts = 0
         """How often `start` has been called. It changes whenever there may be new free addresses."""
@@ -77,11 +77,13 @@ class DefragmentTimer:
     def postpone(self, now: float) -> None:
         """Delays a scheduled scan. Call it after an allocation, because more addresses may be needed soon."""
         if self.wake_at < math.inf:
-            self.wake_at = min(self._random_time(now), self._since + POSTPONED_PAUSES_MAX * self._pause_s())
+            self.wake_at = min(
+                self._random_time(now), self._first_scheduled_at + POSTPONED_PAUSES_MAX * self._pause_s()
+            )
 
     def restart(self, now: float) -> None:
         """Schedules the next scan after a pause."""
-        self._since = now
+        self._first_scheduled_at = now
         self.wake_at = self._random_time(now)
 
     def stop(self) -> None:
@@ -118,49 +120,51 @@ def islands(local: LocalState, reachable: Container[Peer], home_ranges: HomeRang
 
     Cost: O(n log n) in the runs of the rings and the ranges of the pool slices.
     """
-    found: list[Island] = []
+    spare_islands: list[Island] = []
     for ring in local.pools.rings():
         runs = local.rings[ring]
-        mine = runs.ranges_of(local.me)
-        if not any(_adjacent_runs(addresses, runs) for addresses in mine):
+        own_ranges = runs.ranges_of(local.me)
+        if not any(_adjacent_runs(addresses, runs) for addresses in own_ranges):
             continue
         # The scan may stop early, so start with the ranges that have a receiver.
-        if len(mine) > ISLANDS_FOUND_MAX:
-            mine = _reachable_first(mine, runs, reachable)
-        unused, by_pool = _find_unused(local, ring, mine, home_ranges)
-        kept = {
+        if len(own_ranges) > ISLANDS_FOUND_MAX:
+            own_ranges = _reachable_first(own_ranges, runs, reachable)
+        unused, by_pool = _find_unused(local, ring, own_ranges, home_ranges)
+        largest_islands = {
             island
             for pool, sizes in by_pool.items()
-            for *_, island in nlargest(_count_kept(local, local.pools[pool]), sizes)
+            for *_, island in nlargest(_islands_to_keep(local, local.pools[pool]), sizes)
         }
-        found += [
+        spare_islands += [
             Island(ring, island, _receiver_of(island, runs, reachable))
             for island in unused
-            if island not in kept and _adjacent_runs(island, runs)
+            if island not in largest_islands and _adjacent_runs(island, runs)
         ]
-    return found
+    return spare_islands
 
 
-def _reachable_first(mine: Sequence[Range], ring: Ring, reachable: Container[Peer]) -> tuple[Range, ...]:
+def _reachable_first(
+    own_ranges: Sequence[Range], ring: Ring, reachable: Container[Peer]
+) -> tuple[Range, ...]:
     """Sorts the ranges that border on a reachable member's run to the front."""
     edges = {edge for run in ring if run.owner in reachable for edge in (run.start, run.stop)}
-    return tuple(sorted(mine, key=lambda part: part.start not in edges and part.stop not in edges))
+    return tuple(sorted(own_ranges, key=lambda part: part.start not in edges and part.stop not in edges))
 
 
 def _find_unused(
-    local: LocalState, ring: RingId, mine: Sequence[Range], home_ranges: HomeRanges
+    local: LocalState, ring: RingId, own_ranges: Sequence[Range], home_ranges: HomeRanges
 ) -> tuple[list[Range], dict[str, list[tuple[int, int, Range]]]]:
     """
-    Finds the ranges in `mine` that are unused, and overlap neither a home range nor this node's blocks.
+    Finds the ranges in `own_ranges` that are unused, and overlap neither a home range nor this node's blocks.
 
     Returns:
         The ranges, and the same ranges by pool. Each entry of the latter is a tuple that sorts by size: the
             range's free addresses in that pool, its total size, and the range itself.
     """
-    pinned = union((*home_ranges.inside(ring, mine), *own_blocks(local, ring)))
+    pinned = union((*home_ranges.inside(ring, own_ranges), *own_blocks(local, ring)))
     unused: list[Range] = []
     by_pool: defaultdict[str, list[tuple[int, int, Range]]] = defaultdict(list)
-    for addresses in mine:
+    for addresses in own_ranges:
         free = None if meeting(pinned, addresses) else _free_sizes(local, ring, addresses)
         if free is None:
             continue
@@ -169,13 +173,14 @@ def _find_unused(
             by_pool[pool].append((size, addresses.size, addresses))
         crowded = (pool for pool in free if len(by_pool[pool]) > ISLANDS_FOUND_MAX)
         if any(
-            len(by_pool[pool]) > ISLANDS_FOUND_MAX + _count_kept(local, local.pools[pool]) for pool in crowded
+            len(by_pool[pool]) > ISLANDS_FOUND_MAX + _islands_to_keep(local, local.pools[pool])
+            for pool in crowded
         ):
             break
     return unused, by_pool
 
 
-def _count_kept(local: LocalState, pool: Pool) -> int:
+def _islands_to_keep(local: LocalState, pool: Pool) -> int:
     """
     Returns how many islands of a pool to keep.
 
@@ -192,13 +197,13 @@ def _count_kept(local: LocalState, pool: Pool) -> int:
 
 def own_blocks(local: LocalState, ring: RingId) -> list[Range]:
     """Returns this node's blocks in those `per_node` pools of a ring that select it."""
-    found = [
+    blocks = [
         block_of(local.me, local.rings[ring], ranges_of(pool, ring.family), size)
-        for pool in map(local.pools.__getitem__, sorted(local.pools.divided))
+        for pool in map(local.pools.__getitem__, sorted(local.pools.per_node_pools))
         if pool.network == ring.network and (size := block_size(pool, ring.family))
         if selects_node(pool.node_selector, local.node_labels)
     ]
-    return [block for block in found if block is not None]
+    return [block for block in blocks if block is not None]
 
 
 def _free_sizes(local: LocalState, ring: RingId, addresses: Range) -> Counter[str] | None:

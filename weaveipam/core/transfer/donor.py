@@ -48,7 +48,7 @@ from weaveipam.core.state.node_blocks import block_of, block_size, ranges_of
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.rings import combine
 from weaveipam.core.transfer.defragment import GRANTS_MAX, DefragmentTimer, islands
-from weaveipam.core.transfer.grant_contents import TransferredContents, keep_allocation, take_contents
+from weaveipam.core.transfer.grant_contents import TransferredContents, adopt_allocation, take_contents
 from weaveipam.core.transfer.grant_selection import take_donation, take_home_range
 from weaveipam.core.transfer.leave_plan import RangeBundle
 from weaveipam.core.transfer.peer_requests import PeerMessage
@@ -96,13 +96,13 @@ class Donor:
         assert self._local.trust.may_receive(receiver), "a removal would overlook this transfer"
         # A grant has one change for each ring that it affects, and `won` has the new ring entries of that
         # change.
-        first, *others = contents.changes
+        first_change, *other_changes = contents.changes
         record = PendingGrant(
             self._rng.getrandbits(63),
             receiver,
-            first.ring,
-            first.won,
-            tuple(RingRuns(other.ring, other.won) for other in others),
+            first_change.ring,
+            first_change.won,
+            tuple(RingRuns(other.ring, other.won) for other in other_changes),
             contents.allocations,
             contents.cooling,
             contents.loans,
@@ -130,8 +130,8 @@ class Donor:
         if self.grants.was_granted(header.sender, request.request):
             return []
         pool_slice = self._local.pools.slice_for(request.pool, request.ring, request.within)
-        known = pool_slice in self._local.pools.spaces  # if not, one side has missed a decision
-        if not self._local.readiness.serving or not known or not self.can_receive(header.sender):
+        is_known_pool = pool_slice in self._local.pools.spaces  # if not, one side has missed a decision
+        if not self._local.readiness.serving or not is_known_pool or not self.can_receive(header.sender):
             # The request may be a delayed packet from a daemon that has since died or taken a new identity,
             # and would never use the grant. A daemon that is wrongly considered dead will ask again once the
             # members know that it is alive.
@@ -144,14 +144,14 @@ class Donor:
             if lowest is not None:
                 return [SendMessage(header.endpoint, PieceFindings(request.request, (lowest,)))]
             return refuse(header, request, RefusalReason.NONE_FREE)
-        idle = sticky_names.grantable_allocation(self._local, request)
-        if idle is not None:
-            return self.move_name(idle, header.sender, now, request.request)
-        shared = sticky_names.shared_allocation(self._local, request)
-        if shared is not None:
-            return refuse(header, request, RefusalReason.TAKEN, shared)
+        idle_allocation = sticky_names.grantable_allocation(self._local, request)
+        if idle_allocation is not None:
+            return self.move_name(idle_allocation, header.sender, now, request.request)
+        shared_allocation = sticky_names.shared_allocation(self._local, request)
+        if shared_allocation is not None:
+            return refuse(header, request, RefusalReason.TAKEN, shared_allocation)
         cooling_before = pool_space.space.cooling_ranges() if request.need is Need.COOLING else ()
-        addresses = self._donate(pool_slice, request, header.sender)
+        addresses = self._select_addresses(pool_slice, request, header.sender)
         if addresses is None:
             reason = RefusalReason.TAKEN if self._all_in_use(request) else RefusalReason.NONE_FREE
             return refuse(header, request, reason)
@@ -162,18 +162,18 @@ class Donor:
         ]
         return self.grant(request.ring, addresses, header.sender, request.request, now, cooling)
 
-    def move_name(self, kept: Allocation, receiver: Peer, now: float, request: int) -> list[Step]:
+    def move_name(self, allocation: Allocation, receiver: Peer, now: float, request: int) -> list[Step]:
         """
         Transfers all addresses of a sticky name to another daemon.
 
         Only the receiver gossips the new ownership, so no other member hears of it before the grant has
         arrived.
         """
-        bundle = RangeBundle(receiver, tuple(sorted(kept.ranges)))
+        bundle = RangeBundle(receiver, tuple(sorted(allocation.ranges)))
         steps = self.transfer(bundle, now, request, "name-moved")
         return [step for step in steps if not isinstance(step, Publish)]
 
-    def _is_barred(self, peer: Peer) -> bool:
+    def _is_ineligible(self, peer: Peer) -> bool:
         """Returns whether a peer is leaving, removed or marked as absent, and so must get no addresses."""
         return not self._local.trust.may_receive(peer) or peer in self._local.departing
 
@@ -184,24 +184,24 @@ class Donor:
         A grant is cancelled if its receiver was removed, and loses any addresses that are no longer in a
         pool.
         """
-        shrunk, void = self.grants.apply_decision(self._remaining_part)
-        restored, reports = self._take_back(void)
+        shrunk, cancelled = self.grants.apply_decision(self._remaining_part)
+        restored, reports = self._restore_allocations(cancelled)
         put: tuple[Record, ...] = (*shrunk, *restored)
-        delete = tuple(pending_grant.record_key for pending_grant in void)
+        delete = tuple(pending_grant.record_key for pending_grant in cancelled)
         if not put and not delete:
             return []
         return [Persist(put, delete, Durability.HOST if put else Durability.PROCESS), *reports]
 
-    def end_grants(self) -> tuple[list[Leased], list[Report]]:
+    def cancel_grants(self) -> tuple[list[Leased], list[Report]]:
         """
         Cancels all unacknowledged grants and restores their allocations, before a change of identity.
 
         Some of the grants may have arrived. In that case their receivers refuse when this daemon reclaims the
         addresses.
         """
-        return self._take_back(self.grants.records())
+        return self._restore_allocations(self.grants.records())
 
-    def _take_back(self, grants: Iterable[PendingGrant]) -> tuple[list[Leased], list[Report]]:
+    def _restore_allocations(self, grants: Iterable[PendingGrant]) -> tuple[list[Leased], list[Report]]:
         """Restores the allocations of unacknowledged grants, but not the ownership of their addresses."""
         restored: list[Leased] = []
         reports: list[Report] = []
@@ -213,9 +213,9 @@ class Donor:
                     # An idle sticky name survives anyway, because the decision that removes its owner
                     # preserves it.
                     continue
-                kept, new_reports = keep_allocation(self._local, allocation, grant.receiver.name)
-                if kept is not None:
-                    restored.append(Leased(kept))
+                adopted, new_reports = adopt_allocation(self._local, allocation, grant.receiver.name)
+                if adopted is not None:
+                    restored.append(Leased(adopted))
                 reports += new_reports
         return restored, reports
 
@@ -224,14 +224,19 @@ class Donor:
         if self._local.trust.is_removed(grant.receiver):
             return None
         clip = self._local.pools.clip
-        left = [
-            RingRuns(part.ring, tuple(left for run in part.runs for left in clip(part.ring, run)))
+        clipped_parts = [
+            RingRuns(part.ring, tuple(piece for run in part.runs for piece in clip(part.ring, run)))
             for part in grant.parts
         ]
-        left = [part for part in left if part.runs]
-        return replace(grant, ring=left[0].ring, runs=left[0].runs, also=tuple(left[1:])) if left else None
+        valid_parts = [part for part in clipped_parts if part.runs]
+        if not valid_parts:
+            return None
+        first_part, *other_parts = valid_parts
+        return replace(grant, ring=first_part.ring, runs=first_part.runs, also=tuple(other_parts))
 
-    def _donate(self, pool_slice: PoolSlice, request: SpaceRequest, requester: Peer) -> Range | None:
+    def _select_addresses(
+        self, pool_slice: PoolSlice, request: SpaceRequest, requester: Peer
+    ) -> Range | None:
         """Selects free addresses for a peer's request, or returns None if this daemon has none to spare."""
         pool_space, home = self._local.pools.spaces[pool_slice], self.home_ranges.of(pool_slice)
         if request.need is Need.REFILL and request.within:  # the peer is prefetching its own home ranges
@@ -273,7 +278,7 @@ class Donor:
 
     def can_receive(self, peer: Peer) -> bool:
         """Returns whether a peer is reachable, and is not leaving, removed or marked as absent."""
-        return is_present(peer, self._membership) and not self._is_barred(peer)
+        return is_present(peer, self._membership) and not self._is_ineligible(peer)
 
     def _is_free(self, pool_slice: PoolSlice, addresses: Range, requester: Peer | None = None) -> bool:
         """
@@ -297,7 +302,7 @@ class Donor:
         loans = self._local.loans.meeting(pool_slice.ring, addresses)
         not_lent = subtract([addresses], (loan.loan.range for loan in loans if loan.holder == requester))
         return not self._local.allocations.within(pool_slice.ring, addresses) and all(
-            self._local.exclusive(pool_slice.ring, part) == (part,)
+            self._local.usable_parts(pool_slice.ring, part) == (part,)
             and all(
                 space.space.free_within(piece) == piece.size  # includes the reserved slice
                 for space, piece in self._local.pools.spaces_in(pool_slice.ring, part)
@@ -323,12 +328,12 @@ class Donor:
             return []
         alive = (member.peer for member in self._membership.alive())
         staying = (peer for peer in alive if not self._local.cordons.has(peer, now))
-        receivers = [peer for peer in staying if not self._is_barred(peer)]
-        found = islands(self._local, receivers, self.home_ranges)
-        if not found:
+        receivers = [peer for peer in staying if not self._is_ineligible(peer)]
+        spare_islands = islands(self._local, receivers, self.home_ranges)
+        if not spare_islands:
             self.defragment_timer.stop()
         transfers = [
-            (ring, addresses, receiver) for ring, addresses, receiver in found if receiver is not None
+            (ring, addresses, receiver) for ring, addresses, receiver in spare_islands if receiver is not None
         ]
         steps = [
             step for transfer in transfers[:GRANTS_MAX] for step in self.grant(*transfer, UNSOLICITED, now)

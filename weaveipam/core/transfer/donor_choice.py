@@ -27,7 +27,7 @@ class DonorChoice:
         self._membership = membership
         self._rng = rng
         self._local = local
-        self._owners_in: dict[RingId, tuple[Ring, frozenset[Peer]]] = {}
+        self._owners_cache: dict[RingId, tuple[Ring, frozenset[Peer]]] = {}
         """A cache of each ring's owners, together with the `Ring` object from which they were read."""
 
     def donors(self, search: Search) -> list[Peer]:
@@ -41,11 +41,11 @@ class DonorChoice:
         query = search.query
         owners = self._owners(query)
         free = {
-            member.peer: self._free_at(member.peer, query)
+            member.peer: self._estimate_free(member.peer, query)
             for member in self._membership.alive()
             if member.peer in owners
         }
-        if search.need is Need.REFILL and query.is_refill:
+        if search.need is Need.REFILL and query.matches_any_address:
             free = {peer: count for peer, count in free.items() if count > self._local.settings.watermark_min}
         size = self.size(search)
         if size > query.size:
@@ -84,7 +84,7 @@ class DonorChoice:
         """Returns this daemon and the members that appear to be reachable."""
         return reachable(self._local.me, self._membership)
 
-    def _free_at(self, peer: Peer, query: SpaceQuery) -> int:
+    def _estimate_free(self, peer: Peer, query: SpaceQuery) -> int:
         """Estimates a member's free addresses in the query's pool from the member's latest hints."""
         pool_slice = query.pool_slice
         return sum(
@@ -106,8 +106,8 @@ class DonorChoice:
         ring = self._local.rings[ring_id]
         if query.within:
             return {run.owner for addresses in query.within for run in ring.within(addresses)}
-        known, owners = self._owners_in.get(ring_id, (None, frozenset()))
-        if known is not ring:
+        cached_ring, owners = self._owners_cache.get(ring_id, (None, frozenset()))
+        if cached_ring is not ring:
             owners = frozenset(run.owner for run in ring)
-            self._owners_in[ring_id] = ring, owners
+            self._owners_cache[ring_id] = ring, owners
         return owners

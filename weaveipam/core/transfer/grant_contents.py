@@ -32,7 +32,7 @@ from weaveipam.core.protocol.values import NAMES, Allocation, CoolingRange, Ring
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.replicas import renamed_key
 from weaveipam.core.state.rings import RingChange, combine
-from weaveipam.core.state.sticky_names import can_keep, has_name, lose_name
+from weaveipam.core.state.sticky_names import can_adopt, is_already_here, lose_name
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ def take_contents(
             cooling += [CoolingRange(ring, loan) for loan in meeting(local.loans.ranges(ring), addresses)]
             for lent in local.loans.meeting(ring, addresses):
                 if lent.holder == receiver and addresses.covers(lent.loan.range):
-                    # A daemon never releases a loan that it now owns.
+                    # The user is about to own these addresses, so it will never report their release.
                     local.loans.release(receiver, lent.request)
                 elif lent.holder != receiver and (part := lent.loan.range.meet(addresses)):
                     loans.append(replace(lent, loan=replace(lent.loan, range=part)))
@@ -115,11 +115,13 @@ def forget_departed(local: LocalState, peer: Peer, now: float) -> list[Step]:
             local.receive_awaited(ring, addresses, now)
             local.start_cooldown(ring, addresses, now)
     attempt = local.departing.pop(peer, None)
-    ended = None if attempt is None else Persist((), (Departing(peer, attempt).record_key,), Durability.HOST)
-    return _commit(changes, ended)
+    deletion = (
+        None if attempt is None else Persist((), (Departing(peer, attempt).record_key,), Durability.HOST)
+    )
+    return _commit(changes, deletion)
 
 
-def end_stale_waits(local: LocalState, now: float) -> list[Step]:
+def resolve_stale_waits(local: LocalState, now: float) -> list[Step]:
     """
     Makes awaited ranges usable at startup if their grant has already arrived.
 
@@ -196,22 +198,22 @@ def accept_contents(
         changes: The results of merging the grant's runs, one for each ring.
         now: Seconds on the monotonic clock.
     """
-    fresh = {change.ring: list(change.gained) for change in changes}
+    new_ranges = {change.ring: list(change.gained) for change in changes}
     restated: list[RingChange] = []
     records: list[Record] = []
     reports: list[Step] = []
     for part in parts_of(message):
-        awaited = _awaited(local, part.ring, part.runs)
+        awaited = _awaited_ranges(local, part.ring, part.runs)
         restated.append(_restate(local, part.ring, awaited, local.me))
         for addresses in awaited:
             local.receive_awaited(part.ring, addresses, now)
-        fresh[part.ring] += awaited
+        new_ranges[part.ring] += awaited
     for allocation in message.allocations:
-        received, new_reports = _receive_allocation(local, allocation, donor, fresh, now)
+        received, new_reports = _receive_allocation(local, allocation, donor, new_ranges, now)
         records += [] if received is None else [Leased(received)]
         reports += new_reports
-    for cooling in _cooling(message, local.me):
-        for gained in fresh.get(cooling.ring, ()):
+    for cooling in _cooling_ranges(message, local.me):
+        for gained in new_ranges.get(cooling.ring, ()):
             overlap = cooling.range.meet(gained)
             if overlap is not None:
                 local.start_cooldown(cooling.ring, overlap, now)
@@ -219,12 +221,12 @@ def accept_contents(
     return [*_commit(restated, allocations), *reports]
 
 
-def _cooling(message: Grant, me: Peer) -> list[CoolingRange]:
+def _cooling_ranges(message: Grant, me: Peer) -> list[CoolingRange]:
     """Returns the ranges of a grant that need a cooldown, including those that were lent to this node."""
-    mine = (
+    own_loans = (
         CoolingRange(lent.loan.ring, lent.loan.range) for lent in message.lent if lent.holder.name == me.name
     )
-    return [*message.cooling, *mine]
+    return [*message.cooling, *own_loans]
 
 
 def _restate(
@@ -235,7 +237,7 @@ def _restate(
     return local.rings.merge(ring, Ring.of([run for change in grants for run in change]))
 
 
-def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
+def _awaited_ranges(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range]:
     """Returns the ranges of a grant that are still awaited, according to the current entries of the ring."""
     # `[2:]` compares the token, owner and author, so it skips pieces that have been restated since.
     pieces = [piece for run in runs for piece in local.rings[ring].within(run.range) if piece[2:] == run[2:]]
@@ -243,23 +245,27 @@ def _awaited(local: LocalState, ring: RingId, runs: Iterable[Run]) -> list[Range
 
 
 def _receive_allocation(
-    local: LocalState, allocation: Allocation, donor: str, fresh: Mapping[RingId, Sequence[Range]], now: float
+    local: LocalState,
+    allocation: Allocation,
+    donor: str,
+    new_ranges: Mapping[RingId, Sequence[Range]],
+    now: float,
 ) -> tuple[Allocation | None, list[Report]]:
-    """Accepts a transferred allocation if its addresses are in `fresh`, the newly usable ranges."""
+    """Accepts a transferred allocation if its addresses are in `new_ranges`, the newly usable ranges."""
     ranges = allocation.ranges
     # For a sticky name that no client uses, only the hidden address that stands for the name must be new.
     # That address comes last.
     awaited = ranges[-1:] if allocation.waits else ranges
-    if any(subtract([addresses], union(fresh.get(ring, ()))) for ring, addresses in awaited):
+    if any(subtract([addresses], union(new_ranges.get(ring, ()))) for ring, addresses in awaited):
         return None, []  # a retransmitted grant: the allocation may have been released since
-    if allocation.waits and not can_keep(local, allocation):
-        return None, [] if has_name(local, allocation) else [lose_name(local, allocation)]
+    if allocation.waits and not can_adopt(local, allocation):
+        return None, [] if is_already_here(local, allocation) else [lose_name(local, allocation)]
     if allocation.lacks_idle_date:  # COMPAT(0.3.0, stored): its pending grants and records have no date
         allocation = local.with_timestamp(allocation, now)
-    return keep_allocation(local, allocation, donor)
+    return adopt_allocation(local, allocation, donor)
 
 
-def keep_allocation(
+def adopt_allocation(
     local: LocalState, allocation: Allocation, donor: str
 ) -> tuple[Allocation | None, list[Report]]:
     """
@@ -278,9 +284,9 @@ def keep_allocation(
     key = allocation.key
     while local.allocations.get(allocation.network, key) is not None:
         key = renamed_key(key, donor)
-    kept = allocation._replace(key=key)
-    local.receive_allocation(kept)
-    if kept == allocation:
-        return kept, []
+    adopted = allocation._replace(key=key)
+    local.receive_allocation(adopted)
+    if adopted == allocation:
+        return adopted, []
     detail = f"{donor} transferred key {allocation.key}, which is in use here. The new key is {key}"
-    return kept, [Report.warning("key-renamed", key=key, detail=detail)]
+    return adopted, [Report.warning("key-renamed", key=key, detail=detail)]

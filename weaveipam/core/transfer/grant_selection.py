@@ -47,17 +47,17 @@ def take_donation(
     share = max(SHARE_MIN, 1 << (pool_space.size // SHARES - 1).bit_length())
     donate = partial(space.donate, most=share)
     # A refill is granted only if this daemon has this many free addresses, well above its own watermark.
-    plenty = watermark + max(watermark, request.size)
+    refill_threshold = watermark + max(watermark, request.size)
     if home and not request.within and not pool_space.sequential:
         others = subtract(pool_space.assignable, home)
         if request.need is Need.REFILL:
             free = sum(space.free_within(addresses) for addresses in others)
-            return donate(request.size, others) if others and free >= plenty else None
+            return donate(request.size, others) if others and free >= refill_threshold else None
         granted = donate(request.size, others) if others else None
         granted = granted or space.allocate_block(request.size, home)  # from home ranges, only the minimum
         if granted is not None:
             return granted
-    if request.need is Need.REFILL and space.free_count < plenty:
+    if request.need is Need.REFILL and space.free_count < refill_threshold:
         return None
     # With `block_size`, prefer a whole block to the smaller amount that was requested.
     if pool_space.block > request.size and not request.within:
@@ -95,13 +95,17 @@ def take_home_range(
         requester: The peer's identity.
     """
     free = pool_space.space.free_ranges()
-    found = [overlap for addresses in subtract(within, home) for overlap in meeting(free, addresses)]
-    if found:
-        return max(found, key=lambda addresses: addresses.size)
-    shared = [overlap for addresses in within for overlap in meeting(home, addresses)]
-    if not shared or pool_space.sequential or 2 * _owned(ring, shared, requester) >= _owned(ring, shared, me):
+    candidates = [overlap for addresses in subtract(within, home) for overlap in meeting(free, addresses)]
+    if candidates:
+        return max(candidates, key=lambda addresses: addresses.size)
+    common_ranges = [overlap for addresses in within for overlap in meeting(home, addresses)]
+    if (
+        not common_ranges
+        or pool_space.sequential
+        or 2 * _owned(ring, common_ranges, requester) >= _owned(ring, common_ranges, me)
+    ):
         return None
-    return pool_space.space.donate(1, shared)
+    return pool_space.space.donate(1, common_ranges)
 
 
 def _owned(ring: Ring, ranges: Sequence[Range], peer: Peer) -> int:

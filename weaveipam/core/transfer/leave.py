@@ -51,11 +51,11 @@ from weaveipam.core.transfer.defragment import GRANTS_MAX
 from weaveipam.core.transfer.donor import Donor
 from weaveipam.core.transfer.grant_contents import forget_departed, note_departing
 from weaveipam.core.transfer.leave_obstacles import (
+    explain_blocked_finish,
+    explain_blocked_start,
+    explain_blocked_transfer,
     obstacles,
     owned,
-    why_not_begin,
-    why_not_end,
-    why_not_transfer,
 )
 from weaveipam.core.transfer.leave_plan import plan
 
@@ -106,7 +106,7 @@ class Leaver:
         """When to exit after the leave has finished."""
 
     @property
-    def is_back(self) -> bool:
+    def has_just_rejoined(self) -> bool:
         """
         Whether the daemon has rejoined after a leave, and no client has requested an address since.
 
@@ -118,7 +118,7 @@ class Leaver:
     @property
     def wants_ranges(self) -> bool:
         """Whether this daemon accepts addresses that no local client is waiting for."""
-        may_disappear = self.leaving or self.is_back or self._local.cordons.here
+        may_disappear = self.leaving or self.has_just_rejoined or self._local.cordons.here
         return self._local.readiness.admitted and not may_disappear
 
     def restore(self, records: Iterable[Record], now: float) -> None:
@@ -136,7 +136,7 @@ class Leaver:
 
     # Requests from operators and clients
 
-    def transferred(self, network: str, key: str) -> Refusal | None:
+    def check_transferred(self, network: str, key: str) -> Refusal | None:
         """Returns the refusal for a key whose allocation was transferred to another daemon, or else None."""
         receiver = self._donor.grants.receiver_of(network, key)
         if receiver is None or self._local.allocations.get(network, key) is not None:
@@ -147,9 +147,9 @@ class Leaver:
         detail = f"key {key} was transferred to {receiver.name}. Ask that daemon"
         return Refusal(Reason.NOT_OWNER, detail)
 
-    def refuses(self, request: Allocate) -> Refusal | None:
+    def check_request(self, request: Allocate) -> Refusal | None:
         """Returns a refusal if the key was transferred, or if the key is new and this daemon is leaving."""
-        refusal = None if request.sticky else self.transferred(request.network, request.key)
+        refusal = None if request.sticky else self.check_transferred(request.network, request.key)
         allocation = self._local.allocations.get(request.network, request.key)
         if refusal is not None or not self.leaving or allocation is not None:
             return refusal
@@ -169,12 +169,12 @@ class Leaver:
         steps: list[Step] = [Persist((Leaving(self._attempt),), (), Durability.HOST)]
         detail = "this daemon leaves the cluster: it allocates nothing, and transfers its ranges"
         steps.append(Report.info("leaving", detail=detail))
-        own = [
+        node_allocations = [
             allocation
             for allocation in self._local.allocations
             if is_of_node(allocation.key, self._local.me.name)
         ]
-        steps += AllocationManager(self._local).release(own, now)
+        steps += AllocationManager(self._local).release(node_allocations, now)
         return [*steps, *self._continue_leave(now), Reply(request_id, self.progress())]
 
     def stay(self, request_id: int) -> list[Step]:
@@ -231,7 +231,7 @@ class Leaver:
 
     def _obstacle_to_start(self) -> str:
         """Returns why this daemon cannot start to leave, or an empty string if it can."""
-        why = why_not_begin(self._local)
+        why = explain_blocked_start(self._local)
         if why or self._members():
             return why
         return (
@@ -258,7 +258,11 @@ class Leaver:
                 "no member accepts this daemon's ranges: all are unreachable, are cordoned, leave too, or"
                 " are back from a leave and have allocated nothing since"
             )
-        why = why_not_transfer(self._local) if owned(self._local) else why_not_end(self._local)
+        why = (
+            explain_blocked_transfer(self._local)
+            if owned(self._local)
+            else explain_blocked_finish(self._local)
+        )
         if why:
             return why
         if self._donor.grants:
@@ -286,7 +290,7 @@ class Leaver:
 
     def wake(self, now: float) -> list[Step]:
         """Checks on other members that are leaving, and continues this daemon's own leave."""
-        return [*self._forget_left(now), *self._continue_leave(now)]
+        return [*self._check_departing_members(now), *self._continue_leave(now)]
 
     def _continue_leave(self, now: float) -> list[Step]:
         """Resends the notice to members that have not accepted, and advances the leave or finally exits."""
@@ -404,7 +408,7 @@ class Leaver:
             return []
         return [SendMessage(endpoint, LeaveCancelled(attempt))]
 
-    def acknowledged(self, header: Header, now: float) -> list[Step]:
+    def handle_grant_ack(self, header: Header, now: float) -> list[Step]:
         """Continues the leave, or its cancellation, after a member has acknowledged a grant."""
         if self._attempt and not self.leaving:
             return self._send_cancellation(header.sender, header.endpoint, self._attempt)
@@ -414,13 +418,13 @@ class Leaver:
         """Handles a member's cancellation of its leave."""
         if self._local.departing.get(header.sender) != message.attempt:
             return []
-        return self._forget(header.sender, now)
+        return self._forget_departing(header.sender, now)
 
-    def _forget_left(self, now: float) -> list[Step]:
+    def _check_departing_members(self, now: float) -> list[Step]:
         """Forgets the members that have left, and periodically checks that the others are still leaving."""
         departing = self._local.departing
         left = [peer for peer in departing if self._membership.state_of(peer) is MemberState.LEFT]
-        steps = [step for peer in left for step in self._forget(peer, now)]
+        steps = [step for peer in left for step in self._forget_departing(peer, now)]
         if departing and now >= self._check_departing_at:
             self._check_departing_at = now + self._local.settings.member_check_s
             for member in self._membership.alive():
@@ -428,7 +432,7 @@ class Leaver:
                     steps += self.confirm_leaving(member.peer, member.endpoint)
         return steps
 
-    def _forget(self, peer: Peer, now: float) -> list[Step]:
+    def _forget_departing(self, peer: Peer, now: float) -> list[Step]:
         """Stops treating a member as leaving, unless one of its grants is still awaited."""
         if any(run.author == peer for _, run in self._local.rings.owned()):
             return []

@@ -38,7 +38,7 @@ def obstacles(local: LocalState) -> list[Allocation]:
     ]
 
 
-def why_not_begin(local: LocalState) -> str:
+def explain_blocked_start(local: LocalState) -> str:
     """Returns why the local allocations prevent a leave from starting, or an empty string if they do not."""
     pods = [obstacle for obstacle in obstacles(local) if not obstacle.durable]
     if pods:
@@ -46,20 +46,22 @@ def why_not_begin(local: LocalState) -> str:
             f"only this daemon can release the allocations of {_format_allocations(pods)}; "
             "drain this node first, or release them"
         )
-    return why_not_end(local)
+    return explain_blocked_finish(local)
 
 
-def why_not_end(local: LocalState) -> str:
+def explain_blocked_finish(local: LocalState) -> str:
     """Returns which allocations must be released before the leave can finish, or "" if none must."""
-    found = obstacles(local)
-    if not found:
+    allocations = obstacles(local)
+    if not allocations:
         return ""
-    return f"keys here have addresses that another daemon owns: {_format_allocations(found)}. Release them"
+    return (
+        f"keys here have addresses that another daemon owns: {_format_allocations(allocations)}. Release them"
+    )
 
 
-def why_not_transfer(local: LocalState) -> str:
+def explain_blocked_transfer(local: LocalState) -> str:
     """Returns why the remaining ranges cannot be transferred to any member, or "" if they can."""
-    why = why_not_end(local)
+    why = explain_blocked_finish(local)
     if why or transferable(local):
         return why
     ranges = ranges_in_words(owned(local)[:SHOWN_MAX])

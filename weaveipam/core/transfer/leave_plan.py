@@ -40,17 +40,17 @@ def transferable(local: LocalState) -> list[tuple[RingId, Range]]:
     - ranges that a pending decision may remove from their pool;
     - ranges with addresses that are unaccounted for: neither free, in cooldown, nor in use on any daemon.
     """
-    found: list[tuple[RingId, Range]] = []
+    ranges: list[tuple[RingId, Range]] = []
     for ring in local.pools.rings():
         runs = tuple(local.rings[ring].owned_by(local.me))
         pinned = union((*local.awaited(runs), *local.cooldowns.withheld(ring)))
         allocated = ranges_in_ring(ring, local.allocations)
-        found += [
+        ranges += [
             (ring, addresses)
             for addresses in subtract((run.range for run in runs), pinned)
             if _is_accounted_for(local, ring, addresses, allocated)
         ]
-    return found
+    return ranges
 
 
 def plan(local: LocalState, receivers: Sequence[Peer], limit: int) -> list[RangeBundle]:
@@ -110,10 +110,10 @@ def _is_accounted_for(local: LocalState, ring: RingId, addresses: Range, allocat
     last = bisect_left(allocated, addresses.stop, key=lambda addresses: addresses.start)
     used = sum(addresses.size for addresses in allocated[first:last])
     lent = subtract(meeting(local.loans.ranges(ring), addresses), allocated[first:last])
-    known = used + sum(addresses.size for addresses in lent)
+    accounted = used + sum(addresses.size for addresses in lent)
     assignable = 0
     for pool_space, piece in local.pools.spaces_in(ring, addresses):
-        known += pool_space.space.free_within(piece)
-        known += sum(addresses.size for addresses in pool_space.space.cooling_within(piece))
+        accounted += pool_space.space.free_within(piece)
+        accounted += sum(addresses.size for addresses in pool_space.space.cooling_within(piece))
         assignable += piece.size
-    return known == assignable
+    return accounted == assignable

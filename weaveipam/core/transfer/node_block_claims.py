@@ -89,7 +89,7 @@ class NodeBlockClaims:
         """The version of the ring against which each slice was last checked."""
         self._skipped: dict[tuple[PoolSlice, Range], float] = {}
         """Maps each slice and block that could not be acquired to the time until which it is skipped."""
-        self._awaited_until: dict[PoolSlice, float] = {}
+        self._former_block_deadlines: dict[PoolSlice, float] = {}
         """For each slice, when to stop waiting for this node's former block; see `FORMER_BLOCK_WAIT_S`."""
         self._retry_at = math.inf
         self._is_new = True
@@ -149,13 +149,13 @@ class NodeBlockClaims:
             ring = self._local.rings[pool_slice.ring]
             changed = ring is not self._checked_rings.get(pool_slice)
             if pool_slice in self.blocks:
-                steps += self._keep(pool_slice, now) if changed else []
+                steps += self._maintain(pool_slice, now) if changed else []
             elif changed or look:
                 steps += self._restore(pool_slice, now)
             self._checked_rings[pool_slice] = self._local.rings[pool_slice.ring]
-        lacking = any(pool_slice not in self.blocks for pool_slice in self._block_sizes)
+        is_block_missing = any(pool_slice not in self.blocks for pool_slice in self._block_sizes)
         retry_at = now + RETRY_S * (0.5 + self._rng.random())
-        self._retry_at = min(self._retry_at, retry_at) if lacking else math.inf
+        self._retry_at = min(self._retry_at, retry_at) if is_block_missing else math.inf
         return steps
 
     def handle_response(self, request: PeerRequest, response: PeerResponse | None, now: float) -> list[Step]:
@@ -163,14 +163,15 @@ class NodeBlockClaims:
         if isinstance(response, Grant):
             return self.follow(now)
         if isinstance(response, SpaceRefusal) and (
-            response.reason is RefusalReason.NOT_READY or self._awaits_keys(request.query.pool_slice, now)
+            response.reason is RefusalReason.NOT_READY
+            or self._awaits_former_block(request.query.pool_slice, now)
         ):
             self._retry_at = now + self._local.settings.round_pause_s
             return []
         self._skip(request.query.pool_slice, now)
         return self.follow(now)
 
-    def _awaits_keys(self, pool_slice: PoolSlice, now: float) -> bool:
+    def _awaits_former_block(self, pool_slice: PoolSlice, now: float) -> bool:
         """
         Returns whether to keep requesting a refused block, because it is this node's former block.
 
@@ -178,21 +179,21 @@ class NodeBlockClaims:
         """
         target = self._target(pool_slice)
         if target is None or not any(
-            map(self._is_own_record, self._local.allocations.within(pool_slice.ring, target))
+            map(self._is_own_durable, self._local.allocations.within(pool_slice.ring, target))
         ):
             return False
-        return now < self._awaited_until.setdefault(pool_slice, now + FORMER_BLOCK_WAIT_S)
+        return now < self._former_block_deadlines.setdefault(pool_slice, now + FORMER_BLOCK_WAIT_S)
 
-    def _is_own_record(self, allocation: Allocation) -> bool:
+    def _is_own_durable(self, allocation: Allocation) -> bool:
         """Returns whether an allocation is durable and replicated, and not inherited from another node."""
-        return is_durable_record(allocation) and not self._is_kept_for_other(allocation)
+        return is_durable_record(allocation) and not self._is_inherited_from_other(allocation)
 
-    def _is_kept_for_other(self, allocation: Allocation) -> bool:
+    def _is_inherited_from_other(self, allocation: Allocation) -> bool:
         """Returns whether an allocation was inherited from another node, which may return for it."""
         return inherited_from(allocation) not in {"", self._local.me.name}
 
     def _may_acquire(self) -> bool:
-        is_leaving = self._leaver.leaving or self._leaver.is_back
+        is_leaving = self._leaver.leaving or self._leaver.has_just_rejoined
         return self._local.readiness.serving and self._local.readiness.admitted and not is_leaving
 
     def _follow_pools(self) -> None:
@@ -203,7 +204,7 @@ class NodeBlockClaims:
         pools = self._local.pools
         self._block_sizes = {
             pool_slice: size
-            for name in sorted(pools.divided)
+            for name in sorted(pools.per_node_pools)
             for pool_slice in pools.slices_of(name)
             if not pool_slice.reserved
             and (size := block_size(pools[pool_slice.pool], pool_slice.ring.family))
@@ -232,12 +233,14 @@ class NodeBlockClaims:
         if pools[pool_slice.pool].pod_cidr:
             return block == self._local.pod_cidrs.get(pool_slice.ring.family)
         # Reserved addresses count, because pods may still be using them.
-        return bool(self._usable(pool_slice, (part for _, part in pools.areas_in(pool_slice.ring, block))))
+        return bool(
+            self._usable_blocks(pool_slice, (part for _, part in pools.areas_in(pool_slice.ring, block)))
+        )
 
-    def _usable(self, pool_slice: PoolSlice, addresses: Iterable[Range]) -> list[Range]:
+    def _usable_blocks(self, pool_slice: PoolSlice, addresses: Iterable[Range]) -> list[Range]:
         """Returns the blocks in which a pod could get one of `addresses`, restricted to the pool's ranges."""
         per_node = self._local.pools[pool_slice.pool].per_node
-        node_block = next(each for each in per_node if each.family is pool_slice.ring.family)
+        node_block = next(candidate for candidate in per_node if candidate.family is pool_slice.ring.family)
         blocks = usable_blocks(addresses, node_block)
         return [overlap for area in self._areas(pool_slice) for overlap in meeting(blocks, area)]
 
@@ -260,7 +263,7 @@ class NodeBlockClaims:
         self._local.pools.spaces[pool_slice].collecting = None
         return []
 
-    def _keep(self, pool_slice: PoolSlice, now: float) -> list[Step]:
+    def _maintain(self, pool_slice: PoolSlice, now: float) -> list[Step]:
         """
         Keeps this node's block after a ring change, or acquires another if the block was lost.
 
@@ -297,8 +300,8 @@ class NodeBlockClaims:
         self._local.pools.spaces[pool_slice].collecting = None
         self.blocks[pool_slice] = target
         text = format_range(pool_slice.ring.family, target)
-        taken = Report.info("block-taken", pool=pool_slice.pool, range=text)
-        return [*self._claim(pool_slice, target, now), taken]
+        report = Report.info("block-taken", pool=pool_slice.pool, range=text)
+        return [*self._claim(pool_slice, target, now), report]
 
     def _choose(self, pool_slice: PoolSlice, now: float) -> Range | None:
         """
@@ -317,7 +320,7 @@ class NodeBlockClaims:
         claimed = blocks_of(ring, areas, size)
         reachable_peers = reachable(self._local.me, self._membership)
         self._skipped = {key: until for key, until in self._skipped.items() if until > now}
-        skipped = [block for place, block in self._skipped if place == pool_slice]
+        skipped = [block for skipped_slice, block in self._skipped if skipped_slice == pool_slice]
         if self._local.pools[pool_slice.pool].pod_cidr:
             assigned = self._local.pod_cidrs.get(pool_slice.ring.family)
             if assigned is None or assigned.size != size or not any(area.covers(assigned) for area in areas):
@@ -330,30 +333,38 @@ class NodeBlockClaims:
         ]
         # Avoid blocks with allocations that were inherited from another node, because this node could not
         # return such an allocation without losing its block.
-        inherited = self._blocks_with(pool_slice, filter(self._is_kept_for_other, allocations))
-        taken = [*claimed.values(), *skipped, *inherited]
-        own = (*self._local.foreign.all(), *filter(self._is_own_record, allocations))
+        inherited = self._blocks_with(pool_slice, filter(self._is_inherited_from_other, allocations))
+        unavailable = [*claimed.values(), *skipped, *inherited]
+        own_allocations = (*self._local.foreign.all(), *filter(self._is_own_durable, allocations))
         pool, me = self._local.pools[pool_slice.pool], self._local.me
-        held = {each.node: each.range for each in pool.held_blocks if each.family is pool_slice.ring.family}
-        for preferred in (self._blocks_with(pool_slice, own), [held[me.name]] if me.name in held else []):
-            if block := next(spare_blocks(ring, preferred, size, taken, reachable_peers), None):
+        blocks_on_hold = {
+            hold.node: hold.range for hold in pool.held_blocks if hold.family is pool_slice.ring.family
+        }
+        for preferred in (
+            self._blocks_with(pool_slice, own_allocations),
+            [blocks_on_hold[me.name]] if me.name in blocks_on_hold else [],
+        ):
+            if block := next(spare_blocks(ring, preferred, size, unavailable, reachable_peers), None):
                 return block
-        lacking = [
+        peers_without_block = [
             peer
             for peer in reachable_peers.difference(claimed, self._local.departing)
-            if peer.name not in held
+            if peer.name not in blocks_on_hold
         ]
         # With a node selector, it is unknown which of the other members need a block.
-        ahead = 0 if pool.node_selector else sum(peer < me for peer in lacking)
+        skip_count = 0 if pool.node_selector else sum(peer < me for peer in peers_without_block)
         # Blocks that are on hold for other nodes, or are entirely reserved, are the last resort. A reserved
         # block can serve only requests for a static IP.
-        for reserved, avoided in ((False, held.values()), (False, ()), (True, ())):
+        for reserved, avoided in ((False, blocks_on_hold.values()), (False, ()), (True, ())):
             space = self._local.pools.spaces.get(pool_slice._replace(reserved=reserved))
-            usable = self._usable(pool_slice, space.assignable if space else ())
-            if found := list(
-                islice(spare_blocks(ring, usable, size, [*taken, *avoided], reachable_peers), ahead + 1)
+            usable = self._usable_blocks(pool_slice, space.assignable if space else ())
+            if candidates := list(
+                islice(
+                    spare_blocks(ring, usable, size, [*unavailable, *avoided], reachable_peers),
+                    skip_count + 1,
+                )
             ):
-                return found[-1]
+                return candidates[-1]
         return None
 
     def _blocks_with(self, pool_slice: PoolSlice, allocations: Iterable[Allocation]) -> list[Range]:

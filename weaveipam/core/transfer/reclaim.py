@@ -47,7 +47,7 @@ from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity
 from weaveipam.core.state.replicas import inherited_from, renamed_key
-from weaveipam.core.state.sticky_names import can_move
+from weaveipam.core.state.sticky_names import can_transfer_allocation
 from weaveipam.core.transfer.defragment import own_blocks
 from weaveipam.core.transfer.donor import Donor, refuse
 
@@ -174,15 +174,15 @@ class Reclaimer:
         """
         loan, owner = foreign
         member = as_identity(owner, self._membership)
-        found = self._local.pools.range_at(loan.ring, loan.range.start)
-        if member is None or found is None:
+        pool_entry = self._local.pools.range_at(loan.ring, loan.range.start)
+        if member is None or pool_entry is None:
             return []
         allocation = self._local.allocations.get(loan.ring.network, loan.key)
         name = "" if allocation is None or allocation.waits or allocation.shared else allocation.name
-        request = SpaceRequest(number, found[0], loan.ring, within, 1, need, loan.key, name=name)
+        request = SpaceRequest(number, pool_entry[0], loan.ring, within, 1, need, loan.key, name=name)
         return [SendMessage(member.endpoint, request)]
 
-    def refused(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step] | None:
+    def handle_refusal(self, header: Header, refusal: SpaceRefusal, now: float) -> list[Step] | None:
         """Handles an owner's refusal, or returns None if the refusal is not for a request of this class."""
         foreign = self._requested.get(refusal.request)
         if foreign is None or foreign[1] != header.sender:
@@ -242,7 +242,7 @@ class Reclaimer:
             # it in one grant. Only a request for one of the container's addresses triggers that. A request
             # for the hidden address that stands for the name does not show whether the name still has the
             # addresses that the container uses.
-            if ready and addresses.start not in NAMES and can_move(self._local, allocation):
+            if ready and addresses.start not in NAMES and can_transfer_allocation(self._local, allocation):
                 return self._donor.move_name(allocation, header.sender, now, request.request)
             allocation = allocation if ready and addresses.start in NAMES else None
             ready = ready and allocation is not None
@@ -273,7 +273,7 @@ class Reclaimer:
             is_running = user is not None and user.present
             has_left = self._membership.state_of(lent.holder) is MemberState.LEFT
             if not (is_running or has_left or self._local.trust.is_removed(lent.holder)):
-                self._local.loans.keep(lent, now + self._local.settings.unrenewed_loan_s)
+                self._local.loans.add_or_extend(lent, now + self._local.settings.unrenewed_loan_s)
 
     def _is_released_name(self, name: str, loan: Loan) -> bool:
         """Returns whether an unused address belongs to a sticky name that was released in the meantime."""
@@ -290,9 +290,9 @@ class Reclaimer:
 
         It never may in a `per_node` pool, because such pools transfer only whole blocks.
         """
-        found = self._local.pools.range_at(loan.ring, loan.range.start)
-        is_divided = found is not None and found[0] in self._local.pools.divided
-        return not is_divided and self._can_transfer(loan.ring, loan.range)
+        pool_entry = self._local.pools.range_at(loan.ring, loan.range.start)
+        is_per_node = pool_entry is not None and pool_entry[0] in self._local.pools.per_node_pools
+        return not is_per_node and self._can_transfer(loan.ring, loan.range)
 
     def _can_transfer(self, ring: RingId, addresses: Range) -> bool:
         """
@@ -309,7 +309,11 @@ class Reclaimer:
 
     def _can_move_name(self, allocation: Allocation, loan: Loan) -> bool:
         """Returns whether a virtual machine's sticky name is unused here, and can move to the requester."""
-        return allocation.waits and is_shared(allocation.key, loan.key) and can_move(self._local, allocation)
+        return (
+            allocation.waits
+            and is_shared(allocation.key, loan.key)
+            and can_transfer_allocation(self._local, allocation)
+        )
 
     def _reserve(self, lent: Lent, allocation: Allocation | None, until: float) -> list[Step]:
         """Records a loan, and reports a duplicate IP if the loan is new and conflicts with `allocation`."""
@@ -332,10 +336,10 @@ def _is_inherited(allocation: Allocation, loan: Loan, user: Peer) -> bool:
     return has_key and not allocation.name and inherited_from(allocation) == user.name
 
 
-def describe_conflict(found: UsedTwice) -> str:
+def describe_conflict(duplicate: UsedTwice) -> str:
     """Returns a message that describes a duplicate IP, with both keys and the remedy."""
-    one, other = found.one, found.other
-    text = range_in_words(found.ring.family, found.range)
+    one, other = duplicate.one, duplicate.other
+    text = range_in_words(duplicate.ring.family, duplicate.range)
     return (
         f"{text} is in use twice: by key {one.key} at {one.peer} and by key {other.key} at {other.peer}; "
         "release one of the two"

@@ -54,27 +54,27 @@ class Refiller:
         self._leaver = leaver
         self._wanted_ranges = False
         """The value of `Leaver.wants_ranges` at the last call of `take_slices`."""
-        self._turns_end_at: float | None = None
+        self._stagger_ends_at: float | None = None
         """
         The end of the period over which first refills are staggered, or None if no pool has changed yet.
         """
 
-    def take_turns(self, now: float) -> None:
+    def start_staggering(self, now: float) -> None:
         """Starts staggering first refills. Call it on a pool change, which reaches all members together."""
-        self._turns_end_at = now if self._turns_end_at is None else self._turns_end_at
+        self._stagger_ends_at = now if self._stagger_ends_at is None else self._stagger_ends_at
 
-    def begins_at(self, query: SpaceQuery, now: float) -> float:
+    def start_time(self, query: SpaceQuery, now: float) -> float:
         """
         Returns when a new refill should start, in seconds on the monotonic clock.
 
         That is now, unless the pools have changed and this daemon owns nothing in the slice yet. Such a first
         refill gets a random time, in a period that follows the periods of earlier first refills.
         """
-        if self._turns_end_at is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
+        if self._stagger_ends_at is None or query.within or self._local.pools.spaces[query.pool_slice].owned:
             return now
         turns_s = self._local.settings.turns_s(1 + len(self._membership.alive()))
-        self._turns_end_at = max(self._turns_end_at, now) + turns_s
-        return self._turns_end_at - turns_s * self._rng.random()
+        self._stagger_ends_at = max(self._stagger_ends_at, now) + turns_s
+        return self._stagger_ends_at - turns_s * self._rng.random()
 
     def take_slices(self) -> list[PoolSlice]:
         """Removes and returns the slices that are queued for a refill check, including deleted ones."""
@@ -97,7 +97,7 @@ class Refiller:
     def _is_low(self, pool_slice: PoolSlice) -> bool:
         """Returns whether a pool slice is low enough on free addresses to need a refill."""
         pool_space = self._local.pools.spaces[pool_slice]
-        if pool_space.in_surplus and pool_space.space.free_count:
+        if pool_space.has_donated and pool_space.space.free_count:
             return False
         if pool_space.space.free_count >= refill_below(self._local, pool_slice):
             return False

@@ -92,7 +92,7 @@ class Searches:
     def has_failed(self, query: SpaceQuery) -> bool:
         """Returns whether a search for a query has just failed, so that other clients need not repeat it."""
         search = self.get(query)
-        return search is not None and search.need is Need.REFILL and search.found_none
+        return search is not None and search.need is Need.REFILL and search.client_search_failed
 
     def is_lowest(self, query: SpaceQuery, waiting: WaitingClient) -> bool:
         """
@@ -118,23 +118,23 @@ class Searches:
         """Starts a search for a client, unless one is already running for the same query."""
         if query in self._sequential:
             return []
-        known = self.get(query)
-        if self._sequential.should_ask(query, known):
+        existing_search = self.get(query)
+        if self._sequential.should_ask(query, existing_search):
             self.cancel(query)
-            return self._ask_lower(query, now)
-        if known is not None and known.need is not Need.REFILL:
+            return self._request_lower_address(query, now)
+        if existing_search is not None and existing_search.need is not Need.REFILL:
             return []
         return self._continue(self._add(query, Need.FREE), now)
 
     def start_later(self, query: SpaceQuery, at: float) -> None:
         """Schedules a search for a client, whose first round begins at `at` on the monotonic clock."""
-        known = self._searches.get(query)
-        if known is None or known.need is Need.REFILL:
+        existing_search = self._searches.get(query)
+        if existing_search is None or existing_search.need is Need.REFILL:
             self._add(query, Need.FREE).resume_at = at
 
     def note_allocation(self, pool_slice: PoolSlice, now: float) -> list[Step]:
         """Starts a refill if a pool slice is running low. Call it after each allocation."""
-        self._local.pools.spaces[pool_slice].in_surplus = False
+        self._local.pools.spaces[pool_slice].has_donated = False
         return self._refill(self._refiller.queries(pool_slice), now)
 
     def refill_all(self, now: float) -> list[Step]:
@@ -157,12 +157,12 @@ class Searches:
                 self._review(query)
             elif search is None:
                 search = self._add(query, Need.REFILL)
-                search.resume_at = self._refiller.begins_at(query, now)
+                search.resume_at = self._refiller.start_time(query, now)
                 if search.resume_at > now:
                     self._paused.add(self._searches.pop(query))
             if search is not None and search.need is Need.REFILL and search.resume_at <= now:
                 self._paused.remove(query)
-                self._searches[query], search.found_none = search, False
+                self._searches[query], search.client_search_failed = search, False
                 steps += self._continue(search, now)
         return steps
 
@@ -185,7 +185,7 @@ class Searches:
         query = request.query
         if query in self._sequential:
             self._sequential.handle_response(request, response)
-            return self._ask_lower(query, now)
+            return self._request_lower_address(query, now)
         search, assembly = self._searches[query], self._assemblies.get(query)
         if assembly is not None and (self._waiting.awaits(query) or assembly.is_whole):
             return self._continue_assembly(
@@ -193,9 +193,9 @@ class Searches:
             )
         if not isinstance(response, Grant):
             reason = response.reason if isinstance(response, SpaceRefusal) else None
-            search.refused(request.peer, reason, self._local.settings.donor_tries)
+            search.record_refusal(request.peer, reason, self._local.settings.donor_tries)
             if reason is RefusalReason.TAKEN:
-                search.taken = (request.peer, request.message.request)
+                search.in_use_at = (request.peer, request.message.request)
             return self._continue(search, now)
         if search.need is not Need.REFILL:
             # Keep the search until its clients have been retried, so that they may use cooling addresses if
@@ -227,7 +227,7 @@ class Searches:
         merge_count = self._local.rings.merge_counts.get(query.pool_slice.ring, 0)
         # A negative count means that no round is in progress.
         if search.merge_count < 0:
-            search.begin(self._donors.donors(search), merge_count)
+            search.begin_round(self._donors.donors(search), merge_count)
         while search.queue:
             if requests := self._ask(search, search.queue.pop(0), now):
                 return requests
@@ -275,16 +275,16 @@ class Searches:
             self.cancel(search.query)
             self._note_lowest(search.query)
             self._to_retry[search.query] = None
-        elif assembly.outcome is AssemblyOutcome.MOVED and search.attempts + 1 < ATTEMPTS_MAX:
+        elif assembly.outcome is AssemblyOutcome.RETRY and search.attempts + 1 < ATTEMPTS_MAX:
             # The pause grows, and is random so that competing daemons do not collide again.
             search.attempts += 1
             pause_s = Retry(self._local.settings.round_pause_s, doublings=search.attempts).pause_s
-            search.again(now + pause_s * (0.5 + self._rng.random()))
+            search.schedule_round(now + pause_s * (0.5 + self._rng.random()))
         else:
             self._fail(search, now)
         return steps
 
-    def _ask_lower(self, query: SpaceQuery, now: float) -> list[Step]:
+    def _request_lower_address(self, query: SpaceQuery, now: float) -> list[Step]:
         """Requests an address below the lowest local one, or uses that one if no owner is left to ask."""
         if self._waiting.awaits(query):
             requests = self._sequential.step(query, now)
@@ -313,16 +313,18 @@ class Searches:
                 # If an owner has reported the addresses as in use, that applies only to the clients that were
                 # waiting when it was asked. Later clients search again, because the addresses may have been
                 # released since.
-                if search.taken is None or search.taken in waiting.asked:
+                if search.in_use_at is None or search.in_use_at in waiting.asked:
                     waiting.failed[query] = search
             self._to_retry[query] = None
-            search = Search(query, Need.REFILL, found_none=True)
+            search = Search(query, Need.REFILL, client_search_failed=True)
         if query in self._refiller.queries(query.pool_slice):
-            doublings = min(search.attempts, REFILL_DOUBLINGS_MAX if query.is_refill else HOME_DOUBLINGS_MAX)
+            doublings = min(
+                search.attempts, REFILL_DOUBLINGS_MAX if query.matches_any_address else HOME_DOUBLINGS_MAX
+            )
             search.attempts += 1
             retry = Retry(self._local.settings.refill_pause_s, doublings=doublings)
             retry.again(now, stretch=0.5 + self._rng.random() / 2)
-            search.again(self._paused.aligned(retry.at, retry.first_s / 4))
+            search.schedule_round(self._paused.aligned(retry.at, retry.first_s / 4))
             self._paused.add(search)
 
     def cancel(self, query: SpaceQuery) -> None:

@@ -40,14 +40,14 @@ class SequentialSearches:
         self._requests = requests
         self._donors = donors
         self._local = local
-        self._free_from: dict[SpaceQuery, dict[Peer, float]] = {}
+        self._lower_bounds: dict[SpaceQuery, dict[Peer, float]] = {}
         """For each query and owner, a lower bound: the owner is assumed to have no free address below it."""
 
     def __len__(self) -> int:
-        return len(self._free_from)
+        return len(self._lower_bounds)
 
     def __iter__(self) -> Iterator[SpaceQuery]:
-        return iter(list(self._free_from))
+        return iter(list(self._lower_bounds))
 
     def lowest_here(self, query: SpaceQuery) -> Range | None:
         """
@@ -94,33 +94,33 @@ class SequentialSearches:
         lowest = self.lowest_here(query)
         bound = math.inf if lowest is None else lowest.start
         owners = self._donors.donors_below(query, bound)
-        if query not in self._free_from:
-            self._free_from[query] = {}
+        if query not in self._lower_bounds:
+            self._lower_bounds[query] = {}
             if len(owners) > DIRECT_MAX:
-                self._free_from[query] = dict.fromkeys(owners, bound)
+                self._lower_bounds[query] = dict.fromkeys(owners, bound)
                 requests = [self._ask(query, owner, lowest, Need.LOOK, now) for owner in owners]
                 return [step for request in requests for step in request] or None
-        free_from = self._free_from[query]
+        lower_bounds = self._lower_bounds[query]
         # The sort is stable, so owners that tie stay ordered by their lowest address. An owner that has not
         # been asked yet counts as -1, and comes first.
-        for owner in sorted(owners, key=lambda owner: free_from.get(owner, -1.0)):
-            if free_from.get(owner, -1.0) < bound:
-                free_from[owner] = bound
+        for owner in sorted(owners, key=lambda owner: lower_bounds.get(owner, -1.0)):
+            if lower_bounds.get(owner, -1.0) < bound:
+                lower_bounds[owner] = bound
                 if request := self._ask(query, owner, lowest, Need.FREE, now):
                     return request
         return None
 
     def handle_response(self, request: PeerRequest, response: PeerResponse | None) -> None:
         """Records the lowest free address that an owner has offered or granted."""
-        free_from = self._free_from[request.query]
+        lower_bounds = self._lower_bounds[request.query]
         if isinstance(response, PieceFindings) and response.free:
-            free_from[request.peer] = response.free[0].start
+            lower_bounds[request.peer] = response.free[0].start
         elif isinstance(response, Grant):  # the address may already be allocated to a client
-            free_from[request.peer] = response.runs[0].start
+            lower_bounds[request.peer] = response.runs[0].start
 
     def end(self, query: SpaceQuery) -> None:
         """Ends the search for a query. Late responses are ignored."""
-        if self._free_from.pop(query, None) is not None:
+        if self._lower_bounds.pop(query, None) is not None:
             self._requests.cancel(self._requester, query)
 
     def _ask(

@@ -34,7 +34,7 @@ class SpaceQuery(NamedTuple):
     """The number of addresses in the aligned block that is needed, a power of two."""
 
     @property
-    def is_refill(self) -> bool:
+    def matches_any_address(self) -> bool:
         """Whether any single address of the pool slice satisfies the query."""
         return self.size == 1 and not self.within
 
@@ -72,7 +72,7 @@ class Search:
     """How often the ring had changed when the round started, or -1 if no round is in progress."""
     resume_at: float = math.inf
     """When to start the next round, in seconds on the monotonic clock."""
-    taken: tuple[Peer, int] | None = None
+    in_use_at: tuple[Peer, int] | None = None
     """
     The owner that reported all matching addresses as in use, and the number of the request that it refused.
     """
@@ -80,7 +80,7 @@ class Search:
     """The number of rounds that were repeated because the ring changed."""
     attempts: int = 0
     """The number of failed attempts to assemble a block, or to refill."""
-    silent: list[Peer] = field(default_factory=list)
+    unresponsive: list[Peer] = field(default_factory=list)
     """The owners that did not respond in this round, or were not ready."""
     accepts_partial: bool = False
     """Whether to accept less than a whole block of a pool with `block_size`, because no owner had one."""
@@ -88,35 +88,35 @@ class Search:
     """Whether an owner has granted addresses. Waiting clients are retried before the search continues."""
     failed: bool = False
     """Whether the last round has ended the search without a result."""
-    found_none: bool = False
+    client_search_failed: bool = False
     """For a refill, whether a client's search for the same query has failed since the refill last ran."""
     best_candidate: tuple[Range, int] | None = None
     """The candidate block with the most free addresses, and the number of those addresses."""
 
-    def begin(self, owners: Iterable[Peer], merge_count: int) -> None:
+    def begin_round(self, owners: Iterable[Peer], merge_count: int) -> None:
         """Starts a round that asks `owners` in order. `merge_count` counts the ring's changes so far."""
-        self.queue, self.merge_count, self.tries, self.silent = [*owners], merge_count, Counter(), []
+        self.queue, self.merge_count, self.tries, self.unresponsive = [*owners], merge_count, Counter(), []
 
     def end_round(self, merge_count: int, now: float, pause_s: float) -> None:
         """Ends a round in which no owner granted anything. The search fails, or schedules another round."""
-        if self.need is Need.REFILL or self.taken:
+        if self.need is Need.REFILL or self.in_use_at:
             self.failed = True
         elif self.merge_count != merge_count and (
             self.need is Need.COOLING or self.repeats < FREE_ROUNDS_MAX
         ):
             self.repeats += 1
-            self.again(now + pause_s)
+            self.schedule_round(now + pause_s)
         elif self.need is Need.FREE:
             self.need = Need.COOLING
-            self.again(now)
+            self.schedule_round(now)
         else:
             self.failed = True
 
-    def again(self, at: float) -> None:
+    def schedule_round(self, at: float) -> None:
         """Schedules a new round for the time `at`."""
         self.failed, self.merge_count, self.resume_at = False, -1, at
 
-    def refused(self, owner: Peer, reason: RefusalReason | None, tries_max: int) -> None:
+    def record_refusal(self, owner: Peer, reason: RefusalReason | None, tries_max: int) -> None:
         """
         Records an owner's refusal, or a timeout if `reason` is None.
 
@@ -128,4 +128,4 @@ class Search:
                 self.queue.append(owner)
                 return
         if reason in {None, RefusalReason.NOT_READY}:
-            self.silent.append(owner)
+            self.unresponsive.append(owner)

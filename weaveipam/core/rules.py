@@ -1,20 +1,23 @@
 """
 The safety rules of the consensus protocol.
 
-Each rule is a method, and its docstring starts with the rule's name. `docs/design/safety.md` lists the rules
-under the same names, and explains why they are sufficient. `python -m simulations explore --without NAME`
-disables one rule and prints a counterexample.
+Each rule is a separate method, however trivial, so that the model checker can disable it and show that it is
+necessary: `python -m simulations explore --without NAME` prints a counterexample. Each docstring starts with
+that name. `docs/design/safety.md` lists the rules under the same names, and explains why they are sufficient.
 
 The rules use these terms:
 
 - The *electors* are the voting members, and a *quorum* is a majority of them. The *first elector* is the one
-  whose identity sorts first.
+  whose identity sorts first. The *roster* is their list of admitted members.
 - A *vote* is a proposal that a member has accepted, together with its ballot.
-- A *statement* is an entry of the ring: the owner of a range, the statement's author, and a version
-  (*token*).
+- A *statement* (`Run`) is an entry of the ring: the owner of a range, the statement's author, and a version
+  (*token*). The token's *generation* is the number of a decision.
 - A member that is being removed is *fenced*: the other members ignore it once they have promised. It is
   *closed* once a decision has ended its membership, until a decision reclaims its addresses.
+- If a removal destroys the quorum, an operator must list all remaining members, the *survivors*.
 - A member *withholds* addresses when it stops allocating them because a pool is about to lose them.
+- A decision can *mark* an unreachable member as absent; see `decisions/absences.py`.
+- A *name* is a sticky name or a cluster-wide key, of which the electors store a *record*.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ from weaveipam.core.protocol.values import RingRuns
 
 
 class Rules:
-    """The safety rules, as methods that the model checker (the *explorer*) can override one at a time."""
+    """The safety rules, as methods that the model checker can override one at a time."""
 
     def vote_to_repeat(self, votes: Iterable[Vote]) -> Vote | None:
         """
@@ -163,10 +166,10 @@ class Rules:
 
     def restates_owners(self, *, all_promised: bool) -> bool:
         """
-        `restated`: unless all members have promised, a decision restates who owns the excluded addresses.
+        `restated`: unless all members have promised, a decision reissues the addresses that it excludes.
 
-        The addresses get the decision's generation, so a member that has missed the decision cannot receive
-        and allocate them.
+        The addresses keep their owners but get the decision's generation. A member that has missed the
+        decision ignores that generation, so it cannot receive and allocate them.
         """
         return not all_promised
 
@@ -175,7 +178,9 @@ class Rules:
         return statements
 
     def is_own_vote(self, *, same_ballot: bool) -> bool:
-        """`own-ballot`: a member treats its vote as the decision only if that same ballot was completed."""
+        """
+        `own-ballot`: a member applies the proposal that it accepted only if the same ballot was decided.
+        """
         return same_ballot
 
     def learns_from(self, sender: Peer, fenced: Collection[Peer]) -> bool:
@@ -187,7 +192,9 @@ class Rules:
         return sender not in fenced
 
     def skips(self) -> int:
-        """`skips`: survivors give their decision a higher number than the lost electors have used."""
+        """
+        `skips`: survivors skip this many decision numbers, so their decisions supersede the lost electors'.
+        """
         return SURVIVORS_SKIP
 
     # Members that are marked as absent
@@ -262,10 +269,10 @@ class Rules:
 
     def may_complete(self, *, admitted: bool, same: bool) -> bool:
         """
-        `passed-over`: a member that is not yet admitted completes only the exact decision that it accepted.
+        `passed-over`: a member that is not yet admitted applies its vote only if it equals the decision.
 
         If all electors that knew the member were removed, the others may have made a different decision
-        without it.
+        without it. `same` is whether the vote results in the configuration that was decided.
         """
         return admitted or same
 
@@ -273,8 +280,8 @@ class Rules:
         """
         `admits`: a decision admits only the members that it makes electors.
 
-        Other members have accepted the proposal too, but the ballot that completed it may not have known
-        them.
+        Having accepted the proposal is not enough for admission, because a later ballot may have decided it
+        without knowing that member.
         """
         return elector
 

@@ -46,4 +46,4 @@ class NodeSettings:
     on_kubernetes: bool = False
     """Whether messages also suggest what to do with Node objects."""
     common_options: tuple[tuple[str, str], ...] = ()
-    """The names and values of options that should be equal on all members. They are only compared."""
+    """The names and values of options that should be equal on all members, so that a mismatch is reported."""

@@ -1,18 +1,22 @@
 """
 Lets the removal of a member finish while other members are down.
 
-Normally a removal needs a *promise* (a Paxos phase 1 response) from every remaining member, because any of
-them may have received addresses from the removed member. Until then the removed member is *closed*: it is no
-longer a member, but still owns its addresses.
+Suppose that node X is removed while node P is down. X may have transferred some addresses to P without any
+other member knowing, so it is unsafe to reassign X's addresses. Normally the removal therefore needs a
+*promise* (a Paxos phase 1 response) from every remaining member. Until then X is *closed*: it is no longer a
+member, but still owns its addresses.
 
-To avoid waiting for a member that has been unreachable for a while, a decision *marks* it as absent. Every
-daemon that knows this decision transfers nothing to the marked member. It also *renews* its own addresses,
-which raises their version (*token*) to the decision's number. Only a daemon that knows the decision can own a
-renewed address, so the address cannot reach the marked member, not even through a third daemon. A removal can
-therefore reclaim the address without the marked member's promise.
+The cluster avoids that wait by ruling P out in advance, while X is still running:
 
-The first decision for which the member promises clears its mark, and the member proposes such a decision soon
-after it learns of the mark. `docs/design/safety.md` has the full argument.
+1. When P has been unreachable for a while, a decision *marks* it as absent.
+2. Every daemon that knows this decision stops transferring addresses to P.
+3. Each of those daemons *renews* its addresses: it raises their version (*token*) to the decision's number.
+
+Only a daemon that knows the decision can own a renewed address, so the address cannot reach P, not even
+through a third daemon. A removal can therefore reclaim renewed addresses without P's promise.
+
+When P returns and learns of its mark, it proposes a decision, because the first decision in which it takes
+part clears the mark. `docs/design/safety.md` has the full argument.
 """
 
 from __future__ import annotations
@@ -30,15 +34,16 @@ from weaveipam.core.state.settings import AllocationSettings
 
 CHECKS_MIN = 2
 """
-The minimum number of consecutive housekeeping checks that must find a member unreachable to mark it.
+The minimum number of consecutive `Housekeeping` checks that a member must miss before it is marked.
 
 A restart takes less time than that.
 """
 MEMBERS_PER_CHECK = 8
 """
-The number of members for which one more check is required.
+The required number of checks grows by one for every this many members.
 
-Larger clusters wait longer, because every member announces its renewed tokens to all others.
+Larger clusters wait longer because a mark is more expensive there: every member announces its renewed tokens
+to all others.
 """
 CHECKS_MAX = 40
 """The maximum number of required checks, however large the cluster is."""
@@ -88,7 +93,11 @@ def reclaimable_members(
 def sharing_owners(
     kept: Iterable[Allocation], rings: Mapping[RingId, Ring], reachable: Collection[Peer]
 ) -> frozenset[Peer]:
-    """Returns all owners of each allocation in `kept` that is partly owned by an unreachable member."""
+    """
+    Returns all owners of those allocations whose addresses partly belong to an unreachable member.
+
+    An allocation can have several owners if its addresses were being transferred when a member failed.
+    """
     found: set[Peer] = set()
     for allocation in kept:
         owners = set(owners_of(allocation, rings))

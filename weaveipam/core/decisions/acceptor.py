@@ -1,15 +1,21 @@
 """
 The Paxos acceptor and learner of a member.
 
-`AcceptorState` holds the promise and the *vote* (the accepted proposal) for the next decision. It is
-immutable, so that the model checker can run the same code: each method returns the next state, which must be
-on stable storage before the response is sent. Electors (the voting members) also store the *roster*, which
-lists all members that they have admitted.
+`AcceptorState` holds what the member has promised and accepted for the next decision. It is immutable, so
+that the model checker can run the same code: each method returns the next state, which must be on stable
+storage before the response is sent. `Acceptor` persists that state, and applies each complete decision to
+this daemon's pools and rings.
 
-`Acceptor` persists that state, and applies each complete decision to this daemon's pools and *rings* (the
-maps from addresses to owners). An entry of a ring is called a *run* or *statement*, and the *genesis* is the
-cluster's initial state. `weaveipam.core.rules` has the safety rules, and defines the terms *fenced*, *closed*
-and *withhold*. `names.py` explains name records.
+This module uses the following terms, and `weaveipam.core.rules` has the safety rules that it follows:
+
+- A *vote* is the proposal that a member has accepted.
+- The *roster* lists the members that the electors (voting members) have admitted to the cluster.
+- The *genesis* is the cluster's initial state.
+- A *run* or *statement* is one entry of a ring: a range, its owner, its author and a version.
+- A member is *fenced* (ignored by the others) during the ballot that removes it. After that it is *closed*
+  until a decision reclaims its addresses.
+- A member *withholds* addresses when it stops allocating them because a pool is about to lose them.
+- *Name records* are the electors' replicas of sticky names and durable allocations; see `names.py`.
 """
 
 from __future__ import annotations
@@ -145,17 +151,23 @@ class AcceptorState:
     @property
     def withheld(self) -> tuple[RingRanges, ...]:
         """
-        The addresses that this member must not allocate: `withholds`, plus those that its vote removes.
+        The addresses that this member must not allocate until the next decision.
 
-        If this member could allocate an address that its vote removes from a pool, a proposer could not
-        conclude from the address being in use that the proposal has failed.
+        They are the addresses in `withholds`, plus those that the accepted proposal removes from a pool. A
+        proposer relies on the latter: if such an address is in use at a member, that member cannot have
+        accepted the proposal.
         """
         return self.withheld_among(lambda _put, _drop: self.pools)
 
     def withheld_among(
         self, concerned: Callable[[Sequence[Pool], Sequence[str]], tuple[Pool, ...]]
     ) -> tuple[RingRanges, ...]:
-        """Computes `withheld` from only the pools that the vote affects, which `concerned` must return."""
+        """
+        Computes `withheld` without examining every pool.
+
+        `concerned` receives the pools that the vote creates or replaces and the names of those that it
+        deletes. It must return the current pools that these changes affect.
+        """
         if self.vote is None:
             return self.withholds
         put, drop = self.vote.command.put, self.vote.command.drop
@@ -203,7 +215,8 @@ class AcceptorState:
             return self, Declined(request.number, request.ballot, Objection.HEARD, self.promised, running)
         fenced = self.fenced.union(request.fenced)
         same_ballot = request.ballot == self.promised
-        # The proposer may still count an earlier promise of this ballot, which lacks the new member.
+        # Keep the flag within a ballot, because the proposer may still count this member's earlier promise,
+        # whose roster lacks the new member.
         roster_grew = self.roster_grew and same_ballot
         withholds = request.vacates
         until_decided = self.config.by_majority and rules.withholds_until_decided()
@@ -287,7 +300,11 @@ class AcceptorState:
         )
 
     def found(self) -> AcceptorState:
-        """Returns the first state of a cluster whose genesis counts as the decision to set `by_majority`."""
+        """
+        Returns the state of a newly formed cluster, which makes majority decisions from the start.
+
+        Its genesis counts as decision 1, which sets `by_majority`.
+        """
         return replace(self, config=replace(self.config, number=1, by_majority=True))
 
     def _without_ballot(self, config: ClusterConfig) -> AcceptorState:
@@ -302,7 +319,12 @@ class AcceptorState:
         )
 
     def stores_names(self) -> bool:
-        """Returns whether this member now stores name records, as an elector or a sole elector's standby."""
+        """
+        Returns whether this member currently accepts name records from their owners.
+
+        Electors do, and so does any member while there is only one elector. No member does while it has
+        promised not to store new names.
+        """
         is_holder = stores_records(self.me, self.config.electors)
         return self.config.by_majority and is_holder and not self.freezes_names
 
@@ -375,7 +397,12 @@ class AcceptorState:
 
 
 def still_running(heard: Iterable[Peer], request: Prepare, rules: Rules = RULES) -> tuple[Peer, ...]:
-    """Returns the `heard` members whose removal must wait because it is not forced, sorted."""
+    """
+    Returns the members in `heard` whose removal must be delayed, sorted.
+
+    `heard` contains the members that have recently sent a packet, and so appear to be running. They can be
+    removed only by force.
+    """
     running = (peer for peer in heard if rules.refuses_removal([peer], forced=peer in request.forced))
     return tuple(sorted(running))
 
@@ -477,7 +504,11 @@ class Acceptor:
 
     @property
     def needs_name_list(self) -> bool:
-        """Whether this member has so many tombstones that a ballot should replace them with a name list."""
+        """
+        Whether this member stores so many tombstones that a ballot should compact its name records.
+
+        The ballot distributes the complete list of names in use, which makes the tombstones unnecessary.
+        """
         return self._local.names.needs_list
 
     @property
@@ -488,7 +519,11 @@ class Acceptor:
 
     @property
     def has_removed_owners(self) -> bool:
-        """Whether a removed member still owns addresses, because only an absent member knew of a transfer."""
+        """
+        Whether a removed member still owns addresses.
+
+        This happens if the removal overlooked a transfer that only an absent member knew about.
+        """
         return not self._removed.isdisjoint(self._local.rings.owners)
 
     def save(self, state: AcceptorState, now: float) -> list[Step]:

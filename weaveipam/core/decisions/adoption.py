@@ -1,17 +1,22 @@
 """
 Stores the allocations that this daemon inherits from a removed member, without making pods wait.
 
-When the cluster decides to remove a member, it preserves the member's sticky names and durable allocations.
-The daemon that receives them is the *heir*, and storing them there is called *adoption*. `inheritance.py`
-determines which of them this daemon inherits.
+When the cluster removes a member, it preserves the member's sticky names and durable allocations. The daemon
+that receives them is the *heir*, and storing them there is called *adoption*. `inheritance.py` determines
+which of them this daemon inherits.
 
-If there are many, the write that applies the decision only takes the inherited addresses out of the free
-space, and stores an `Adopting` record. Each later write adopts one slice, and at the end the unused addresses
-return to the pool. The allocations themselves are in the stored configuration, so a daemon that restarts can
-finish the work.
+Storing thousands of allocations in one write would block the daemon, so a large adoption has three stages:
 
-During an adoption the daemon knows only some of its allocations. So `Node` serves only pods, and `Acceptor`
-finishes the adoption before it promises or applies another decision.
+1. The write that applies the decision takes the inherited addresses out of the free space, and stores an
+`Adopting` record that lists the remaining work.
+2. Each later write stores one slice of the allocations.
+3. The inherited addresses that turned out to be unused return to their pools.
+
+The allocations themselves are part of the stored cluster configuration, so a daemon that restarts can finish
+the work.
+
+During an adoption the daemon knows only some of its allocations. `Node` therefore serves only pods, and
+`Acceptor` finishes the adoption before it promises or applies another decision.
 """
 
 from __future__ import annotations
@@ -86,6 +91,8 @@ class Adoption:
 
     def _start(self, record: Adopting, config: ClusterConfig) -> None:
         """Takes the inherited addresses out of the free space, and prepares the generator."""
+        # Despite its name, the stored field `closed` lists the addresses that are blocked during the
+        # adoption.
         for span in record.closed:
             for addresses in span.ranges:
                 self._local.pools.remove_free(span.ring, addresses)
@@ -128,6 +135,7 @@ class Adoption:
                 self._reopen(ring, unused[first : first + self._slice_size])
                 yield []
         self._work, self.keys = None, frozenset()
+        # Make the node retry the requests that had to wait for the adoption.
         local.changes.conditions = True
         yield [Persist((), (record.record_key,), Durability.HOST)]
 
@@ -139,9 +147,10 @@ class Adoption:
 
 def _slices(holders: Mapping[int, str], size: int) -> tuple[KeptSlice, ...]:
     """
-    Groups ascending indexes into slices of at most `size` consecutive indexes that have the same holder.
+    Groups the indexes in `holders` into slices of at most `size` consecutive indexes.
 
-    The slices are returned in reverse order, so that `pop` takes the first.
+    The indexes must be in ascending order. All allocations in a slice come from the same removed member. The
+    slices are returned in reverse order, so that `pop` takes the first.
     """
     slices: list[KeptSlice] = []
     start, stop, holder = 0, 0, ""

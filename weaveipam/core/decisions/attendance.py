@@ -1,15 +1,14 @@
 """
 Estimates which members can currently take part in a decision.
 
-The proposer uses this estimate to choose when to start a ballot, and how long to wait for promises. The
-estimate is based on gossip and on recent ballots, and can be wrong, so it never determines which addresses a
-decision may take.
+The proposer uses this estimate to choose when to start a ballot, and how long to wait for promises (Paxos
+phase 1 responses). The estimate is based on gossip and on recent ballots. It can be wrong, so it never
+determines which addresses a decision may take.
 
-In this module, *present* and *absent* mean that gossip considers a member reachable or unreachable. An absent
-member is not necessarily *marked* as absent by a decision (see `absences.py`).
-
-A pool change that removes addresses needs a promise from each of their owners. An address is *unconfirmed* if
-a ballot wanted to remove it from its pool, but no promising member reported that it owns the address.
+- A member is *present* if gossip considers it reachable, and *absent* otherwise. This is unrelated to whether
+  a decision has marked it as absent (see `absences.py`).
+- Removing an address from a pool needs the promise of the address's owner. The address is *unconfirmed* if a
+  ballot tried to remove it, but none of the members that promised reported owning it.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ class Attendance:
         The addresses that recent ballots could not remove from their pools, because no owner confirmed them.
         """
         self._possible_holders: frozenset[Peer] = frozenset()
-        """The members that had not responded to the last of those ballots, and so may hold the addresses."""
+        """The members that did not respond to the last such ballot, any of which may own those addresses."""
         self._unconfirmed_retry = Retry(
             settings.repeat_s, UNCONFIRMED_PAUSE_MAX * settings.repeat_s, at=-math.inf
         )
@@ -168,7 +167,8 @@ class Attendance:
         holders = self._possible_holders - state.config.former_peers
         if now < self._unconfirmed_retry.at and not any(self.is_expected(member, now) for member in holders):
             attributed = [span for member_spans in awaited.values() for span in member_spans]
-            # The requested addresses that are unconfirmed, and not yet attributed to a member above.
+            # Select the requested addresses that are unconfirmed, except those that already have an awaited
+            # owner. The inner subtraction yields the requested addresses that are not unconfirmed.
             unconfirmed = subtract_spans(spans, (*attributed, *subtract_spans(spans, self._unconfirmed)))
             if unconfirmed:
                 for member in holders:

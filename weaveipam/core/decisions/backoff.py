@@ -1,4 +1,9 @@
-"""Randomized backoff for a Paxos proposer whose ballot was preempted, so that one competitor wins."""
+"""
+Randomized backoff for a Paxos proposer whose ballot was preempted by a higher one.
+
+If two proposers retried immediately, they could keep preempting each other. A random delay lets one of them
+finish.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,8 @@ class Backoff:
     """
     Chooses the delay before the next ballot. It grows with the round-trip time, and with each lost ballot.
 
-    A decision ends the delay early, so a long delay holds up a request only if the winner fails to finish.
+    The proposer stops waiting as soon as it learns of a decision. A long delay therefore affects a request
+    only if the competing proposer fails to finish.
     """
 
     def __init__(self, settings: AllocationSettings, rng: Random) -> None:

@@ -2,18 +2,25 @@
 One Paxos ballot, as its proposer sees it.
 
 The proposer collects promises (phase 1), chooses a `Command`, and collects acceptances (phase 2). `Proposal`
-is immutable, so that the model checker can run the same code: each method returns the next state.
+is immutable, so that the model checker can run the same code: each method returns the next state. Nothing
+here is persisted, so a proposer that restarts begins a higher ballot.
 
-The proposer asks every member that is not *fenced* (being removed), and each elector's promise can reveal
-more members. A majority of the electors (voting members) is a quorum, but the command may take addresses only
-from members that have promised, or from fenced members if every member that could have received their
-addresses has promised. A removed member whose addresses cannot be reclaimed yet stays *closed* until a later
-decision reclaims them.
+A majority of the electors (voting members) suffices for a decision. The proposer nevertheless asks all
+members, because their promises determine which addresses the command may reassign. It may take addresses from
+a member that has promised. It may take those of a removed member only if every member that could have
+received them by transfer has promised.
 
-A *statement* is an entry of the ring, which assigns a range to an owner. A *candidacy* describes how suitable
-a member is as an elector. For name addresses see `names.py`, and for absence marks see `absences.py`.
+- A member is *fenced* (ignored by the others) during the ballot that removes it. If its addresses cannot be
+  reclaimed yet, it stays *closed* until a later decision reclaims them.
+- A *statement* or *run* is an entry of the ring, which assigns a range to an owner. A *span* is a set of
+  ranges in one ring.
+- A *vote* is a proposal that a member has accepted in an earlier ballot.
+- To *vacate* addresses is to remove them from their pool. Members *withhold* (stop allocating) such addresses
+  until the decision.
+- The *survivors* are all remaining members. An operator must list them if a removal destroys the quorum.
+- A *candidacy* describes how suitable a member is as an elector.
 
-Nothing here is persisted. After a restart, the proposer starts a higher ballot.
+`names.py` explains name addresses and heirs, and `absences.py` explains how members are marked as absent.
 """
 
 from __future__ import annotations
@@ -53,6 +60,7 @@ class DecisionRequest:
     """The changes that an operator, a client or `Housekeeping` asks the members to decide."""
 
     removes: frozenset[Peer] = frozenset()
+    """The members to remove from the cluster."""
     forced: frozenset[Peer] = frozenset()
     """The members in `removes` that are removed even if other members have recently heard from them."""
     survivors: frozenset[str] | None = None
@@ -96,7 +104,11 @@ class DecisionRequest:
         return bool(self.put or self.drop or self.open or self.close)
 
     def is_made_by(self, command: Command | None) -> bool:
-        """Returns whether a command makes exactly the requested pool or network changes; False if none."""
+        """
+        Returns whether a command makes exactly the pool and network changes of this request.
+
+        Returns False if there is no command, or if the request changes no pool or network.
+        """
         if command is None or not self.changes_pools:
             return False
         made = (command.put, command.drop, command.open, command.close)
@@ -123,7 +135,7 @@ class Proposal:
     addresses that are being added to a pool, which may still be allocated from an earlier pool.
     """
     quorum: frozenset[Peer]
-    """All remaining members that are known so far. Despite the name, this is not only a majority."""
+    """All remaining members that are known so far. Each elector's promise can reveal more of them."""
     asked: int = 1
     """The number of `Prepare` rounds in this ballot so far."""
     promised: frozenset[Peer] = frozenset()
@@ -159,6 +171,7 @@ class Proposal:
     command: Command | None = None
     """The proposed value, or None while the ballot is in phase 1."""
     accepted: frozenset[Peer] = frozenset()
+    """The members that have accepted the command."""
 
     @classmethod
     def begin(
@@ -203,10 +216,10 @@ class Proposal:
 
     def with_survivors(self, survivors: Iterable[Peer]) -> Proposal:
         """
-        Returns the ballot extended to the operator's survivors, which perhaps no remaining elector knows.
+        Returns the ballot with the survivors that the operator has listed added to its participants.
 
-        Removed members are not asked, because they could mistake a `Prepare` for proof that their last vote
-        was decided.
+        The remaining electors may not know all of them. Removed members are not added, because they could
+        mistake a `Prepare` for proof that their last vote was decided.
         """
         return replace(self, quorum=self.quorum.union(survivors) - self.gone)
 
@@ -216,10 +229,11 @@ class Proposal:
 
     def with_withholding_postponed(self) -> Proposal:
         """
-        Returns the ballot with `vacates` postponed until a quorum has promised.
+        Returns the ballot without any addresses to withhold in its first round.
 
-        Only a decision ends withholding, so members without a quorum would withhold the addresses until their
-        partition heals.
+        `with_next_round` adds them once a quorum has promised. Members withhold addresses until the next
+        decision, so a ballot on the minority side of a network partition would otherwise block those
+        addresses until the partition heals.
         """
         return replace(self, vacates=())
 
@@ -304,7 +318,12 @@ class Proposal:
 
     @property
     def asked_to_accept(self) -> frozenset[Peer]:
-        """The members that receive the command. Its roster includes every member that they have admitted."""
+        """
+        The members that are asked to accept the command, which are those that have promised.
+
+        Their promises have been counted, so the roster in `Accept` includes every member that they have
+        admitted.
+        """
         return self.quorum & self.promised
 
     @property
@@ -336,16 +355,20 @@ class Proposal:
         return can_finish and rules.is_majority(self.state.electors, self.promised)
 
     def _needs_survivors(self, rules: Rules) -> bool:
-        """Returns whether the current electors, or those of any vote, lose their quorum through fencing."""
+        """
+        Returns whether the removal destroys a quorum, so that the operator must list the survivors.
+
+        It considers the current electors, and the electors that each earlier proposal would install.
+        """
         electorates = [self.state.config.electors, *(vote.command.electors for vote in self.votes)]
         return not all(rules.electors_suffice(self.fenced, electorate) for electorate in electorates)
 
     def survivors_problem(self, rules: Rules = RULES) -> str:
         """
-        Explains why the operator must list the survivors, or which names are wrong; empty if neither.
+        Returns an error message if a required list of survivors is missing or wrong, and otherwise "".
 
-        The proposer has already checked the list before it fenced any member. An unlisted member that only
-        other members knew must promise too, but does not end the ballot.
+        The proposer has already checked the list before it fenced any member. If the promises reveal a member
+        that is not on the list, that member must promise too, but the ballot continues.
         """
         if not self._needs_survivors(rules):
             return ""
@@ -359,7 +382,8 @@ class Proposal:
     def with_next_round(self, rules: Rules = RULES) -> Proposal | None:
         """Returns the ballot in its next `Prepare` round, or None if the promises suffice for a command."""
         more = self.with_more_spans() if self._takes_addresses(rules) else None
-        # Members withhold addresses until the decision, so repeating a proposal needs no new promises.
+        # Ask the members to withhold the request's addresses if that was postponed. An earlier proposal needs
+        # no such round, because members withhold its addresses until the decision.
         is_asked = self.vacates == self.request.vacates
         return more or (None if is_asked else replace(self.again(), vacates=self.request.vacates))
 
@@ -425,7 +449,8 @@ class Proposal:
         """
         Returns a round that asks for the names in use, or None if they are not needed or already known.
 
-        Members cannot use new names from then until the decision, so the proposer asks this question last.
+        A member that has listed its names cannot use new ones until the decision. To keep that pause short,
+        this is the last round of phase 1.
         """
         if self.asks_names or not (self.request.name_space or self.request.may_have_records):
             return None
@@ -470,8 +495,8 @@ class Proposal:
         """Returns the vote whose command this ballot must repeat, or None if it is free to choose."""
         votes = self.votes
         if votes and self._skips(rules):
-            # Ballots of the lost electors can be ignored, because no survivor has completed one, and after
-            # its promise none will.
+            # Ignore the proposals that the lost electors made. No survivor has completed one of them, and
+            # none will after its promise. Only the survivors' own proposals skip numbers.
             votes = tuple(vote for vote in votes if vote.command.skips)
         return rules.vote_to_repeat(votes)
 
@@ -526,8 +551,8 @@ class Proposal:
         losers = frozenset(
             peer for peer in losers if not subtract_spans(owned_by([peer], owners), self.spans)
         )
-        # An heir can adopt only a whole allocation, so a member keeps its addresses for now if it shares an
-        # allocation with an owner that neither has promised nor loses its addresses.
+        # An allocation must be inherited as a whole. So if part of it belongs to a member that has not
+        # promised and is not being removed, postpone reclaiming the addresses of its other owners.
         while shared := losers & sharing_owners(
             orphaned_allocations(names, owners, losers), owners, losers | self.promised
         ):

@@ -46,9 +46,7 @@ class Candidacies:
         self._reported_until = -math.inf
         """When `_reported_leaving` expires."""
         self._leaves_until = -math.inf
-        """
-        The time until which this member counts as leaving, because a client of any daemon has reported so.
-        """
+        """The time until which this member counts as leaving, because a client has reported its deletion."""
 
     def own(self, now: float) -> Candidacy:
         """Returns this member's current candidacy."""
@@ -95,7 +93,12 @@ class Candidacies:
         return self._messages_to(self._acceptor.state.config.electors, own)
 
     def repeat(self, header: Header) -> list[SendMessage]:
-        """Repeats the candidacy with the ack to an elector's ping, in case an announcement was lost."""
+        """
+        Returns this member's candidacy to send along with the ack to a ping, if the sender is an elector.
+
+        This repairs a lost announcement. A member that has only ever had the default candidacy sends nothing,
+        because the electors assume the default.
+        """
         if not self._has_announced_non_default or self._announced is None:
             return []
         if header.sender not in self._acceptor.state.electors:
@@ -114,7 +117,7 @@ class Candidacies:
         return []
 
     def hear(self, member: Peer, candidacy: Candidacy) -> bool:
-        """Records another member's candidacy, and returns whether the change can affect the electors."""
+        """Records another member's candidacy, and returns whether it has changed."""
         before, self._received[member] = self._received.get(member, Candidacy()), candidacy
         return before != candidacy
 

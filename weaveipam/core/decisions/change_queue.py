@@ -111,7 +111,12 @@ class ChangeQueue:
     def skip_draining(
         self, config: ClusterConfig, can_begin: Callable[[DecisionRequest], bool]
     ) -> QueuedChange:
-        """Lets changes that can begin overtake the draining first change. Returns the new first change."""
+        """
+        Reorders the queue after a ballot has found that the first change still has to drain.
+
+        All later changes that `can_begin` accepts move ahead of it, starting with those that are not draining
+        themselves. Returns the change that is now first.
+        """
         draining = self._queue[0]
         draining.is_draining = True
         ready = [

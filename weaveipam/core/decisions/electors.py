@@ -2,11 +2,12 @@
 Chooses the electors: the few voting members that make decisions and admit new members.
 
 Each decision chooses the next electors among the members that take part in it. Changing the electors is
-expensive, because the new electors must receive all name records. So an elector stays unless it is about to
-leave, it is unreachable, or another choice is clearly better.
+expensive, because the new electors must receive the replicas of all sticky names and durable allocations. So
+an elector stays unless it is about to leave, it is unreachable, or another choice is clearly better.
 
-The choice is based on hints, mainly the `Candidacy` in which a member reports its zone and the state of its
-node. A wrong hint can block decisions, but never makes a decision unsafe.
+The choice is based on hints, mainly the `Candidacy` in which each member reports its zone and the state of
+its node. A member is `leaving` if its node is cordoned or about to be deleted, and `may_stay` if the node is
+merely cordoned. A wrong hint can block decisions, but never makes a decision unsafe.
 """
 
 from __future__ import annotations
@@ -22,14 +23,18 @@ from weaveipam.core.rules import RULES
 
 RACKS = 3
 """
-If no zones are known, each third of the sorted member names is treated as a rack that can fail as a whole.
+The number of racks to assume if no zones are known.
+
+The members are sorted by name and divided into this many groups, each of which may fail as a whole.
 """
 TOLERANT_MIN = 3
 """The smallest number of electors that tolerates a failure."""
 
 
 def elector_count(member_count: int) -> int:
-    """Returns the ideal number of electors: the largest odd number within `member_count` and the maximum."""
+    """
+    Returns the ideal number of electors: the largest odd number up to `member_count` and `ELECTORS_MAX`.
+    """
     return min(ELECTORS_MAX, (member_count - 1) // 2 * 2 + 1)
 
 
@@ -81,8 +86,9 @@ def _with_cordoned(
     """
     Adds cordoned members until the electors tolerate a failure. Returns () if there are too few of them.
 
-    Cordoned electors are the smaller risk. If they all disappear, the controller lists the survivors, whereas
-    the failure of a sole elector blocks all decisions until an operator intervenes.
+    Cordoned electors are less risky than a single elector. If the cordoned nodes are all deleted, the
+    controller recovers automatically by listing the remaining members. If a single elector fails, all
+    decisions are blocked until an operator intervenes.
     """
     others = {member: candidacies.get(member, _UNKNOWN) for member in responding if member not in chosen}
     if not any(candidacy.may_stay for candidacy in others.values()):
@@ -140,7 +146,12 @@ class _Candidates:
         return chosen
 
     def pick_from_scratch(self) -> set[Peer]:
-        """Selects electors from scratch, and fewer than usual if only that survives the loss of any zone."""
+        """
+        Selects electors without preserving the current set.
+
+        It selects fewer electors than usual if that is the only way to keep a quorum after losing any one
+        zone.
+        """
         count = elector_count(len(self.members))
         usual = self.pick(count)
         if not self._has_zones or not self._is_vulnerable(usual):
@@ -149,7 +160,11 @@ class _Candidates:
         return next((electors for electors in fewer if not self._is_vulnerable(electors)), usual)
 
     def sort_key(self, electors: set[Peer]) -> tuple[bool, int, int]:
-        """Returns a sort key that is lower for better electors. It is coarse, so joins rarely change them."""
+        """
+        Returns a sort key that is lower for a better set of electors.
+
+        The key is deliberately coarse, so that a new member rarely causes the electors to change.
+        """
         control_planes = sum(self._candidacy_of(elector).control_plane for elector in electors)
         return self._is_vulnerable(electors), -elector_count(len(electors)), -control_planes
 

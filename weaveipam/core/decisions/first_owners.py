@@ -22,9 +22,11 @@ from weaveipam.core.state.home_ranges import only_host
 SHARE_MIN = 32
 """The smallest share for one member. With far fewer addresses, the member would immediately request more."""
 FIRST_OWNERS_MAX = 5
-"""The maximum number of first owners of a manual pool (one that serves only explicit requests)."""
+"""The maximum number of first owners of a manual pool, which serves only requests that specify it."""
 DIVIDED_RANGES_MAX = 64
-"""The most ranges that are divided among those owners individually. The rest are divided as one set."""
+"""
+The maximum number of ranges of a manual pool that are split individually. Any others are split as a set.
+"""
 
 
 def first_owners(
@@ -42,8 +44,8 @@ def first_owners(
     shares = _shares(span, pools, len(members))
     groups: list[tuple[tuple[Range, ...], Sequence[Peer]]]
     groups = [((share,), [member]) for share, member in zip(shares, members, strict=False)]
-    # A controller allocates from manual pools, which have one range for each of its objects. The controller
-    # moves to another node if its node fails, so no range may depend on a single member.
+    # The controller allocates from manual pools, in which each range belongs to one Kubernetes object. Split
+    # every range among a few members, so that it stays usable if the controller's node fails.
     owners_of_rest = members[: FIRST_OWNERS_MAX if pools and all(pool.manual for pool in pools) else 1]
     others = subtract(span.ranges, shares)
     divided = [part for part in others if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]

@@ -1,25 +1,27 @@
 """
-Finds the decisions that no client requests, such as finishing a ballot or replacing an elector.
+Finds the decisions that the cluster needs although no client has requested them.
 
-Each member runs a periodic check. Below, the *first elector* is the reachable elector whose identity sorts
-first.
+Each member runs a periodic check. To avoid competing proposals, most of the work falls to the *first
+elector*, which here means the reachable elector whose identity sorts first.
 
-Any member may finish a ballot that another member has started. So that they do not all try at the same time,
-each member waits until a number of consecutive checks have found the same unfinished ballot:
+**Finishing a ballot.** Any member may finish a ballot that another member has abandoned. It waits until
+several consecutive checks have found the same unfinished ballot:
 
 - one check for the proposer itself, after a restart;
 - two checks for the first elector, or for every member if the proposer is unreachable;
 - six checks for all other members, which may be the only ones that know of the ballot.
 
-A member that has left the cluster is removed without an operator. The first elector proposes the removal, and
-the other electors do so later. If a daemon takes a new identity within seconds of leaving, it is possible
-that no elector has learned that it left. So the new identity proposes the removal too, and reports its
-earlier identity when it requests admission.
+**Removing a member that has left.** The first elector proposes the removal, and the other electors do so
+later. If a daemon rejoins with a new identity within seconds, no elector may have noticed that it left. So
+the new identity also proposes the removal, and reports its earlier identity when it requests admission.
 
-The first elector also proposes a decision if it would choose different electors, if the addresses of closed
-members can be reclaimed, if a member should be marked as absent, or if the configuration lacks `by_majority`.
-If electors are unreachable or leaving, every elector proposes replacing them, because the first elector may
-not have admitted the member that can replace them.
+**Replacing electors.** The first elector proposes a better set of electors if there is one. If an elector is
+unreachable or leaving, the other electors propose too, because the first elector may not know the member that
+can replace it.
+
+**Other maintenance.** The first elector also proposes to mark long-unreachable members as absent, to reclaim
+the addresses of *closed* (removed) members, and to switch an old cluster to majority decisions. `absences.py`
+explains the first two.
 """
 
 from __future__ import annotations
@@ -76,7 +78,7 @@ class Housekeeping:
         self.previous_identity: Peer | None = None
         """This daemon's most recent identity that has left the cluster, according to its own disk."""
         self.replaced: dict[str, Peer] = {}
-        """By daemon name: the last identity that has left, as reported by its successor on the same disk."""
+        """For each daemon name, the identity that has left, as reported by the identity that replaced it."""
         self._last_ballot_state: tuple[int, Ballot | None, Ballot | None] | None = None
         """The decision number, promised ballot and accepted ballot at the last check."""
         self._unfinished_checks = 0
@@ -88,7 +90,11 @@ class Housekeeping:
         self._unreachable_checks: dict[Peer, int] = {}
         """For each unreachable elector, the number of consecutive checks that have found it unreachable."""
         self._saw_leaving_elector = False
-        """Whether an elector was already leaving at the last check, so the first elector has had its turn."""
+        """
+        Whether an elector was already leaving at the last check.
+
+        If so, the first elector has had its chance to replace it, and any elector may now propose that.
+        """
         self.absences = AbsenceWatch(settings, rng)
 
     @property
@@ -179,8 +185,8 @@ class Housekeeping:
         left = self._left_members(state, present, first=first) | self.unremoved(state)
         finishes = self._unfinished_checks >= self._checks_needed(present, first=first)
         if finishes and state.withholds:
-            # This ballot may wait indefinitely, but each member that promises can allocate the withheld
-            # addresses again.
+            # Propose even without a quorum. Under the unanimous rules of an old cluster, promising a higher
+            # ballot lets a member allocate the withheld addresses again.
             return DecisionRequest()
         is_due = finishes or bool(left) or self._wants_other_electors(now, first=first)
         if has_majority and (is_due or (first and self._has_work_without_absent(now))):
@@ -196,7 +202,11 @@ class Housekeeping:
         return bool(self.members_to_mark(now)) or (bool(config.closed) and self._attendance.can_free())
 
     def members_to_mark(self, now: float) -> frozenset[Peer]:
-        """Returns the members that the next decision should mark as absent; none while any runs 0.3.0."""
+        """
+        Returns the members that the next decision should mark as absent.
+
+        The result is empty while any member may be running 0.3.0, which does not support these marks.
+        """
         state = self._acceptor.state
         overdue = self.absences.overdue.difference(state.config.absent_since)
         overdue = frozenset(member for member in overdue if not self._attendance.is_present(member))
@@ -284,7 +294,11 @@ class Housekeeping:
         return state is MemberState.LEFT or self.replaced.get(member.name) == member
 
     def unremoved(self, state: AcceptorState) -> frozenset[Peer]:
-        """Returns this daemon's earlier identity, as a set, if it has left but has not been removed yet."""
+        """
+        Returns this daemon's previous identity if it has left and is ready to be removed.
+
+        The result is a set with that one identity, or an empty set.
+        """
         earlier = self.previous_identity
         if earlier is None or earlier in state.config.former_peers or earlier in self._attendance.owners():
             return frozenset()

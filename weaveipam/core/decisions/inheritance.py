@@ -1,16 +1,17 @@
 """
 Determines which allocations this daemon inherits when members are removed, and stores them.
 
-The electors (voting members) store a *record* of each durable allocation and each *sticky name*, which
-reserves addresses for the next container with that name. A sticky name is *idle* while no container uses it.
-Each record is filed under the last address of its allocation, which `record_place` returns.
+Two kinds of allocation must survive the loss of their node: durable allocations, and *sticky names*, which
+reserve addresses for the next container with the same name. A sticky name is *idle* while no container uses
+it. The electors (voting members) store a replica of each, called a *record*, under the allocation's last
+address (`record_place`).
 
-A decision that removes a member preserves these allocations. The decision lists them as *kept*, and assigns
-their addresses to a remaining member, the *heir*. When `Acceptor` applies the decision, it uses this module
-in four steps:
+A decision that removes a member preserves these allocations. It lists them in `ClusterConfig.still_kept`, and
+assigns their addresses to a remaining member, the *heir*. When `Acceptor` applies the decision, it uses this
+module in four steps:
 
 1. `gained_ranges` finds the addresses that this daemon has gained.
-2. `inherited_allocations` selects the kept allocations within those addresses.
+2. `inherited_allocations` selects the preserved allocations within those addresses.
 3. `keep_newest` resolves conflicts with this daemon's own disk.
 4. `inherit` stores the allocations. `Adoption` calls it, in slices if there are many.
 
@@ -57,16 +58,16 @@ def inherited_allocations(
     local: LocalState, kept: Sequence[Allocation], gained: Mapping[RingId, Sequence[Range]]
 ) -> dict[int, Allocation]:
     """
-    Returns the `kept` allocations that this daemon inherits, keyed by their index in `kept`.
+    Returns the allocations in `kept` that this daemon inherits, keyed by their index in that sequence.
 
-    An allocation is inherited if its last address, under which the electors file its record, is in `gained`
-    (the result of `gained_ranges`). An allocation that this daemon was itself transferring together with its
-    key is left out, because `Donor` restores it from the unacknowledged grant.
+    An allocation is inherited if its last address is in `gained`, the result of `gained_ranges`. The
+    exception is an allocation that this daemon was itself transferring to the removed member together with
+    its key, because `Donor` restores it from the unacknowledged grant.
     """
     if not gained:
         return {}
     sent_places = {record_place(sent) for sent in local.grants.allocations() if not sent.waits}
-    # The loop runs over all kept allocations in one step, so it avoids creating `RingId` and `Range` objects.
+    # The loop visits every preserved allocation while clients wait, so it uses plain tuples and integers.
     bounds: dict[tuple[str, Family], list[int]] = {
         ring: [bound for part in ranges for bound in (part.start, part.stop)]
         for ring, ranges in gained.items()
@@ -176,7 +177,7 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
             if not _is_stored(local, allocation):
                 reports.append(lose_name(local, allocation))
         elif allocation.waits:
-            # A sticky name without a container counts as idle from now on, because its pod may have been
+            # The allocation is an idle sticky name. Its idle time starts now, because its pod may have been
             # running until the removal.
             idle = local.with_timestamp(allocation, now)
             local.receive_allocation(idle)

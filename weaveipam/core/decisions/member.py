@@ -1,9 +1,13 @@
 """
 The entry point for consensus, which dispatches messages to the acceptor, the proposer and the admission.
 
-Each *decision* is one numbered instance of Paxos, and the *electors* are the voting members. This module also
-helps members that have missed decisions to catch up. `weaveipam.core.rules` defines further terms, and
-`docs/design/safety.md` explains how the members make decisions and why that is safe.
+Each *decision* is one numbered instance of Paxos, and the *electors* are the voting members. A member that
+has missed decisions catches up by receiving the resulting cluster configuration from another member, which
+this module handles too.
+
+A member's *candidacy* describes how suitable it is as an elector (`candidacies.py`), and the *roster* lists
+the admitted members (`admission.py`). `weaveipam.core.rules` defines further terms, and
+`docs/design/safety.md` explains why the protocol is safe.
 """
 
 from __future__ import annotations
@@ -55,7 +59,7 @@ from weaveipam.core.state.settings import AllocationSettings
 NOTICE_INTERVAL_S = 1.0
 """The minimum number of seconds between two notices to removed daemons that still send packets."""
 EAGER_SHARE_POOLS_MAX = 32
-"""The maximum number of pools for which a member gets the configuration as soon as it appears to lag."""
+"""The number of pools up to which the configuration is sent as soon as a member appears to lag behind."""
 
 
 class DecisionMember:
@@ -75,7 +79,7 @@ class DecisionMember:
         self._membership = membership
         self._local = local
         self._readiness = readiness
-        """The node takes no part until it is `voting`, because its disk may be older than its promises."""
+        """This member ignores ballots until `voting` is set, because its disk may have lost a promise."""
         self.acceptor = Acceptor(me, settings, local)
         self.admission = Admission(settings, membership)
         self.candidacies = Candidacies(self.acceptor, local, membership)
@@ -117,8 +121,8 @@ class DecisionMember:
         Whether this member must not leave the cluster yet.
 
         It must stay if it has accepted a proposal that is not decided yet, or if the other electors would
-        have no quorum without it. It must also stay until its earlier identity is removed, because if two of
-        its identities had left, no member would remove the first.
+        have no quorum without it. It must also stay until its previous identity has been removed, because the
+        members remember only one departed identity for each daemon.
         """
         state = self.acceptor.state
         needed = state.vote is not None or self._is_needed_as_elector()
@@ -180,8 +184,8 @@ class DecisionMember:
             return []
         leaving = frozenset((self._me, *self._local.departing))
         staying = self.acceptor.state.roster - leaving
-        # A ballot waits only for the members that are expected to respond. Without such a member, a sole
-        # elector would re-elect itself after every input.
+        # Propose only if another member is likely to respond. Otherwise the ballot would not wait for any
+        # successor, and a sole elector would keep re-electing itself.
         is_expected = any(self.proposer.attendance.is_expected(member, now) for member in staying)
         return self.proposer.replace_electors(now, leaving) if is_expected else []
 
@@ -207,9 +211,10 @@ class DecisionMember:
 
     def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
         """
-        Proposes to take the unused name addresses of unreachable members, unless a ballot has just started.
+        Proposes to take over the unused name addresses of unreachable members (see `names.py`).
 
-        Another member's ballot that lists the names gets more time while its proposer is reachable, because
+        It does nothing shortly after this member has promised another ballot, so that the ballot can finish.
+        If that ballot collects the names in use and its proposer is reachable, it gets more time, because
         there may be many thousands of names.
         """
         settings, state, own = self._settings, self.acceptor.state, self.proposer.proposal
@@ -415,10 +420,11 @@ class DecisionMember:
 
     def _help_lagging_member(self, header: Header, number: int) -> SendMessage:
         """
-        Sends the configuration to a member that is still at decision `number`, or asks it to confirm that.
+        Helps a member to catch up that has reported the older decision `number`.
 
-        When decisions follow each other quickly, most such members have caught up in the meantime. So a large
-        configuration is sent only to a member that reports the same number twice.
+        A small configuration is sent immediately. A large one is sent only if the member reports the same
+        number twice, because during a burst of decisions most members catch up by themselves. The first time,
+        the member only gets the current number, which prompts it to report again.
         """
         is_large = len(self.acceptor.state.pools) > EAGER_SHARE_POOLS_MAX
         if not is_large or self._lagging.get(header.sender.name) == number:

@@ -1,10 +1,13 @@
 """
 Attaches lists of name records to Paxos promises and proposals.
 
-The electors (voting members) store a record for each sticky name, cluster-wide key and durable allocation.
-Some ballots collect these records with the promises, and send the merged list to the next electors with the
-proposal. A short list travels in the message itself. For a long list the message carries only an *offer*, the
-number under which the receiver fetches the list in pages (see `name_pages.py`).
+The electors (voting members) store a replica, called a *name record*, of each sticky name, cluster-wide key
+and durable allocation. Some ballots need all these records, for example to pass them on to new electors. Such
+a ballot collects each member's list with its promise, merges the lists, and sends the result with the
+proposal.
+
+A short list travels in the message itself. For a long list the message carries only an *offer*: a random
+number with which the receiver fetches the list in pages (see `name_pages.py`).
 
 A promise counts, and a proposal is accepted, only after its last page has arrived. So the rest of the
 protocol sees only complete lists.
@@ -43,6 +46,7 @@ class _PagedPromise:
     promise: Promise
     names: list[NameRecord] = field(default_factory=list)
     ended: list[NameRecord] = field(default_factory=list)
+    """The tombstones of released names."""
     is_complete: bool = False
 
     def with_records(self) -> Promise:
@@ -58,10 +62,15 @@ class _BallotLists:
     ballot: Ballot | None
     pages: NamePages
     own: tuple[int, int] | None = None
-    """The `offer` and `listed` fields for this member's promises, once it has offered a list."""
+    """
+    The `offer` and `listed` fields for this member's promises, or None until it has offered its list.
+
+    `listed` is the number of the decision that last delivered a complete list to this member.
+    """
     proposed: int = 0
     """The offer number of the proposal's list, or 0 if there is none."""
     promised: dict[Peer, _PagedPromise] = field(default_factory=dict)
+    """The promise of each member whose list this proposer has started to fetch."""
     is_chosen: bool = False
     """Whether the proposer has started to choose the command, and so counts no more promises."""
 
@@ -213,7 +222,11 @@ class NameLists:
         return replace(request, names=(), offer=lists.proposed) if request.names and is_offered else request
 
     def is_dropped(self, proposal: Proposal) -> bool:
-        """Returns whether a ballot has lost its pages, because its proposer has promised a higher ballot."""
+        """
+        Returns whether a ballot cannot continue because its lists have been discarded.
+
+        That happens when the proposer itself promises a higher ballot.
+        """
         needs_pages = proposal.asks_names and (
             proposal.command is None or len(proposal.names) > self._page_size
         )

@@ -4,8 +4,9 @@ Transmits long lists of name records in pages, so that the daemon can serve its 
 A *name record* is the replica of a sticky name or durable allocation, and some Paxos ballots exchange all
 such records (see `name_lists.py`).
 
-The sender *offers* a list under a random number, and the receiver fetches the pages one at a time. Offers and
-fetches belong to the ballot that the member has promised, so a new promise, a decision or a crash ends them.
+The sender *offers* a list by announcing a random number that identifies it, and the receiver fetches the
+pages one at a time. Offers and fetches are held in memory and belong to one ballot, so they are discarded
+when the member promises another ballot or learns of a decision.
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ class NamePages:
         The remaining steps of the current task and its completion callback, or None if there is no task.
         """
         self.progressing_until = -math.inf
-        """The time until which the ballot counts as making progress."""
+        """The time until which the ballot is assumed to be still transferring lists, and is not preempted."""
 
     @property
     def is_busy(self) -> bool:
@@ -106,7 +107,12 @@ class NamePages:
         return self._query(member, self._stalled[member]) if member in self._stalled else []
 
     def work(self, pieces: Iterator[Sequence[Step]], then: Callable[[float], list[Step]]) -> None:
-        """Starts a long task. Each `wake` advances `pieces` once, and the last calls `then` with the time."""
+        """
+        Starts a long task that runs in small steps.
+
+        Each call of `wake` takes one item from `pieces`. When none is left, `wake` calls `then` with the
+        current time.
+        """
         self._work = pieces, then
 
     def respond(self, header: Header, query: NamePageQuery, now: float) -> list[Step]:

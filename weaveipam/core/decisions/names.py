@@ -1,15 +1,19 @@
 """
 Computes what a decision does with names and durable allocations.
 
-Each sticky name or cluster-wide key maps to a hidden *name address*, and only the owner of that address may
-use the name. The electors (voting members) store a *record* of each name in use and of each durable
-allocation, and an *end* (tombstone) when one is released. A decision uses these records in two ways:
+A *name* is a sticky name or a cluster-wide key. To ensure that only one daemon uses it, each name is hashed
+to a hidden *name address*, which has an owner like any other address. The electors (voting members) store a
+*record* of each name in use and of each durable allocation, and a tombstone (*end*) when one is released. A
+decision uses these records in two ways:
 
-- It takes unused name addresses from an unreachable owner, so that other members can serve new names.
-- It preserves the names and durable allocations of removed members, and assigns each to an *heir*.
+- It takes the unused name addresses of an unreachable owner, so that other members can serve new names. The
+  unused ranges are called *gaps*.
+- It preserves the names and durable allocations of removed members, and assigns each of them to a remaining
+  member, its *heir*.
 
-Ownership is recorded in *rings*. Each entry of a ring, a *run* or *statement*, has a range, an owner, the
-member that wrote it (the *author*), and a version (the *token*).
+A *run* or *statement* is an entry of a ring. It has a range, an owner, the member that wrote it (the
+*author*), and a version (the *token*). A record's *place* is the ring and address under which it is stored,
+and its field `kept` is the allocation that it preserves.
 """
 
 from __future__ import annotations
@@ -58,10 +62,10 @@ def unused_names(
     records: Iterable[NameRecord],
 ) -> tuple[RingRanges, ...]:
     """
-    Returns the name addresses without a record that `owners` own, or are transferring to another member.
+    Returns the unused name addresses in `space` that `owners` own or are transferring to another member.
 
-    The donor of a name address remains the author of its statement until the grant arrives and the receiver
-    restates it.
+    A name address is unused if it has no record. A transfer is recognized by the statement's author, which
+    remains the donor until the receiver has the grant and reissues the statement.
     """
     used = by_ring(record.place for record in records)
     found = []
@@ -74,10 +78,10 @@ def unused_names(
 
 def select_gaps(unused: Sequence[RingRanges], wanted: Iterable[Place], count: int) -> tuple[RingRanges, ...]:
     """
-    Selects the unused ranges that one decision takes: the `count` largest, and those with `wanted` names.
+    Selects the gaps that one decision takes: the `count` largest, and those that contain `wanted` names.
 
-    Each range, which is a gap between names in use, adds two runs to the ring, and every member applies them
-    in one step. Later decisions take the other gaps when clients need them.
+    The number is limited because each gap adds two runs to the ring, and every member must apply them all in
+    one step. Later decisions take the other gaps when clients need them.
     """
     gaps = [(span.ring, gap) for span in unused for gap in span.ranges]
     chosen = nlargest(count, gaps, key=lambda gap: gap[1].size)
@@ -105,6 +109,7 @@ def orphaned_allocations(
     If a release has not reached the electors, two records can contain the same address. The later record then
     wins.
     """
+    # Each entry is (whether the record's token is current, when it was allocated, the allocation).
     found: list[tuple[bool, int, Allocation]] = []
     for record in records:
         run = rings.get(record.ring, EMPTY).at(record.address.start)
@@ -115,7 +120,7 @@ def orphaned_allocations(
         # COMPAT(0.2.0, stored): electors of that release stored no ends, so their records (`number` 0) may be
         # stale. An address that a remaining member owns is then the only sign of a release.
         if record.number or all(owner in removed for owner in owners_of(record.kept, rings)):
-            # Ending a record raises the ring's token, so a record whose token is still current ranks first.
+            # A release raises the ring's token, so a record whose token is still current ranks first.
             found.append((run.token == record.token, record.kept.since, record.kept))
     kept = [allocation for _, _, allocation in found]
     if _may_overlap(kept):
@@ -162,21 +167,20 @@ def assign_heirs(
     removed: Collection[Peer],
 ) -> dict[Peer, tuple[RingRanges, ...]]:
     """
-    Returns the addresses that each remaining member gets, so that every kept allocation has a single owner.
+    Returns the addresses that each remaining member gets, so that every preserved allocation has one owner.
 
-    Each removed member has one heir, which gets the entire runs that contain the member's allocations. So the
-    ring does not grow with the number of allocations. A member with the same name is preferred as the heir,
-    because the clients on a host whose disk was replaced still use that host's daemon. An allocation that was
-    being transferred goes to the member that already owns a part of it.
+    Each removed member has one heir. The heir gets the entire runs that contain the member's allocations, so
+    that the ring does not grow with the number of allocations. A member with the same name is preferred as
+    the heir, because the clients on a host whose disk was replaced still use that host's daemon. An
+    allocation that was being transferred goes to the member that already owns a part of it.
     """
     namesakes, turns = {member.name: member for member in members}, cycle(members)
     heirs = {peer: namesakes.get(peer.name) or next(turns) for peer in sorted(removed)}
     remaining = frozenset(members)
-    # `whole` has the entire runs that each heir gets, and `exact` has the addresses of allocations with
-    # several owners.
+    # Heirs get entire runs. Only an allocation with several owners is assigned address by address.
     whole: dict[Peer, set[tuple[RingId, Run]]] = {}
     exact: dict[Peer, list[RingRanges]] = {}
-    last: dict[tuple[str, Family], Run] = {}  # by ring: a run in `whole` that many allocations share
+    last: dict[tuple[str, Family], Run] = {}  # a shortcut: the runs of the last allocation, by ring
     for allocation in kept:
         if _is_within(allocation, last):
             continue
@@ -252,7 +256,12 @@ class EndedNames:
 
 
 def may_end_names(before: ClusterConfig, after: ClusterConfig) -> bool:
-    """Returns whether `EndedNames` may find more, because name addresses were taken or kept names changed."""
+    """
+    Returns whether the decisions between two configurations may have made name records obsolete.
+
+    That is the case if they have reassigned name addresses, or changed the allocations that are preserved.
+    This check is much cheaper than testing every record with `EndedNames`.
+    """
     earlier = {statement.ring: statement.runs for statement in before.statements}
     for statement in after.statements:
         runs, runs_before = (_name_runs(each) for each in (statement.runs, earlier.get(statement.ring, ())))

@@ -1,13 +1,13 @@
 """
-Messages that tell operators why the members cannot decide, and which command helps.
+Builds the messages that tell operators why a decision is blocked, and which command helps.
 
-Decisions and admissions need a quorum of the electors (voting members), and addresses can be reclaimed only
-with a response from every *identity* (incarnation of a daemon) that may own them. An identity that is
-permanently gone never responds, so an operator must remove it. But a node behind a network partition looks
-the same, and its pods are still running. The advice therefore starts with a harmless check, and mentions the
-removal last.
+A decision needs a quorum of the electors (voting members), and addresses can be reclaimed only with a
+response from every *identity* (incarnation of a daemon) that may own them. An identity that is permanently
+gone never responds, so an operator must remove it. But a node behind a network partition looks the same, and
+its pods are still running. The advice therefore starts with a harmless check, and mentions the removal last.
 
-An identity is *closed* if its removal is decided, but its addresses have not been reclaimed yet.
+An identity is *closed* if its removal is decided, but its addresses have not been reclaimed yet. If a removal
+would destroy the quorum, the operator must list the *survivors*, which are all remaining members.
 """
 
 from __future__ import annotations
@@ -121,14 +121,18 @@ def removal_command(gone: Collection[Peer], state: AcceptorState, membership: Me
 def reachable_names(
     state: AcceptorState, membership: MembershipView, *, besides: Collection[Peer]
 ) -> set[str]:
-    """Returns the names to suggest as survivors: this daemon, and the members that are not even suspected."""
+    """Returns the names to suggest as survivors: this daemon, and the members that gossip considers alive."""
     alive = (member.peer for member in membership.alive())
     peers = {state.me, *(peer for peer in alive if membership.state_of(peer) is MemberState.ALIVE)}
     return {peer.name for peer in peers.difference(besides, state.config.former_peers)}
 
 
 def _shell_word(identity: Peer, membership: MembershipView) -> str:
-    """Quotes an identity for the shell. `#incarnation` needs no quotes, because `#` is not at the start."""
+    """
+    Returns an identity as a shell argument, in the form `name` or `name#incarnation`.
+
+    Only the name is quoted, because `#` starts a comment only at the beginning of a word.
+    """
     return shlex.quote(identity.name) + display_name(identity, membership).removeprefix(identity.name)
 
 
@@ -153,11 +157,13 @@ class RemovalAdvisor:
     """Advises an operator on the identities that are unresponsive at one point in time."""
 
     silent: frozenset[Peer]
-    """The result of `unremoved`. A removal waits for each of these identities, so a command must list all."""
+    """
+    The unresponsive identities. A removal waits for all of them, so the suggested command lists them all.
+    """
     state: AcceptorState
     membership: MembershipView
     on_kubernetes: bool = False
-    """Whether the controller removes daemons. Only `weaveipam check` sees the state of their Nodes."""
+    """Whether the controller removes daemons. If so, the advice refers to Nodes and to `weaveipam check`."""
 
     def advice(self, identities: Collection[Peer]) -> str:
         """
@@ -213,6 +219,7 @@ class RemovalAdvisor:
         return [Problem(OWNER_AWAY if owned else LEFT_OVER, detail)]
 
     def _remedy(self, down: Collection[Peer], earlier: Collection[Peer]) -> str:
+        """Returns the harmless first step that the operator should take."""
         if len(self.silent) > LISTED_IDENTITIES_MAX:
             return "check the network, and the unresponsive daemons"
         if not down:
@@ -222,6 +229,7 @@ class RemovalAdvisor:
         return f"run weaveipam check on {self._names(down)}"
 
     def _causes(self, down: Collection[Peer]) -> list[str]:
+        """Returns sentences about the likely reasons why the `down` daemons do not respond."""
         members = filter(None, (self.membership.get(peer.name) for peer in down))
         ports = sorted({str(member.endpoint.port) for member in members})
         causes = unreachable_causes(listed(ports)) if ports else unreachable_causes()

@@ -1,11 +1,12 @@
 """
 Validates pool and network changes, and translates them into requests for a decision.
 
-This module cannot check whether the addresses that a change removes are in use. That is known only after the
-members have promised; see `Proposal.is_blocked`.
+This module cannot check whether the addresses that a change removes are in use. The members report that
+during the ballot; see `Proposal.is_blocked`.
 
-An *automatic pool* is the hidden pool that holds a network's name addresses (see
-`weaveipam.core.protocol.name_pools`). A pool with a `kind` may be nested inside other pools.
+An *automatic pool* is the hidden pool that provides a network's *name addresses*, the addresses to which
+sticky names are hashed (see `weaveipam.core.protocol.name_pools`). Pools must not overlap, unless both have a
+`kind`, which allows them to be nested.
 """
 
 from __future__ import annotations
@@ -156,7 +157,7 @@ def request_for(
     if isinstance(change, ChangeNetwork):
         return _network_request_for(change, config, index)
     current = config.pool(change.name)
-    # `additional` has the additional pools that the same decision creates.
+    # The pools in `beside` are created by the same decision, unless they already exist.
     additional = tuple(pool for pool in change.beside if pool != config.pool(pool.name))
     if is_identical([current], [change.wanted]) and not additional:
         return None
@@ -190,8 +191,8 @@ def request_for(
         put=put,
         drop=(*drop, *replaced),
         new_space=added_ranges(pools, after),
-        # Names outlive a replaced automatic pool, so treat its addresses as those of the new pool, which may
-        # exclude some of them.
+        # Sticky names survive when their automatic pool is replaced. So compare the old pool under its
+        # successor's name, which vacates only the addresses that the new pool lacks or excludes.
         vacates=removed_ranges(
             [replace(pool, name=replaced[pool.name]) if pool.name in replaced else pool for pool in pools],
             after,
@@ -200,7 +201,11 @@ def request_for(
 
 
 def _replaced_automatic_pools(pools: Iterable[Pool], put: Iterable[Pool]) -> dict[str, str]:
-    """Maps each automatic pool to the new pool that replaces it by covering name addresses, both by name."""
+    """
+    Maps the name of each automatic pool that a new pool replaces to the name of that new pool.
+
+    A new pool replaces its network's automatic pool if it contains any name addresses.
+    """
     new = {
         pool.network: pool.name
         for pool in put

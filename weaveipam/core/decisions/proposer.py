@@ -1,7 +1,8 @@
 """
-The Paxos proposer: it gets removals, pool changes and housekeeping decided, one ballot at a time.
+The Paxos proposer, which runs ballots for member removals, pool changes and routine maintenance.
 
-Its state is implied by `request` (or the queue `changes`), `proposal` and the timer `_retry`:
+It runs one ballot at a time. Its state is implied by `request` (or the queue `changes`), `proposal` and the
+timer `_retry`:
 
 | state | `proposal` | `_retry` | next state |
 | --- | --- | --- | --- |
@@ -13,15 +14,17 @@ Its state is implied by `request` (or the queue `changes`), `proposal` and the t
 Three things interrupt that sequence:
 
 - Phase 1 can have several rounds in one ballot, because promises reveal more addresses or names to ask about.
-- An objection leads to backing off, or immediately to a new ballot if more members must be fenced.
+- An objection leads to backing off, or immediately to a new ballot if more members must be removed.
 - A decision by any proposer ends the ballot; see `after_decision`.
 
-A majority of the electors is a quorum, but the promises of the other members let a decision take more
-addresses. So the proposer waits for them during a short grace period. It starts no ballot for a change that
-needs an unreachable member, because that would delay the changes behind it.
+A majority of the electors is a quorum, but a decision can reassign more addresses if the other members have
+promised too. So the proposer waits for them during a short grace period. It starts no ballot for a change
+that needs an unreachable member, because that would delay the changes behind it.
 
 A removal has two steps. A member is *fenced* (ignored by the others) during the ballot that removes it, and
-is then *closed* until a decision reclaims its addresses. One decision can perform both steps.
+is then *closed* until a decision reclaims its addresses. One decision can perform both steps. A pool change
+that is *draining* waits until the addresses that it removes have been released. `ballot.py` defines the
+remaining terms.
 """
 
 from __future__ import annotations
@@ -73,15 +76,13 @@ from weaveipam.core.state.settings import AllocationSettings
 PAUSE_MAX = 8
 """The longest interval between retransmissions to unresponsive members, as a multiple of `repeat_s`."""
 GAPS_PER_PAGE = 8
-"""
-How many ranges of unused name addresses one decision takes from unreachable members.
-
-The value is a multiple of `names_per_page`.
-"""
+"""The number of unused name address ranges that one decision takes, as a multiple of `names_per_page`."""
 
 
 class Proposer:
-    """Gets the requests of operators, clients and `Housekeeping` decided, one ballot at a time."""
+    """
+    Proposes the requests of operators, clients and `Housekeeping`, and drives each ballot to a decision.
+    """
 
     def __init__(
         self,
@@ -169,7 +170,11 @@ class Proposer:
         return self._start_ballot(now)
 
     def want(self, change: Change, now: float) -> list[Step]:
-        """Makes one attempt at a change that this daemon itself needs, unless it is already queued."""
+        """
+        Queues a change that this daemon needs for itself, unless it is already queued.
+
+        No client waits for the result, so the caller must request the change again if it fails.
+        """
         return [] if change in self.changes else self.change(None, change, now)
 
     def change(self, request_id: int | None, change: Change, now: float) -> list[Step]:
@@ -224,7 +229,11 @@ class Proposer:
 
     @property
     def _accepted_change(self) -> QueuedChange | None:
-        """The first change if this member has accepted it, because any ballot may then still decide it."""
+        """
+        The first queued change if this member has already accepted it, and otherwise None.
+
+        Such a change must not time out, because any later ballot may still decide it.
+        """
         state = self._acceptor.state
         if state.vote is None or not self.changes.request(state.config).is_made_by(state.vote.command):
             return None
@@ -244,10 +253,10 @@ class Proposer:
 
     def _withdraw(self, first: QueuedChange | None, now: float) -> list[Step]:
         """
-        Starts a new ballot if the current one is for the change `first`, which has left the queue.
+        Starts a new ballot if the change `first` has left the queue while a ballot for it was in progress.
 
-        A decision is needed anyway, because members withhold the addresses that the change would have removed
-        until the next decision.
+        The ballot cannot simply be abandoned. Members have promised to withhold the addresses that the change
+        would have removed, and only a decision releases them from that promise.
         """
         proposal = self.proposal
         if self.changes.first is first or proposal is None or not proposal.request.changes_pools:
@@ -279,7 +288,7 @@ class Proposer:
             and now < self._lists.pages.progressing_until
         ):
             self.proposal, self._retry.at = None, now + self._settings.repeat_s
-            return []  # preempting the other ballot would keep its long name list from ever arriving
+            return []  # do not preempt a ballot that is still transferring its name records
         ballot_round = max(self._round, _round_of(state.promised)) + 1
         request = self.request or self.changes.request(state.config)
         # Every ballot also does the housekeeping that is due, which saves a decision.
@@ -319,7 +328,7 @@ class Proposer:
             self.request = self.proposal = None
             if self.changes:
                 return self._back_off_and_retry(now)
-            # A refused removal is not retried, because it could hit a daemon that restarts much later.
+            # Do not retry a rejected removal, because it could remove a daemon that restarts much later.
             return []
         self.progress.objections.pop(self._acceptor.me, None)
         self._round = self.proposal.ballot.round
@@ -370,6 +379,7 @@ class Proposer:
         ]
 
     def _addressable(self, members: Collection[Peer]) -> list[MemberView]:
+        # A member can be sent a message only while gossip knows its endpoint.
         found = (as_identity(member, self._membership) for member in sorted(members))
         return [member for member in found if member is not None]
 
@@ -500,7 +510,7 @@ class Proposer:
         """Replies to clients and schedules the next request. Call it after a decision by any proposer."""
         state = self._acceptor.state
         removed, former = state.config.removed_peers, state.config.former_peers
-        # `has_closed` is false after a ballot of this member whose only purpose was to reclaim addresses.
+        # False if the decision came from this member's own ballot and that ballot removed no further member.
         has_closed = self.proposal is None or bool(self.proposal.fenced)
         self.proposal = None
         self._backoff.reset()
@@ -547,7 +557,11 @@ class Proposer:
                 return self._back_off_and_retry(now)
 
     def _yield_to(self, higher: Ballot | None) -> bool:
-        """Leaves a housekeeping request to a higher ballot's reachable proposer. Returns whether it did."""
+        """
+        Abandons a housekeeping request if a reachable member has started a higher ballot.
+
+        That member will do the same housekeeping. Returns whether the request was abandoned.
+        """
         if not self._is_housekeeping or higher is None or higher.proposer == self._acceptor.me:
             return False
         if not self.attendance.is_present(higher.proposer):
@@ -624,6 +638,8 @@ class Proposer:
             if proposal.is_decided():
                 return self._commit_if_accepted(now)
             return self._start_ballot(now)
+        # Another round may succeed if addresses were in use, or if this member's own promise contained an
+        # objection.
         may_change = (proposal.is_blocked() and proposal.is_promised()) or (
             not command and me in proposal.awaited
         )
@@ -633,8 +649,10 @@ class Proposer:
         if command is not None and not proposal.needs_all() and not is_progressing:
             electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
             if not all(map(self.attendance.is_present, electors)):
-                return self._start_ballot(now)  # only electors that have promised can replace them
+                return self._start_ballot(now)  # a new ballot can choose reachable electors instead
         self._retry.again(now)
+        # Tell the members that name lists are still being transferred, so that they do not preempt the
+        # ballot.
         members = self._addressable(proposal.quorum - {me}) if is_progressing else []
         listings = [
             SendMessage(member.endpoint, Listing(proposal.number, proposal.ballot)) for member in members

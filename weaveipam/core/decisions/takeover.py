@@ -44,9 +44,7 @@ class Takeover:
     foreign_uses: Mapping[Peer, tuple[RingRanges, ...]]
     """For each member, the addresses that it has allocated although another member owns them."""
     keepers: Mapping[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
-    """
-    For each heir, the addresses that it gets along with preserved allocations. `foreign_uses` overrides it.
-    """
+    """For each heir, the addresses of the allocations that it inherits. `foreign_uses` takes precedence."""
 
     def removed_space(self, ring: RingId, known: Ring) -> Ring:
         """Returns the new owners of all addresses that the removed members own in a ring."""
@@ -64,7 +62,11 @@ class Takeover:
         return self._assign_to_users(span.ring, take_over(new, [_NO_OWNER], owners, self.number))
 
     def restated(self, owned: Collection[tuple[Peer, RingRanges]]) -> list[RingRuns]:
-        """Returns statements that confirm the current owners with this decision's generation, by ring."""
+        """
+        Returns statements that reissue each owner's addresses in `owned` with this decision's generation.
+
+        A member that has missed the decision ignores such statements, so it cannot receive these addresses.
+        """
         token, rings = Token(self.number, 0), dict[RingId, Ring]()
         for member, ring, ranges in sorted((member, span.ring, span.ranges) for member, span in owned):
             runs = Ring.of(Run(part.start, part.stop, token, member, member) for part in ranges)

@@ -1,11 +1,12 @@
 """
 COMPAT(0.2.0, stored): the last unanimous ballot, which switches an old cluster to majority decisions.
 
-Under the rules of 0.1.0, every decision was unanimous. A cluster that 0.2.0 formed started with the same
-rules. Such a cluster's stored configuration lacks `by_majority`, and may come with an unfinished ballot. A
-member that follows this configuration cannot miss a decision, and the electors have no records of its names.
-So all members must promise and accept once more. The decision sets `by_majority`, unless it repeats a stored
-proposal.
+In clusters that 0.1.0 or 0.2.0 formed, every decision was unanimous at first. The stored configuration of
+such a cluster lacks `by_majority`, and its members may have stored an unfinished ballot. Those members assume
+that they never miss a decision, and the electors have no replicas of their sticky names. So all members must
+promise and accept once more. The decision sets `by_majority`, unless it has to repeat a stored proposal.
+
+`ballot.py` has the base class, and defines the terms *vote*, *vacate* and *withhold*.
 """
 
 from __future__ import annotations
@@ -33,7 +34,12 @@ class UnanimousProposal(Proposal):
     """Whether it is certain that none of the earlier votes became a decision."""
 
     def with_withholding_postponed(self) -> Proposal:
-        """Returns the ballot unchanged, because under these rules a higher ballot also ends withholding."""
+        """
+        Returns the ballot unchanged.
+
+        Postponing is unnecessary under the unanimous rules, because any higher ballot lets the members
+        allocate the withheld addresses again.
+        """
         return self
 
     @property
@@ -54,10 +60,10 @@ class UnanimousProposal(Proposal):
 
     def with_vacated_of_vote(self, rules: Rules = RULES) -> Proposal | None:
         """
-        Returns a round that asks members to withhold what the proposal removes, or None if they already do.
+        Returns a round that asks the members to withhold the addresses that the command will remove.
 
-        This is needed if the ballot repeats an earlier proposal that changes different pools than the
-        request.
+        Returns None if they already withhold them. The round is needed if the ballot must repeat an earlier
+        proposal, which may remove different addresses than the current request.
         """
         vote = self._vote(rules)
         vacates = self.request.vacates

@@ -2,7 +2,7 @@
 Elects the daemon that forms a new cluster with `consensus=N`. It needs the votes of more than half of N.
 
 This is not the Paxos protocol that the members of a cluster use (see `weaveipam.core.decisions`). Here no
-daemon knows which the N daemons are, and some of them may be down. They only have to choose a founder, which
+daemon has a list of the N daemons, and some of them may be down. They only have to choose a founder, which
 needs no ballots:
 
 - Each daemon votes for itself, which makes it a *candidate*, or for another candidate.
@@ -59,8 +59,10 @@ class FounderElection:
         before = self.vote
         if len(others) + 1 >= self.quorum and not self.has_won(others):
             if before in {None, self._me}:
+                # Vote for the lowest candidate, which may be this daemon.
                 self.vote = min((self._me, *(peer for peer, vote in others.items() if vote == peer)))
             else:
+                # If the chosen candidate has withdrawn, follow its vote.
                 self.vote = others.get(before) or before
         return self.vote != before
 

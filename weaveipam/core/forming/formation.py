@@ -5,6 +5,10 @@ A daemon that belongs to no cluster periodically sends an `Inquiry` to all endpo
 member of a cluster responds, the daemon joins that cluster. Otherwise the first of the `seeds`, or the winner
 of the `consensus` election, becomes the *founder*. It creates the *genesis*, which consists of a random
 nonce, the founding members and the initial pools.
+
+A daemon that formed a cluster on its own would form a second one if it lost its disk. To prevent that,
+members *greet* (contact) a founder that is missing, and such a daemon listens for a few seconds before it
+forms a cluster.
 """
 
 from __future__ import annotations
@@ -32,9 +36,9 @@ from weaveipam.core.state.settings import AllocationSettings
 
 GREETERS = 8
 """
-The average number of members that contact a missing founder in each round, so that it rejoins their cluster.
+The average number of members that greet a missing founder in each round, so that it rejoins their cluster.
 
-It also limits how many such members the founder remembers.
+It is also the maximum number of greeting members that the founder remembers.
 """
 
 
@@ -191,6 +195,7 @@ class Formation:
             self._inquire_at = now + self._inquiry_s * self._rng.uniform(0.9, 1.1)
             for endpoint in self._inquiry_endpoints:
                 self._others.ask(endpoint)
+                # `back` tells the receiver that this inquiry is a reaction to its greeting.
                 inquiry = Inquiry(*self._options.init, back=endpoint in self._greeters)
                 steps.append(SendMessage(endpoint, inquiry))
         return [*steps, *self._vote()]

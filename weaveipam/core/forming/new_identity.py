@@ -43,8 +43,8 @@ def lost_statement(me: Peer, learned: RingChange) -> Run | None:
         me: This daemon's identity.
         learned: The result of merging a peer's statements into the local ring.
     """
-    # Ignore statements whose version has epoch 0. The cluster makes those on the owner's behalf, when it is
-    # formed or reassigns addresses.
+    # Ignore statements with epoch 0. They are written on the owner's behalf when the cluster is formed or
+    # when a decision reassigns addresses, so the owner may legitimately learn of them from a peer.
     own = (run for run in learned.won if run.author == me and run.token.epoch > 0)
     # A different statement with the same version means that this identity has used the version twice.
     conflicting = (

@@ -21,7 +21,7 @@ from weaveipam.core.protocol.wording import listed
 OTHERS_MAX = 20_000
 """The maximum number of daemons to track while there is no cluster. Seeds are tracked beyond this limit."""
 INQUIRIES_BEFORE_ALONE = 3
-"""The number of inquiries to send to an endpoint before a cluster may be formed without its response."""
+"""The number of unanswered inquiries after which an endpoint no longer delays forming a cluster."""
 
 
 class Init(NamedTuple):

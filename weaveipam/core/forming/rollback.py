@@ -1,23 +1,28 @@
 """
 Detects that a daemon's disk was rolled back, for example because a snapshot was restored.
 
-Gossip restores lost information about who owns which addresses, but not lost allocations, which only the
-daemon itself knows. Each daemon therefore has a counter, its *mark*. The daemon raises the mark after it has
-written a record with `raises_mark`, at most once every `rollback_mark_s`. It persists the mark and sends it
-to `WITNESSES` members, which store it too. After a restart, the daemon queries these *witnesses*. If one of
-them knows a higher mark than the disk has, the daemon takes a new identity, because addresses that appear to
-be free may be in use.
+After a rollback, gossip tells the daemon which addresses it owns, but not which of them it has allocated. It
+would then allocate addresses that are in use. To detect this, each daemon keeps a counter, called its *mark*,
+and deposits it with a few other members, its *witnesses*:
 
-- There are no false alarms, because a mark is persisted before it is sent.
-- A daemon that serves from an old disk while it is isolated can raise its mark above the lost value. So each
-  message also carries the last *proven* mark, which was raised while witnesses had confirmed the disk.
-- A rollback is not detected if it loses only allocations from the last `rollback_mark_s` before the daemon
-  stopped, or while no witness is reachable.
+1. After it has written a record with `raises_mark`, such as an allocation, the daemon increments the mark, at
+most once every `rollback_mark_s`.
+2. It persists the mark, and then sends it to `WITNESSES` members, which store it too.
+3. After a restart it queries the witnesses. If one of them knows a higher mark than the disk has, the disk is
+outdated, and the daemon takes a new identity.
 
-An elector (voting member) must not forget its Paxos votes either, but a witness that was down would confirm
-an old disk. So an elector raises its mark immediately when it accepts a proposal, and also sends its marks to
-all other electors. After a restart its disk is *in doubt*, and it takes no part in decisions until the
-electors that have responded form a quorum without it, because every quorum that counted its vote includes one
+There are no false alarms, because a mark is persisted before it is sent. A rollback is not detected if it
+loses only allocations from the last `rollback_mark_s` before the daemon stopped, or while no witness is
+reachable.
+
+An isolated daemon that runs from an old disk can increment its mark until it exceeds the witnesses' value. So
+each message also carries the *proven* mark: the last mark that was reached while witnesses had confirmed the
+disk. An isolated daemon cannot advance that value.
+
+An elector (voting member) must not forget its Paxos votes either, and a witness that was down would wrongly
+confirm an old disk. So an elector increments its mark immediately when it accepts a proposal, and also sends
+its marks to all other electors. After a restart its disk is *in doubt*, and it takes no part in decisions
+until enough other electors to form a quorum have responded. Every quorum that counted its vote includes one
 of them. It stops waiting after `sync_wait`, or when the electors that it waits for are being removed.
 
 Witnesses are chosen by rendezvous hashing (Thaler and Ravishankar, 1998). So a daemon queries the same
@@ -105,7 +110,11 @@ class RollbackWitness:
         self._raise_at = math.inf
         """When to raise the mark next."""
         self._send_at = math.inf
-        """When to check that all witnesses know the mark. `wake_at` omits it, because daemons wake often."""
+        """
+        When to check next that all witnesses know the mark.
+
+        `wake_at` does not include this time, because other timers wake the daemon often enough.
+        """
 
     @property
     def mark(self) -> int:
@@ -176,7 +185,7 @@ class RollbackWitness:
         return min(self._raise_at, self.doubt_until) if self.doubt_until > -math.inf else self._raise_at
 
     def raise_soon(self, now: float) -> None:
-        """Schedules raising the mark within `rollback_mark_s`, because others rely on a new record."""
+        """Schedules an increment within `rollback_mark_s`, after a record with `raises_mark` is written."""
         self._raise_at = min(self._raise_at, now + self._settings.rollback_mark_s)
 
     def wake(self, now: float) -> list[Step]:
@@ -239,8 +248,9 @@ class RollbackWitness:
         """
         Handles a witness's reply, and returns `TakeNewIdentity` if it shows that this disk is outdated.
 
-        A witness that knows a later identity of this daemon counts only until this daemon starts serving.
-        Otherwise two daemons with the same name would keep replacing each other.
+        The disk is also outdated if the witness knows a later identity of this daemon. That is ignored once
+        this daemon serves requests, because two daemons with the same name would otherwise keep replacing
+        each other.
         """
         if reply.identity.name == self._me.name and reply.identity > self._me and not serving:
             return [

@@ -4,6 +4,13 @@ Manages the addresses of one node: serves clients, and transfers addresses to an
 `AddressManager` dispatches each request and message to the component that handles it. The components only
 change the state, and record what they changed in `LocalState.changes`. `settle` then reacts to those changes
 in one place, for example by retrying the requests that were waiting for addresses.
+
+- A *grant* is the message with which a donor transfers addresses.
+- A *search* asks other members, one after another, for addresses that match a `SpaceQuery`. A *refill* is a
+  search that starts in advance, when this node runs low.
+- A *statement* is an entry of the ring, which assigns a range to an owner.
+- A *name* is a sticky name or a cluster-wide key; see `name_claims.py`.
+- `Changes.conditions` is set when something has changed that may affect any waiting request.
 """
 
 from __future__ import annotations
@@ -147,7 +154,8 @@ class AddressManager:
     def serve(self, now: float) -> list[Step]:
         """Starts serving requests, beginning with those that are already waiting."""
         self.readiness.serving = self.local.changes.conditions = True
-        # The previous process may have stopped before it raised the rollback mark for its last allocation.
+        # The previous process may have stopped before it told other members about its last allocation; see
+        # `forming/rollback.py`.
         if self.local.allocations:
             self.rollback.raise_soon(now)
         return self._report_if_ready()
@@ -162,7 +170,11 @@ class AddressManager:
         return [Report.info("ready"), Notify(Ready())] if self.serving and self.readiness.admitted else []
 
     def follow_name_owners(self) -> None:
-        """Restarts the searches for names that clients wait for, as a decision may change their owners."""
+        """
+        Restarts the searches for the names that clients are waiting for.
+
+        Call it after a decision, which may have given those names new owners.
+        """
         for client in self.waiting:
             self.local.changes.conditions |= name_place(client.request) is not None
             if client.query is not None and is_name_address(client.query.within):
@@ -170,15 +182,20 @@ class AddressManager:
 
     def renew_tokens(self, now: float) -> None:
         """
-        Schedules the renewal of this daemon's tokens after a decision has marked a member as absent.
+        Schedules raising the tokens of this daemon's addresses, after a member has been marked as absent.
 
-        The delay is random and grows with the cluster, so that the members do not all renew at the same time.
+        `decisions/absences.py` explains why. The delay is random and grows with the cluster, so that the
+        members do not all announce new tokens at the same time.
         """
         turns_s = self.local.settings.turns_s(1 + len(self._membership.alive()))
         self.local.renew_tokens(now + turns_s * self._rng.random())
 
     def set_round_trip(self, round_trip_s: float) -> None:
-        """Sets the extra seconds to wait for a donor's reply. Any value above 0 pauses defragmentation."""
+        """
+        Sets how many extra seconds to wait for a donor's reply because the network is slow.
+
+        Defragmentation is paused while the value is above 0.
+        """
         self._peer_requests.round_trip_s = round_trip_s
 
     def identity_records(self) -> tuple[RecordKey, ...]:
@@ -326,7 +343,8 @@ class AddressManager:
                 )
             ]
         for addresses in change.gained:
-            # A cordoned member also transfers addresses in cooldown.
+            # A cordoned member also gives away addresses that were released recently, so they need a cooldown
+            # here.
             if any(self.local.cordons.has(run.author, now) for run in trusted.within(addresses)):
                 self.local.start_cooldown(ownership.ring, addresses, now)
         return [*change.writes, *self.local.announce(change, now)]
@@ -419,7 +437,11 @@ class AddressManager:
     # Timers
 
     def _list_timed(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
-        """Returns the components to wake, in order: one list for before this daemon serves, one for after."""
+        """
+        Returns two lists of the components with timers, in the order in which they are woken.
+
+        The first list applies until this daemon serves requests, and the second from then on.
+        """
         local, donor = self.local, self.donor
         always = (
             self._peer_requests,
@@ -462,7 +484,11 @@ class AddressManager:
         return self.leaver.leaving or not all(map(self._awaits_absent_member, queries))
 
     def _awaits_absent_member(self, query: SpaceQuery | None) -> bool:
-        """Returns whether a query is for a name at an unreachable member, which can block a pod for days."""
+        """
+        Returns whether a query waits for a name whose owner is unreachable.
+
+        Such a query can last for days, so it does not count as activity that postpones other work.
+        """
         if query is None:
             return False
         holder = self.allocator.shortage.holder_of_name(query.pool_slice.ring, query.within)

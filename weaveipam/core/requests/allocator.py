@@ -102,6 +102,7 @@ class Allocator:
         if not self._local.readiness.serving:
             return []  # all waiting requests are retried when the daemon starts to serve
         steps: list[Step] = []
+        # The requests that have found no address in this pass, with the query that each is waiting for.
         unserved: dict[Allocate, SpaceQuery | None] = {}
         for waiting in chosen:
             if waiting not in self._waiting:

@@ -35,7 +35,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
 class ClusterKeys:
-    """The handler for other members' requests for a name, and for their replies to this daemon's requests."""
+    """Handles the messages between daemons that concern name addresses and cluster-wide keys."""
 
     def __init__(
         self,
@@ -56,9 +56,9 @@ class ClusterKeys:
         """
         Replies to a member that requests a name address.
 
-        The member is told the allocation of a cluster-wide key only if a local client would get it too. If
-        another key has meanwhile been assigned one of its addresses, the allocation is released, and the
-        member creates a new one.
+        If the name belongs to a cluster-wide key that is allocated here, the reply contains that allocation,
+        provided that the key may keep its addresses (see `Confirmation`). If another key has meanwhile been
+        assigned one of them, the allocation is released instead, and the member later creates a new one.
         """
         allocation = requested_allocation(self._local, request)
         not_ready = refuse(header, request, RefusalReason.NOT_READY)
@@ -104,6 +104,7 @@ class ClusterKeys:
             allocation, persist = self._allocation_manager.renew(allocation, now, durable=True, ttl_s=None)
             if persist is not None:
                 steps.append(persist)
+        # The name stays here, so the reply is a refusal that carries the allocation.
         return [*steps, *refuse(header, request, RefusalReason.TAKEN, allocation)]
 
     def receive_from_holder(self, holder: Peer, number: int, allocation: Allocation) -> list[Step]:

@@ -1,15 +1,19 @@
 """
-Brings the disk of a new identity up to date with the records that `recall` has fetched from a quorum.
+Reconciles a possibly outdated disk with the replicas that the electors store.
 
-The electors store a *record* of each durable allocation, and the owner *marks* the allocation on its disk
-once that record is replicated. An allocation is *doubted* while its mark stems from an earlier identity,
-because it may have been released since. The disk and the records are reconciled as follows:
+Suppose that a node is restored from last week's snapshot. Its disk still lists allocations that have since
+been released, and lacks newer ones. The daemon takes a new identity, and `recall.py` fetches the electors'
+replicas (*records*) of its durable allocations. This module then corrects the disk.
 
-- A marked allocation that no longer has a record was released, so it is deleted.
-- A record that belongs to this node but is missing from the disk is adopted as a foreign allocation (whose
-  addresses another identity owns), so that its key keeps its addresses. If another member has inherited it,
-  `transfer.reclaim` gets it back.
-- A cluster-wide key is not adopted, because it is requested at the owner of its name.
+A missing record proves a release only if the record once existed. So an owner *marks* each allocation on its
+disk once the record is replicated. An allocation is *doubted* while its mark was made by an earlier identity.
+The rules are:
+
+- A doubted allocation that no longer has a record was released, so it is deleted.
+- If a record of this node is missing from the disk, its allocation is stored, so that the key keeps its
+  addresses. The allocation is *foreign* for now, which means that another identity owns the addresses. If
+  another member has inherited them, `transfer.reclaim` gets them back.
+- A cluster-wide key is not stored in this way, because clients get it from the member that owns its name.
 - If a record and an allocation have the same key or address, the newer one wins (see `state.newest_record`).
 """
 
@@ -46,7 +50,7 @@ class Comparison:
         self._former_peers = config.former_peers
         self._now = now
         self._unproven = ReplicaMark(local.me.incarnation)
-        """A mark that makes no claim that a quorum has stored the record."""
+        """The mark for an allocation whose record is not known to be stored by a quorum."""
 
     def apply(self, records: Sequence[NameRecord] | None) -> list[Step]:
         """
@@ -97,7 +101,11 @@ class Comparison:
         return True
 
     def _would_have_record(self, mark: ReplicaMark) -> bool:
-        """Returns whether every quorum must have a marked allocation's record, unless it was released."""
+        """
+        Returns whether the record of a marked allocation cannot have been lost.
+
+        If so, the lack of a record proves that the allocation was released.
+        """
         config = self._config
         if not 0 < mark.number <= config.number:
             return False
@@ -109,7 +117,11 @@ class Comparison:
         return is_present(mark.partner, self._membership) and mark.partner not in self._former_peers
 
     def _compare(self, record: NameRecord, kept: Allocation) -> list[Step]:
-        """Reconciles the disk with a record and its allocation, `kept`, if they belong to this node."""
+        """
+        Reconciles the disk with one record, unless the record belongs to another node.
+
+        `kept` is the allocation that the record contains.
+        """
         local, me = self._local, self._local.me
         holder = local.holder_at(record.ring, record.address.start)
         is_earlier = local.is_earlier(holder)
@@ -124,7 +136,8 @@ class Comparison:
         if not kept.name:
             kept = kept._replace(key=self._key_for(kept, record.origin, is_earlier=is_earlier))
         older, others = conflicting_allocations(local, kept, local.foreign.includes)
-        # The record loses against a local allocation. Delete it only if a newer durable one has replaced it.
+        # A conflicting local allocation takes precedence. The record itself is deleted only if that
+        # allocation is newer and durable.
         if others:
             has_newer = any(
                 is_durable_record(allocation) and local.foreign.includes(allocation) for allocation in others
@@ -140,10 +153,10 @@ class Comparison:
 
     def _key_for(self, kept: Allocation, origin: str, *, is_earlier: bool) -> str:
         """
-        Returns the key under which to adopt a record from the node `origin`.
+        Returns the key under which to store an allocation that was made on the node `origin`.
 
-        Equal keys are unrelated if they come from different or unknown nodes, so the key is renamed until it
-        collides with no such allocation.
+        Two nodes can use the same key for unrelated allocations. So the key is renamed for as long as it
+        collides with an allocation from a different or unknown node.
         """
         name = self._local.me.name
         key = kept.key if is_earlier else kept.key.removesuffix(renamed_key("", name))

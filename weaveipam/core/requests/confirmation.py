@@ -2,8 +2,9 @@
 Decides whether a key that repeats its request may keep its addresses.
 
 A daemon that returns after it was removed still has its allocations, but other members now own the addresses
-and may have allocated them to other keys. The daemon therefore returns an existing allocation only if it owns
-the addresses, or if their owner confirms them.
+and may have allocated them to other keys. Such an allocation is called *foreign*, and each of its ranges is a
+`Loan` from the current owner. The daemon returns an existing allocation only if it owns the addresses, or if
+their owner confirms the loan.
 
 After a disk rollback, the owner is an earlier identity of this daemon, which will never reply. That identity
 cannot allocate the addresses to other keys either, and this daemon reclaims them when the identity is
@@ -39,7 +40,7 @@ class OwnerResponse(IntEnum):
 
 
 class Confirmation:
-    """The check whether a key may keep addresses that another daemon owns."""
+    """Checks whether a key may keep addresses that another daemon owns."""
 
     def __init__(self, local: LocalState, reclaimer: Reclaimer, membership: MembershipView) -> None:
         self._local = local
@@ -53,8 +54,8 @@ class Confirmation:
         if not self._local.foreign.includes(allocation):
             return OwnerResponse.CONFIRMED
         if allocation.waits:
-            # The allocation is only kept for a sticky name. By now the name may have other addresses, or have
-            # the same addresses at another daemon.
+            # The allocation belongs to an idle sticky name, which no container uses. By now the name may have
+            # other addresses, or have the same addresses at another daemon.
             return OwnerResponse.LOST
         loans = self._local.foreign.loans_of(allocation, self._local.rings)
         responses = {self._owner_verdict(loan, owner) for loan, owner in loans}
@@ -89,8 +90,8 @@ class Confirmation:
         state = self._membership.state_of(owner)
         is_unreachable = state is not None and state > MemberState.SUSPECT
         if is_unreachable and owner.name == self._local.me.name:
-            # The owner is another identity of this daemon. Admission delivers all past decisions, and until
-            # then one of them may already have assigned the addresses to another member.
+            # The owner is another identity of this daemon. A past decision may have given its addresses to
+            # another member, and this daemon knows all past decisions only once it is admitted.
             is_up_to_date = self._local.readiness.admitted and not self._local.trust.is_excluded(owner)
             return OwnerResponse.CONFIRMED if is_up_to_date else OwnerResponse.AWAITED
         return OwnerResponse.UNREACHABLE if is_unreachable else OwnerResponse.AWAITED

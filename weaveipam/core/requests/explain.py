@@ -3,6 +3,9 @@ Builds the error messages for rejected allocation requests.
 
 Each message states the immediate cause, the value involved, and a remedy. Users see these messages in the
 events of their pods.
+
+A *query* (`AddressQuery`) describes one requested address or block, and a *search* asks other members for a
+match. A *name* is a sticky name or a cluster-wide key.
 """
 
 from __future__ import annotations
@@ -110,7 +113,8 @@ def _why_full(local: LocalState, query: AddressQuery) -> str:
     if not query.within:
         remedy = f"add a range to the definition of {'a' if query.slices[1:] else 'the'} pool."
     verb = _verb(query, "is", "are")
-    # `check` and the web UI recognize the pool's name, and then report only the full pool.
+    # Mention a pool that is full as a result. `check` and the web UI look for this phrase, so that they
+    # report the full pool without also reporting the range.
     also_full = "".join(f", so pool {pool} is full too" for pool in _covered_pools(local, query)[:1])
     return (
         f"{_subject(query)} {verb} full ({size} of {size} in use){also_full}. Release addresses, or {remedy}"
@@ -152,12 +156,12 @@ def why_closed(local: LocalState, query: AddressQuery, key: str) -> Refusal | No
     """
     Returns a `Refusal` if a query may not be served even from free addresses, and otherwise None.
 
-    That is the case if the requested address is held for a restore, or if each of the query's pools is
-    disabled or has reached its `node_limit`.
+    That is the case if the requested address is on hold because a backup that contains it is being restored,
+    or if each of the query's pools is disabled or has reached its `node_limit`.
     """
     pools = local.pools
-    # A user may request a held address, like any reserved address. The hold only stops weaveipam's own keys,
-    # because controllers choose their addresses automatically.
+    # A hold only stops weaveipam's own controllers, which choose addresses automatically. A user may still
+    # request the address explicitly.
     is_guarded = query.exact and key.startswith(OWN_PREFIXES)
     found = pools.range_at(query.ring, query.within[0].start) if is_guarded else None
     if found is not None and held_in(found[1], query.within[0]):
@@ -177,7 +181,12 @@ def why_closed(local: LocalState, query: AddressQuery, key: str) -> Refusal | No
 
 
 def why_unshared(local: LocalState, query: AddressQuery, request: Allocate) -> Refusal | None:
-    """Returns a `Refusal` if a query includes a Service pool that its client may not use yet, or None."""
+    """
+    Returns a `Refusal` if a query includes a Service pool that other clients may not use yet, or None.
+
+    Before a client other than the Service controller can use such a pool, the daemon must register the pool
+    as shared with the API server. `request.shared_pools` lists the pools for which it has done so.
+    """
     if request.shared_pools is None or request.dry_run or OF_SERVICES in request.labels:
         return None
     for name in (pool_slice.pool for pool_slice in query.slices):
@@ -190,7 +199,7 @@ def why_unshared(local: LocalState, query: AddressQuery, request: Allocate) -> R
 
 
 def why_over_node_limit(local: LocalState, kept: Allocation) -> Refusal | None:
-    """Returns a `Refusal` if using the addresses kept for a name would exceed a `node_limit`, or None."""
+    """Returns a `Refusal` if reusing a sticky name's addresses would exceed a `node_limit`, or None."""
     sizes: Counter[str] = Counter()
     for assigned in kept.given:
         sizes[assigned.pool] += assigned.range.size

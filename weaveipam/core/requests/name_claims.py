@@ -1,24 +1,32 @@
 """
 Replicates this daemon's names and durable allocations to the electors, and looks up unreachable names.
 
-A *name* is a sticky name or a cluster-wide key. It hashes to a hidden *name address*, and only the owner of
-that address may use the name. The electors store a *record* for each name and durable allocation, and an
-*end* (tombstone) once it is released. A record is filed under a *place*, which is a ring and a single
-address.
+If a node is lost, its sticky names and durable allocations must keep their addresses. The electors (voting
+members) therefore store replicas of them. This module implements both sides of that replication.
+
+- A *name* is a sticky name or a cluster-wide key. It hashes to a hidden *name address*, and only the owner of
+  that address may use the name. A name is *wanted* while a local client waits for it.
+- A *record* is the replica of one name or durable allocation. Its field `kept` contains the allocation, and
+  is None if only the use of the name is recorded.
+- A *place* is the ring and address under which a record is stored.
+- An *entry* asks the electors to store a record (`STORE`), to replace it with a tombstone (`END`), or to look
+  it up (`LOOK`). With `CHECK`, an elector asks the owner whether a record is still valid.
+
+The protocol works as follows:
 
 - A new name gets addresses only after a quorum has stored its record. The client gets its response once a
   quorum has stored the addresses too, unless the name is a cluster-wide key that is not durable.
 - Durable allocations without a name are replicated in the background (see `nameless_records`).
-- When a name is released, the electors store a tombstone. The daemon first raises the token of the name
+- When a name is released, the electors store a tombstone. The daemon also raises the token of the name
   address, so that a delayed tombstone cannot affect the next use of the name.
 - An elector that was unreachable is sent all of this daemon's names again, because it may turn out to be the
   only survivor.
 - An owner can crash before it has sent a tombstone, so it fetches its records to find the stale ones (see
-  `stale_records`). Electors also present their records to the owners at a low rate, because an address may
-  have moved to another owner since its release.
-- A new identity compares its disk with the records of its earlier identities (see `recall`).
-- If the owner of a requested name does not respond and the electors have no record of the name, the daemon
-  asks for a decision that takes all unused name addresses from that owner.
+  `stale_records`). Electors also ask the owners to check a few records at a time, because an address may have
+  moved to another owner since its release.
+- A daemon with a new identity compares its disk with the records of its earlier identities (see `recall`).
+- If the owner of a wanted name does not respond and the electors have no record of the name, the daemon asks
+  for a decision that takes all unused name addresses from that owner.
 
 None of this happens while decisions must be unanimous (`by_majority` is not set). `docs/design/safety.md`
 explains why the protocol is safe.
@@ -72,9 +80,9 @@ only one such timeout.
 PAUSE_MAX = 16
 """The longest pause between retransmissions while no client waits, in multiples of `repeat_s`."""
 CHECKS_MAX = 16
-"""The number of records that an elector presents to their owners in one check."""
+"""The number of records that an elector asks their owners to check at a time."""
 ROUND_MAX = 1024
-"""The most records that an elector samples for one round of checks."""
+"""The maximum number of records that an elector samples at once, and then has checked batch by batch."""
 CHECK_PAUSE = 6
 """The pause between two checks of an elector's records, in multiples of `member_check_s`."""
 
@@ -153,11 +161,12 @@ class NameClaims:
             local, membership, rng, self.replication, self._send_request, self._check, is_disk_current
         )
         self._unchecked: list[Place] = []
-        """The records that this elector has yet to present to their owners in the current round."""
+        """The sampled records that this elector has not yet asked their owners to check."""
         self._check_at = math.inf
         self._send_at = math.inf
         self._repeat = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s)
         self._absent_owners: frozenset[Peer] | None = None
+        """The result for the next call of `take_absent_owners`."""
 
     # Clients
 
@@ -178,8 +187,8 @@ class NameClaims:
         If not, marks the name as wanted, and starts storing the record unless it is stored already or the
         name's tombstone is still pending.
         """
-        # While names are frozen, this member's promise lists the name in its current state, and that list can
-        # replace the record at the electors.
+        # This member may have listed its names for a ballot that is still in progress. That list can replace
+        # the electors' records, so no name may change until the decision.
         if is_stored and not self._state.freezes_names:
             return True
         self._wanted.setdefault(record.place, now + 2 * self._local.settings.donor_timeout_s)
@@ -263,10 +272,11 @@ class NameClaims:
 
     def seek(self, place: Place, now: float) -> bool:
         """
-        Works like `want`, for a client that only looks a name up. Call it repeatedly while the client waits.
+        Works like `want`, but for a client that only looks up a name. Call it repeatedly while it waits.
 
         Returns:
-            Whether a decision may still take the name from its owner.
+            Whether it is worth waiting, because a decision may still take the name from its unreachable
+            owner.
         """
         electors = self._state.electors
         has_majority = RULES.is_majority(electors, [peer for peer in electors if self._is_present(peer)])
@@ -281,7 +291,11 @@ class NameClaims:
         return place in self._in_use
 
     def why_waiting(self, place: Place) -> str:
-        """Returns the end of a sentence that lists the electors that a name waits for, or "" if none."""
+        """
+        Explains which electors have not yet replied about a name, or returns "" if none is awaited.
+
+        The result is the predicate of a sentence, so the caller must put a subject in front of it.
+        """
         in_flight = self._in_flight.get(place)
         if in_flight is None or in_flight.is_concluded or place in self._in_use:
             return ""
@@ -305,11 +319,11 @@ class NameClaims:
         has_skipped = state.config.number - before.config.number >= SURVIVORS_SKIP
         is_small = min(len(before.electors), len(state.electors)) <= PAIR
         if not before.config.by_majority:
-            self._store_all()  # a name that moved between two promises is listed in neither
+            self._store_all()  # a name that was in transit during the ballot is on no list
         elif has_skipped or (is_small and before.electors != state.electors):
-            self._store_all()  # the replica marks are outdated
+            self._store_all()  # each `ReplicaMark` must be renewed
         elif before.electors != state.electors:
-            self._local.allocations.queue_nameless_durable()  # no promise lists them
+            self._local.allocations.queue_nameless_durable()  # ballots pass on only names
             for place in self.replication.pending:
                 self._stored.pop(place, None)
                 self._local.allocations.queue_for_replication(place)
@@ -412,7 +426,12 @@ class NameClaims:
         ]
 
     def _advance_entry(self, in_flight: _InFlight, now: float) -> None:
-        """Acts on an entry once a quorum has replied, and retires it once all reachable receivers have."""
+        """
+        Processes the replies to an entry.
+
+        The result takes effect once a quorum has replied. The entry is retransmitted until all reachable
+        receivers have replied.
+        """
         electors, entry = self._state.electors, in_flight.entry
         if not RULES.is_name_stored(electors, in_flight.replied):
             return
@@ -462,11 +481,11 @@ class NameClaims:
         elif in_flight.in_use == in_flight.replied:
             self._in_use.add(record.place)
         else:
-            # If only some electors have a record, it may be outdated. The ballot determines that, and informs
-            # all electors.
+            # If only some electors have a record, it may be outdated. A ballot settles that by merging their
+            # lists, and sends the result to all electors.
             self._in_use.discard(record.place)
-            # If the author is not the owner, its grant may not have arrived, so the author may be the
-            # unreachable member.
+            # Include the donor of the name address (the run's author), because it may have failed before its
+            # grant reached the owner.
             run = self._local.rings[record.ring].at(record.address.start)
             self._ask_for_decision(() if run is None else {run.owner, run.author} - {self._local.me})
 
@@ -484,7 +503,11 @@ class NameClaims:
         return min(*timers, *self._wanted.values())
 
     def _queues(self) -> tuple[tuple[dict[Place, None], int], ...]:
-        """Returns the queues of changed names and changed nameless allocations, each with its free slots."""
+        """
+        Returns the queues of changed names and of changed nameless allocations.
+
+        Each queue comes with the number of entries that may still be sent before `IN_FLIGHT_MAX` is reached.
+        """
         allocations, nameless = self._local.allocations, len(self._nameless)
         return (
             (allocations.changed_names, IN_FLIGHT_MAX - len(self._in_flight) + nameless),
@@ -527,7 +550,7 @@ class NameClaims:
         return reconcile(place, now)
 
     def _present_records(self, now: float) -> list[Step]:
-        """As an elector, periodically sends some records to their owners, which end the outdated ones."""
+        """As an elector, periodically asks the owners of a few records to check that they are still valid."""
         store, is_due = self._local.names, self._check_at <= now
         if is_due or self._check_at == math.inf:
             self._check_at = now + CHECK_PAUSE * self._local.settings.member_check_s if store else math.inf

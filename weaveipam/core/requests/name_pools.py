@@ -22,7 +22,7 @@ RECHECK_S = 1.0
 
 
 class NamePools:
-    """The component that proposes missing name pools until they exist, or until no client waits for them."""
+    """Proposes the missing name pools repeatedly, until they exist or no client waits for them."""
 
     def __init__(self, local: LocalState, waiting: WaitingClients, proposer: Proposer) -> None:
         self._local = local

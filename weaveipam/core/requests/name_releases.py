@@ -1,8 +1,11 @@
 """
 Delays the response to the release of a sticky name until a quorum has stored the name's tombstone.
 
-Without the tombstone, the electors' record would give the name its addresses back if this daemon were lost
-and removed.
+The electors (voting members) store a replica of each sticky name. If this daemon were lost before they had
+learned of the release, they would restore the name with its old addresses.
+
+A sticky name that no container uses is *idle*, and its addresses are allocated to an internal key that
+consists of the prefix `KEPT` and the name. A client releases the name by releasing that key or its address.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ class _Delayed(NamedTuple):
 
     name: str
     place: Place
+    """The hidden address that represents the name, with its ring."""
     response: Step
     refuse: Callable[[Refusal], Step]
     deadline: float
@@ -110,15 +114,17 @@ class NameReleases:
 
 def released_place(request: Release, released: Sequence[Allocation]) -> Place | None:
     """
-    Returns the name address of the sticky name that a release ends, or None if it ends no name.
+    Returns the name address of the sticky name that a release deletes, or None if it deletes no name.
 
-    A release of the key that keeps a name's addresses counts even if it found no allocation.
+    Releasing an idle name's key counts even if no allocation was found, because the client may be repeating a
+    release whose tombstone was never stored.
     """
     name = _released_name(request, released)
     return (RingId(request.network, Family.V6), name_address(name)) if name else None
 
 
 def _released_name(request: Release, released: Sequence[Allocation]) -> str:
+    # `waits` is true for the allocation of an idle name.
     if released:
         return released[0].name if released[0].waits else ""
     return request.key.removeprefix(KEPT) if request.key and request.key.startswith(KEPT) else ""

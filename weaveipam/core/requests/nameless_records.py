@@ -1,9 +1,12 @@
 """
 Decides what the electors must store for this daemon's durable allocations that have no name.
 
-An allocation is *nameless* if it has neither a sticky name nor a cluster-wide key. Its record is filed under
-one of its own addresses, called its *place*. These allocations are replicated in the background, so no client
-waits for them. `NameClaims` sends their records together with the records of names.
+The electors (voting members) store a replica, or *record*, of each durable allocation. An allocation is
+*nameless* if it has neither a sticky name nor a cluster-wide key. Its record is stored under one of its own
+addresses, called its *place*, and is versioned with that address's token in the ring.
+
+These allocations are replicated in the background, so no client waits for them. `NameClaims` sends their
+records together with the records of names.
 """
 
 from __future__ import annotations
@@ -48,8 +51,8 @@ class NamelessRecords:
             allocation is not None and is_durable_record(allocation) and record_place(allocation) == place
         )
         is_owned = local.has_received(*place)
-        # Without a second disk there is nothing to replicate, unless a record remains from when the cluster
-        # was larger.
+        # If no other member stores this daemon's records, there is nothing to send, unless a record remains
+        # from when the cluster was larger.
         is_needed = self._replication.holders != {local.me} or local.names.get(place) is not None
         if is_used and is_owned:
             self._replication.note_sent(place, now)
@@ -64,6 +67,7 @@ class NamelessRecords:
             self._send(NameAction.END, replace(record, token=sent))
             return []
         self._send(NameAction.END, record)
+        # Raise the address's token, so that the tombstone cannot delete the record of a later allocation.
         return local.restate(*place, now)
 
     def _store(self, place: Place) -> None:
@@ -88,8 +92,8 @@ class NamelessRecords:
         self._replication.note_done(place)
         self._beyond_limit.pop(place, None)
         sent = self._sent.pop(place, None)
-        # The allocation that was offered a slot can be released before its record is sent. It then passes the
-        # slot on here, although it was never in `_sent`.
+        # If there is room, queue the oldest waiting allocation. Do so even if `place` was not in `_sent`,
+        # because it may have been released after it was given a free slot but before it could use it.
         if self._beyond_limit and len(self._sent) < self._local.settings.names_max:
             next_place = next(iter(self._beyond_limit))
             del self._beyond_limit[next_place]

@@ -1,11 +1,13 @@
 """
 Allocates addresses for a sticky name or cluster-wide key that has no suitable addresses on this node.
 
-The request first needs the *name address*, a hidden address whose owner alone may use the name. If another
-member owns it, that member's grant also brings the name's other addresses.
+Each such name is hashed to a hidden *name address*, and only the owner of that address may use the name. So
+the request first obtains the name address. If another member owns it, that member transfers it together with
+any addresses that the name already has.
 
-New addresses for a sticky name are only reserved at first, and the client gets them once a quorum has stored
-them. Likewise, a cluster-wide key becomes durable only once a quorum has stored it.
+A sticky name must keep its addresses even if this node is lost. New addresses are therefore held back at
+first, and the client gets them only once a quorum of the electors has stored a replica. Likewise, a
+cluster-wide key becomes durable only once a quorum has stored it.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
 class NewNames:
-    """The allocation path for names that need new addresses. `attempt` restarts a request from the top."""
+    """Allocates addresses to names. `attempt` is the function that processes a request from the beginning."""
 
     def __init__(
         self,
@@ -82,8 +84,7 @@ class NewNames:
         taken, steps = self._supply.take_all(allowed, waiting, now)
         if taken is None:
             return steps
-        # If the name is new here, the first address taken is its name address, which an allocation lists
-        # last.
+        # For a new name, the first address taken is its name address. An allocation lists that address last.
         new = iter(self._supply.assigned(taken))
         name_assignment = next(new) if kept is None else kept.addresses[-1]
         allocation = allocation_for(
@@ -130,5 +131,6 @@ class NewNames:
         )
         steps += self._supply.use(taken, waiting.request, allocation, now)
         if must_replicate:
+            # Process the request again. It now finds its allocation, and waits for the electors to store it.
             return [*steps, *self._attempt(waiting, now)]
         return [*steps, *self._replies.respond(waiting, allocation, now)]

@@ -1,8 +1,9 @@
 """
 Restricts requests to this node's own block in pools with `per_node`.
 
-Such a pool is *divided*: each node claims one aligned block per family, and uses it as the subnet of its
-pods. This module also explains why a request cannot be served from the block.
+In such a pool, each node claims one aligned block per address family, such as a /24, and uses it as the
+subnet of its pods. The pool is then called *divided*. This module narrows each `AddressQuery` to the block,
+and explains why a request cannot be served from it.
 """
 
 from __future__ import annotations
@@ -43,12 +44,13 @@ class NodeBlockLimits:
             queries: All queries of the request.
             sticky: Whether the request has a sticky name. Such a name can move to another node, so it cannot
                 use a divided pool.
-            restoring: Whether the request may have specific addresses that this node owns outside its block,
-                as an heir does.
+            restoring: Whether the request restores an earlier allocation. It may then get a specific address
+                outside the block if this node owns it, for example because it was inherited from a removed
+                member.
 
         Returns:
-            The restricted queries, a `Refusal` if nothing remains of a query, or None while this node is
-            still claiming a block.
+            The restricted queries, a `Refusal` if a query matches no usable address, or None while this node
+            is still claiming a block.
         """
         if not self._divided:
             return tuple(queries)
@@ -139,6 +141,7 @@ class NodeBlockLimits:
         return None
 
     def _why_unusable(self, query: AddressQuery, pool_slice: PoolSlice) -> Refusal:
+        """Explains why a query matches no usable address in a divided pool."""
         family, block = pool_slice.ring.family, self._claims.blocks.get(_unreserved_slice(pool_slice))
         if block is not None:
             wanted = ", ".join(format_range(family, addresses) for addresses in query.within)

@@ -1,10 +1,14 @@
 """
 Chooses the pools that may serve a request, and the order in which they are tried.
 
-A request consists of *wants*, one for each address or block. A want can specify its pools. Otherwise the
-pools' selectors decide, based on the labels of the node, the namespace and the pod. If a request does not
-include the labels of its pod or namespace, they are unknown rather than absent, and a pool that selects by an
-unknown label does not serve the request.
+A request contains one `Want` for each address or block that it asks for. A want can specify its pools.
+Otherwise the pools' selectors decide, based on the labels of the node, the namespace and the pod. If a
+request does not include the labels of its pod or namespace, they are unknown rather than absent, and a pool
+that selects by an unknown label does not serve the request.
+
+A *manual* pool serves only requests that specify it, by name or by range. A *restricted* pool enforces its
+selectors even on pods that specify it. A *derived* pool was created automatically from
+NetworkAttachmentDefinitions.
 """
 
 from __future__ import annotations
@@ -291,8 +295,8 @@ def _is_routed(pool: Pool, request: PoolChoice, want: Want) -> bool:
     """Returns whether a pool has routed addresses for a want. A want with explicit ranges ignores routes."""
     if not request.routed or want.within:
         return True
-    # A pool that selects this pod counts even if its routes are still to come, because any other pool would
-    # be the wrong one. A new pool without selectors is not worth that wait.
+    # A pool that selects this pod counts even if its routes are not installed yet, because the pod must not
+    # get an address from another pool. A pool without selectors is skipped until it has routes.
     has_gateway = any(part.gateway is not None for part in pool.ranges)
     if has_selectors(pool) and request.routable.includes(pool.name, has_gateway=has_gateway):
         return True

@@ -1,8 +1,9 @@
 """
 Restricts the pools of a request to those of a suitable kind, following the rules for nested prefixes.
 
-A nested pool has a `PrefixKind`: aggregate, network, pool or loopback. A requested address or block, called a
-*want*, can have a kind too. `protocol.nesting` defines which kinds may contain which.
+Pools can be nested, as prefixes are in NetBox. Each nested pool has a `PrefixKind`: aggregate, network, pool
+or loopback. A requested address or block (a `Want`) can have a kind too. `protocol.nesting` defines which
+kinds may contain which.
 """
 
 from __future__ import annotations

@@ -1,15 +1,17 @@
 """
-Fetches the records of this daemon's earlier identities, before it trusts its disk for durable keys.
+Fetches the electors' replicas of this node's durable allocations, after the daemon has changed identity.
 
-A *record* is the electors' replica of a durable allocation. It is filed under one address, its *place*.
+A daemon takes a new identity if it was removed, or if its disk was replaced or restored. Its disk may then
+lack some allocations, and contain others that have since been released. Requests for durable keys therefore
+wait until a quorum of the electors (voting members) has sent its replicas. Ordinary pods do not wait.
 
-A disk that was replaced or restored lacks some allocations, and contains others that have been released
-since. So does the disk of a daemon that was removed. Requests for durable keys therefore wait until a quorum
-of the electors has replied. Ordinary pods do not wait.
+A replica is called a *record*, and the address under which it is stored is its *place*. The fetch has two
+phases:
 
-The fetch has two phases. The first finds the places of this node's records, regardless of who owns those
-addresses now. The second reads the newest record or tombstone at each of them. `comparison` then applies the
-result to the disk, and also explains *doubted* allocations.
+1. Find the places of all records that were made on this node, regardless of who owns those addresses now.
+2. Read the newest record or tombstone at each of those places.
+
+`comparison.py` then applies the result to the disk. It also explains *doubted* and *foreign* allocations.
 """
 
 from __future__ import annotations
@@ -49,7 +51,9 @@ Ask: TypeAlias = Callable[[Peer, NameRequest, float], list[Step]]
 
 
 class Recall:
-    """The one-time fetch of the earlier identities' records. `ask` sends a request to an elector."""
+    """
+    Fetches the records of earlier identities, once for each identity. `ask` sends a request to an elector.
+    """
 
     def __init__(
         self, local: LocalState, membership: MembershipView, rng: Random, state: AcceptorState, ask: Ask
@@ -74,7 +78,9 @@ class Recall:
     # Clients
 
     def _is_pending(self) -> bool:
-        """Returns whether an earlier identity's records have yet to be fetched. If so, schedules that."""
+        """
+        Returns whether an earlier identity's records have yet to be fetched. If so, schedules the fetch.
+        """
         local = self._local
         is_due = not self._is_done and (self._was_removed or any(map(local.is_earlier, local.rings.owners)))
         if not (is_due or local.allocations.marks.has_unverified):
@@ -140,7 +146,8 @@ class Recall:
         ring, address = record_place(allocation)
         holder = local.holder_at(ring, address.start)
         if local.is_earlier(holder):
-            is_listed = self._state.freezes_names  # this daemon's promise would lack the tombstone
+            # A ballot has already collected this daemon's records, and would not include the tombstone.
+            is_listed = self._state.freezes_names
             return "a decision is being made about this key's record. Try again." if is_listed else None
         if holder is None or holder == local.me or is_lost(allocation):
             return None

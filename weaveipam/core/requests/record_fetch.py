@@ -1,7 +1,8 @@
 """
-Fetches the records filed under certain ranges from the members that store them, one page at a time.
+Fetches the records for certain address ranges from the members that store them, one page at a time.
 
-A *record* is the replica of a name or a durable allocation, kept by the electors or a standby. `recall` and
+A *record* is the replica of a sticky name or a durable allocation, and is stored under one of its addresses.
+The electors (voting members) store the records, as does a standby if there is only one elector. `recall` and
 `stale_records` use this module to read back the records that concern their own daemon.
 """
 
@@ -40,7 +41,7 @@ class RecordFetch:
     One paginated query to several members.
 
     The caller sends the requests from `request_for`, and passes the replies to `take`. `is_brief` and
-    `origin` have the same meaning as in `RecordQuery`.
+    `origin` are passed on in each `RecordQuery`, which documents them.
     """
 
     def __init__(
@@ -90,7 +91,8 @@ class RecordFetch:
             del self._sources[member]
             self.unable.add(member)
             return ()
-        # If a complete list of names has replaced the member's records since the first page, start over.
+        # `listed` changes when a decision replaces all of the member's records. The earlier pages are then
+        # outdated, so start over.
         if source.pages and source.pages[0].list_number != page.listed:
             self._sources[member] = self._new_source()
             return ()

@@ -1,4 +1,9 @@
-"""Releases allocations, either at a client's request or when their TTL expires."""
+"""
+Releases allocations, either at a client's request or when their TTL expires.
+
+Releasing a container with a sticky name leaves the name *idle*: its addresses stay allocated to an internal
+key for the next container. Releasing that key deletes the name (see `name_releases.py`).
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClients
 
 
 class Releases:
-    """The component that releases the allocations of one node."""
+    """Releases the allocations of one node."""
 
     def __init__(
         self,
@@ -88,10 +93,10 @@ class Releases:
 
     def collect(self, request_id: int, request: Collect, now: float) -> list[Step]:
         """
-        Garbage-collects the keys with a prefix, except those that the request keeps.
+        Garbage-collects the keys that start with the request's prefix, except those that it lists in `keep`.
 
-        If the request specifies a boot, only allocations from earlier boots are released. Addresses that are
-        kept for sticky names are not affected.
+        If the request specifies a boot ID, only allocations from before the host's last reboot are released.
+        Idle sticky names are not affected.
         """
         if request.boot:
             unused, steps = self._allocation_manager.find_from_earlier_boots(

@@ -1,8 +1,12 @@
 """
 Serves a request whose key already has addresses, or whose sticky name has addresses on this node.
 
-This makes allocation idempotent: the client gets the same addresses again, provided that they match the
-request and that `confirmation` allows the key to keep them.
+This makes allocation idempotent: the client gets the same addresses again, provided that they still match the
+request. If another daemon owns the addresses by now, that daemon must first confirm that the key may keep
+them (see `confirmation.py`).
+
+The existing allocation can also belong to an *idle* sticky name, which no container uses
+(`Allocation.waits`), or be *shared* by several containers (see `shared_allocations.py`).
 """
 
 from __future__ import annotations
@@ -26,7 +30,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
 class Repeats:
-    """The allocation path for repeated requests. `attempt` restarts a request from the top."""
+    """Serves repeated requests. `attempt` is the function that processes a request from the beginning."""
 
     def __init__(
         self,
@@ -65,14 +69,15 @@ class Repeats:
         """
         Handles a repeated request whose addresses another daemon owns and has not confirmed.
 
-        A reachable owner has until the request's deadline to reply. Otherwise the key gets other addresses.
-        However, an allocation that is durable, has a TTL or is shared is assumed to be in use. Unless its
-        address is known to be lost, it is kept and the request is rejected instead.
+        The request waits until its deadline for a reachable owner to reply. Without a confirmation, an
+        ordinary key gets other addresses. An allocation that is durable, has a TTL or is shared is assumed to
+        be still in use, so it is kept and the request is rejected, unless the address is known to belong to
+        another key.
         """
         must_keep = existing.durable or existing.ttl_s is not None or existing.shared
         awaited = response is OwnerResponse.AWAITED or (must_keep and response is OwnerResponse.UNREACHABLE)
         if awaited and not waiting.late:
-            # Ask only once, although every reply about any address causes a retry.
+            # Ask the owner only once, because this request is retried after every reply about any address.
             if not waiting.unconfirmed:
                 self._confirmation.ask(now)
             waiting.unconfirmed = True
@@ -93,7 +98,7 @@ class Repeats:
     def _reuse(
         self, waiting: WaitingClient, existing: Allocation, queries: tuple[AddressQuery, ...], now: float
     ) -> list[Step]:
-        """Responds with the addresses that the key has or that are kept for its name, if they fit."""
+        """Responds with the existing addresses of a key or its sticky name, if they match the request."""
         request, key = waiting.request, shared_allocations.key_for(waiting.request)
         if request.wants:
             fits = satisfies(existing, queries)
@@ -105,7 +110,7 @@ class Repeats:
             return self._replies.refuse(
                 waiting, Refusal(Reason.IN_USE, shared_allocations.why_elsewhere(existing, users))
             )
-        # The client lets an idle name swap addresses that no longer match for new ones.
+        # With `exchange`, an idle name gets new addresses in place of those that no longer match.
         if (
             existing.waits
             and request.exchange
@@ -117,7 +122,8 @@ class Repeats:
             addresses = format_allocation(existing)
             detail = f"key {existing.key} already has {addresses}. Release it first, or use another key."
             return self._replies.refuse(waiting, Refusal(Reason.CONFLICT, detail))
-        # The allocation is shared between containers, or is the key's own, or else is kept for an idle name.
+        # There are three cases: the allocation is shared, it belongs to this key, or it belongs to an idle
+        # name.
         if existing.shared:
             allocation, persist = existing, None
         elif existing.key == key:

@@ -1,4 +1,8 @@
-"""Lists the replicas that this member stores for another member, so that a backup can cover a down node."""
+"""
+Lists the replicas that this member stores for another member.
+
+A backup uses them to include the sticky names and durable allocations of a node that is down.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ PAGE = 1000
 
 
 def list_replicas(local: LocalState, query: GetReplicas) -> RecordPage:
-    """Returns one page of the records and tombstones filed under addresses that `query.node` holds."""
+    """Returns one page of the replicas and tombstones for the addresses that belong to `query.node`."""
     held = [
         (ring, run.range)
         for ring in sorted(local.rings.all())

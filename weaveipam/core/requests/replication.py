@@ -1,9 +1,13 @@
 """
-Tracks which members must store this daemon's records, and which records have no replica yet.
+Tracks which members must store this daemon's records, and which records have not been replicated yet.
 
-A *record* describes a name or a durable allocation, and is sent to the electors. If this daemon is the only
-elector, as in a cluster of two, its records also go to a *standby*: another member that stores them but has
-no vote. The electors and the standby together are the *holders*. `NameClaims` does the sending.
+A *record* is the replica of a sticky name, cluster-wide key or durable allocation. It is identified by its
+*place*, the ring and address under which it is stored. `NameClaims` sends the records to the electors (voting
+members).
+
+If this daemon is the only elector, as in a cluster of two, that would leave them on a single disk. They then
+also go to a *standby*: another member that stores them but has no vote. The electors and the standby together
+are the *holders*.
 """
 
 from __future__ import annotations
@@ -25,7 +29,7 @@ from weaveipam.core.state.replicas import is_durable_record, replica_of
 OVERDUE_S = 30.0
 """Seconds that an allocation may wait for its replica before `check` reports it."""
 PAIR = 2
-"""The largest number of electors at which the first elector is a quorum on its own."""
+"""The number of electors up to which a single elector, the first, can be a quorum on its own."""
 SHOWN_MAX = 5
 """The most keys that the `unreplicated` problem lists."""
 
@@ -46,7 +50,9 @@ class Replication:
         The places of the records that no other member has confirmed, each with the time of its first send.
         """
         self._blocked_since = math.inf
-        """Since when changed records have been blocked by too many unacknowledged ones, or `math.inf`."""
+        """
+        When the limit on unacknowledged records began to block the queue; `math.inf` if it is not blocked.
+        """
         self.is_limited = False
         """Whether some allocations are not replicated, because this daemon has more than `names_max`."""
 
@@ -70,8 +76,8 @@ class Replication:
         """
         The members that must store this daemon's tombstones.
 
-        If this daemon is the standby, that includes itself, because it gets its own records with the complete
-        lists that decisions distribute.
+        If there is only one elector, they include this daemon. It may be that elector's standby, and would
+        then have received its own records from a decision.
         """
         return self.holders | {self._local.me} if len(self._electors) == 1 else self.holders
 
@@ -90,10 +96,10 @@ class Replication:
 
     def mark(self, record: NameRecord, stored_by: Collection[Peer], number: int) -> None:
         """
-        Marks a durable allocation as replicated, once a quorum and a second disk have its record.
+        Marks a durable allocation as replicated, once a quorum and at least one other member have its record.
 
-        A later identity of this daemon relies on the mark to tell a released allocation from one that was
-        never replicated.
+        If the disk is later restored from a snapshot, the mark shows that a missing record means a release,
+        rather than an allocation that was never replicated (see `comparison.py`).
 
         Args:
             record: The allocation's record. Nothing is marked if the allocation has changed since.
@@ -103,6 +109,7 @@ class Replication:
         if (allocation := self._durable_allocation(record)) is None:
             return
         marks, me = self._local.allocations.marks, self._local.me
+        # With so few electors, the record may survive at only one other member, so the mark identifies it.
         is_pair = me in self._electors and len(self._electors) <= PAIR
         partner = min(peer for peer in stored_by if peer != me) if is_pair else None
         old = marks.of(allocation)

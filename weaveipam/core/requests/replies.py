@@ -17,7 +17,7 @@ Attempt: TypeAlias = Callable[[WaitingClient, float], list[Step]]
 
 
 class Replies:
-    """The three outcomes of an allocation attempt: the request succeeds, is rejected, or waits."""
+    """Produces the outcome of an allocation attempt: the request succeeds, is rejected, or waits."""
 
     def __init__(self, local: LocalState, waiting: WaitingClients) -> None:
         self._local = local

@@ -1,8 +1,9 @@
 """
 Resolves an allocation request into queries, which specify the pools and ranges for each address.
 
-A request consists of *wants*, one for each address or block. Each want becomes an `AddressQuery` over *pool
-slices*, which are the reserved or unreserved addresses of one pool in one family.
+A request contains one `Want` for each address or block that it asks for. Each want becomes an `AddressQuery`,
+which lists the *pool slices* to try. A slice consists of either the reserved or the unreserved addresses of
+one pool in one address family. Reserved addresses are allocated only on explicit request.
 
 This module rejects requests that the configured pools can never satisfy. It does not consider which addresses
 are free.
@@ -207,7 +208,11 @@ def why_malformed(request: Allocate) -> str:
 
 
 def _is_text(text: str, bytes_max: int) -> bool:
-    """Returns whether a string is short enough and storable. JSON allows lone surrogates, which are not."""
+    """
+    Returns whether a string can be encoded as UTF-8 in at most `bytes_max` bytes.
+
+    A string from JSON can contain lone surrogates, which cannot be encoded or stored.
+    """
     try:
         return len(text.encode()) <= bytes_max
     except UnicodeEncodeError:
@@ -218,8 +223,9 @@ def repeated(request: Allocate, existing: Allocation) -> Allocate:
     """
     Narrows a repeated request to the family and pool of each address that its key already has.
 
-    A want keeps its own choice of pools if it specifies pools or a selector without `fallback`, or if it asks
-    for a range or family that the existing address does not match.
+    The request then still matches its allocation if the pools have changed since. A want is not tied to the
+    existing pool if it insists on certain pools (by name or selector, without `fallback`), or if it asks for
+    a range or family that the existing address does not match.
     """
     if request.other_families:
         request = _with_existing_families(request, existing)
@@ -264,10 +270,9 @@ def _default_families(names: Sequence[str], pools: Pools) -> tuple[Family, ...]:
     """
     Returns the address families that a client gets if its request specifies none.
 
-    If any of the pools has IPv4, the families come from those pools and from the pools with which the cluster
-    was formed. Otherwise they come from all the pools. So a cluster that was formed with one pool per family
-    is dual-stack, while an IPv6 pool that is created later for another purpose does not affect existing
-    clients. See `state.families`.
+    A cluster that was formed with one pool per family should be dual-stack, but an IPv6 pool that is created
+    later for another purpose must not affect existing clients. So if any pool has IPv4, only the pools with
+    IPv4 and the cluster's initial pools count. Otherwise all pools count. See `state.families`.
     """
     sources = [name for name in names if pools.has_family(name, Family.V4)]
     sources = (
@@ -346,7 +351,11 @@ class _Choice:
         return next((index for index, addresses in enumerate(found) if addresses), 0)
 
     def _fallback_slices(self, slices: Sequence[PoolSlice]) -> frozenset[PoolSlice]:
-        """Returns the fallback slices: all specified pools but the first, or else the non-preferred pools."""
+        """
+        Returns the slices to use only when the preferred slices are exhausted.
+
+        If the want lists pools, only the first is preferred. Otherwise `_is_preferred` decides.
+        """
         if self.want.pools:
             return frozenset(slices[1:])
         if self.want.selector or self.node_labels is None:
@@ -355,7 +364,12 @@ class _Choice:
         return frozenset(plain) if len(plain) < len(slices) else frozenset()
 
     def _is_preferred(self, name: str) -> bool:
-        """Returns whether a pool is preferred: it has selectors, or is derived and the want has ranges."""
+        """
+        Returns whether to try a pool before the others.
+
+        That applies to pools with selectors. If the want specifies ranges, it also applies to pools that are
+        derived from NetworkAttachmentDefinitions.
+        """
         pool = self.pools[name]
         return has_selectors(pool) or (self.want.ranged and pool.is_derived)
 

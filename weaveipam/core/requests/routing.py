@@ -74,6 +74,7 @@ class Routing:
     ) -> RoutingView:
         pools, unrouted = _select_pools(query, tuple(local.pools))
         owned: _Spaces = {self._name: []}
+        # The addresses that each member uses although another member owns them.
         lent: _Spaces = {}
         for ring in _RINGS:
             whole = union(addresses for pool in pools for addresses in ranges_of(pool, ring.family))

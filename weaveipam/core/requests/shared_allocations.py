@@ -2,13 +2,13 @@
 Manages addresses that several containers use at once, such as a virtual machine's during live migration.
 
 The containers request the same sticky name, and every daemon stores the addresses under the same key,
-`shared_key`. Each daemon records its own containers with the allocation, and releases the allocation together
-with the last of them.
+`shared_key`. Each daemon records which of its own containers use the allocation, and releases the allocation
+when the last of them is deleted.
 
-When a second daemon receives such a request, it asks the owner of the name, which replies with the
-allocation. The daemon stores a copy for its container (see `join`). It responds to the client once the owners
-of the addresses have confirmed them for the key, as for any address that is in use on one daemon and owned by
-another (see `transfer.reclaim`).
+When a container on a second node requests the name, its daemon asks the owner of the name, which replies with
+the allocation. The daemon stores a copy (see `join`). It responds to the client once the owners of the
+addresses have confirmed that the key may use them, as it does for any address that another daemon owns (see
+`transfer.reclaim`).
 
 The owner keeps the addresses for as long as its own containers use them. After that, they are transferred to
 a daemon that still has containers, so that the old host can be decommissioned.
@@ -40,8 +40,8 @@ def existing_for(allocations: AllocationTable, request: Allocate) -> Allocation 
     """
     Returns the existing allocation for a request, or None.
 
-    It looks under the request's own key, then the shared key, and then the key that keeps an idle sticky
-    name's addresses.
+    It tries the request's own key, then the shared key, and finally the internal key under which a sticky
+    name keeps its addresses while no container uses them.
     """
     name = sticky_name_of(request)
     keys = (request.key, key_for(request), *([kept_key(name)] if name else []))
@@ -83,9 +83,11 @@ def has_others(allocations: AllocationTable, allocation: Allocation, request: Al
 
 def collect(allocations: AllocationTable, request: Collect) -> tuple[tuple[Allocation, ...], list[Persist]]:
     """
-    Returns the allocations that a `Collect` releases, and detaches its containers from shared ones.
+    Performs garbage collection for a `Collect` request, taking shared allocations into account.
 
-    The second result contains the writes for the shared allocations that remain in use.
+    Returns:
+        The allocations to release, and the writes for the shared allocations that have lost some of their
+        containers but remain in use.
     """
     keep = frozenset(request.keep)
     unused: list[Allocation] = []

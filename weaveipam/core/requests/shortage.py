@@ -1,4 +1,10 @@
-"""Handles requests for which this node has no free address: finds a donor, or explains the rejection."""
+"""
+Handles requests for which this node has no free address.
+
+The request waits while a *search* asks the other members to donate a matching address. If the searches in all
+its pools fail, or if its deadline passes, this module builds the error response. A sticky name or
+cluster-wide key is obtained in the same way, by searching for the hidden *name address* that represents it.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +34,7 @@ from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
 class Shortage:
-    """The component that queues requests during a search, and rejects them if no member has an address."""
+    """Queues requests during a search, and rejects them if no member has an address."""
 
     def __init__(
         self,
@@ -115,5 +121,7 @@ class Shortage:
         )
 
     def holder_of_name(self, ring: RingId, within: Sequence[Range]) -> Peer | None:
-        """Returns the member that holds a name address, or None if `within` is not one or it has no owner."""
+        """
+        Returns the member that has a name address, or None if it has no owner or `within` is no name address.
+        """
         return self._local.holder_at(ring, within[0].start) if is_name_address(within) else None

@@ -1,9 +1,12 @@
 """
-Finds replicas of this daemon's released allocations and names at members that missed the tombstone.
+Finds the replicas that other members still store for allocations that this daemon has released.
 
-The owner does not persist a tombstone before sending it, so a crash can lose it, and a member that is down
-never receives it. The owner therefore fetches the records filed under its addresses after it starts, when the
-electors change, and when a member is reachable again. `NameClaims` then sends the missing tombstones.
+The electors store a replica (*record*) of each sticky name and durable allocation, and the owner sends them a
+tombstone when it is released. The owner does not persist the tombstone, so a crash can lose it, and a member
+that is down never receives it.
+
+The owner therefore fetches the records for its addresses after it starts, when the electors change, and when
+a member is reachable again. `NameClaims` then sends the missing tombstones.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@ Takes the addresses for a request from this node's free space.
 
 Addresses are first taken tentatively, so that a request for several addresses can be undone if one of them is
 not available.
+
+Each `AddressQuery` lists the *slices* (parts of pools) to try, in order. A *fallback* slice may be used only
+if the slices before it are exhausted on all members. Recently released addresses are *cooling*, and are used
+only as a last resort or on explicit request.
 """
 
 from __future__ import annotations
@@ -80,6 +84,7 @@ class Supply:
         steps: list[Step] = [*self.gateways.reserve_listed(request)]
         for query in queries:
             found = self._take(query, waiting)
+            # If the address turns out to be a gateway, reserve it as such and take another one.
             while found is not None and (gateway := self.gateways.reserve_taken(request, found)) is not None:
                 steps.append(gateway)
                 found = self._take(query, waiting)

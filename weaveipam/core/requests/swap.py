@@ -18,7 +18,11 @@ from weaveipam.core.state.sticky_names import is_provisional
 
 
 def reusable(kept: Allocation, queries: Sequence[AddressQuery]) -> tuple[Assigned | None, ...]:
-    """Returns, for each query, a kept address that satisfies it, or None. No address is used twice."""
+    """
+    Returns, for each query, an address of the name's allocation `kept` that satisfies it, or else None.
+
+    No address is returned twice.
+    """
     unused = list(kept.given)
     found: list[Assigned | None] = []
     for query in queries:

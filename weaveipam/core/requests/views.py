@@ -25,7 +25,11 @@ from weaveipam.core.transfer.refill import refill_below
 def pool_uses(
     local: LocalState, reachable: Collection[Peer], names: Iterable[str] | None = None
 ) -> tuple[PoolUse, ...]:
-    """Returns the usage of all pools, or of those in `names`, sorted by name. Linear in their ring runs."""
+    """
+    Returns the usage of all pools, or of those in `names`, sorted by name.
+
+    The cost is linear in the number of ring entries in those pools.
+    """
     foreign, pools = _count_foreign(local), local.pools
     wanted = pools if names is None else (pools[name] for name in sorted(names) if name in pools)
     return tuple(_pool_use(local, pool, reachable, foreign) for pool in wanted)
@@ -37,8 +41,8 @@ def pool_counts(
     """
     Counts this daemon's addresses in all pools, or in those in `names`, sorted by pool and family.
 
-    Automatic name pools are omitted. So are pools in which this daemon owns nothing, unless `all_pools` is
-    set.
+    The hidden pools for sticky names are omitted. So are pools in which this daemon owns nothing, unless
+    `all_pools` is set.
     """
     foreign = _count_foreign(local)
     counts: dict[tuple[str, Family], PoolCount] = {}
@@ -85,7 +89,7 @@ def _network(name: str, uses: Collection[PoolUse]) -> NetworkView:
 
 
 def ring_view(local: LocalState, query: GetRing) -> RingView | Refusal:
-    """Returns the runs of one ring, or a `Refusal` if the network has no pool of that family."""
+    """Returns the entries of one ring, or a `Refusal` if the network has no pool of that family."""
     if query.ring not in local.pools.rings():
         network, family = query.ring
         detail = f"network {network} has no IPv{int(family)} pools. {TO_LIST}"

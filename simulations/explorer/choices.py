@@ -142,7 +142,10 @@ def _proposals(
         yield f"the removal of {format_names(victims)}" if victims else "a decision", wanted
     if world.names:
         for owner in sorted(set(world.peers) - {acceptor.me}):
-            yield f"to take the unused names of {owner.name}", DecisionRequest(names_of=frozenset((owner,)))
+            yield (
+                f"to take the unused names of {owner.name}",
+                DecisionRequest(unreachable_name_owners=frozenset((owner,))),
+            )
     excluding = [pool(Range(0, len(world.owners)), (Range(0, 1),))] if world.excludes else []
     for after in (*(None if extent is None else pool(extent) for extent in world.extents), *excluding):
         change = request_for(ChangePool(POOL, next(iter(acceptor.pools), None), after), acceptor.config)

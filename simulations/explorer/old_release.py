@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
-from weaveipam.core.decisions.acceptor import Known
+from weaveipam.core.decisions.acceptor import RingsById
 from weaveipam.core.decisions.ballot import Proposal
 from weaveipam.core.decisions.unanimous import UnanimousProposal
 from weaveipam.core.rules import RULES, Rules
@@ -15,7 +15,7 @@ from weaveipam.core.rules import RULES, Rules
 class OldProposal(UnanimousProposal):
     """A unanimous ballot that does not enable `by_majority`, so the next decision must be unanimous too."""
 
-    def with_command(self, rings: Known, rules: Rules = RULES, **known: Any) -> Proposal:
+    def with_command(self, rings: RingsById, rules: Rules = RULES, **known: Any) -> Proposal:
         """Chooses the command as `Proposal` does, but omits the fields added since 0.1.0 from a new one."""
         proposal = UnanimousProposal.with_command(self, rings, rules, **known)
         if proposal.command is None or self._vote(rules) is not None:

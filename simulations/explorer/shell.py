@@ -192,7 +192,7 @@ class Shell:
         wanted = replace(proposal.request, removes=proposal.request.removes.union(more))
         if not self.rules.fits_ballot(proposal.fenced, fenced):
             return self.begin(member, wanted, type(proposal), fenced)
-        wider = replace(proposal, fenced=fenced, quorum=proposal.quorum - fenced, request=wanted)
+        wider = replace(proposal, fenced=fenced, participants=proposal.participants - fenced, request=wanted)
         return None if wider == proposal else self._continue(member, wider)
 
     def repeat_prepare(self, member: Member) -> Step | None:
@@ -201,7 +201,7 @@ class Shell:
         if not member.is_running or proposal is None or not proposal.is_promised(self.rules):
             return None
         waits = proposal.is_blocked(self.rules) or proposal.lacks_owners(self.rules)
-        return self._send_prepare(member, proposal.again()) if waits else None
+        return self._send_prepare(member, proposal.with_new_round()) if waits else None
 
     def stop_waiting(self, member: Member) -> Step | None:
         """Stops waiting for the promises of all members, and continues if enough have promised."""
@@ -440,7 +440,7 @@ class Shell:
             return self._complete(member, proposal.ballot if member.acceptor.config.by_majority else None)
         member = replace(member, proposal=proposal)
         if proposal.command is None:
-            others = sorted(proposal.quorum - {member.me})
+            others = sorted(proposal.participants - {member.me})
             return member, tuple(SentMessage(member.me, other, proposal.prepare(digest)) for other in others)
         others = sorted(proposal.asked_to_accept - {member.me})
         return member, tuple(SentMessage(member.me, other, proposal.accept(other)) for other in others)

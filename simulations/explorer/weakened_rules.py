@@ -57,15 +57,15 @@ class WidensRemovalWithinBallot(Rules):
 class RemovesByMajority(Rules):
     """A majority can take a removed member's addresses, although all remaining members should respond."""
 
-    def is_quorum(self, needed: Collection[Peer], answered: Collection[Peer]) -> bool:
-        return 2 * len(set(needed).intersection(answered)) > len(set(needed))
+    def is_quorum(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
+        return 2 * len(set(needed).intersection(responded)) > len(set(needed))
 
 
 class RemovesOnOneResponse(Rules):
     """A single response suffices to take a removed member's addresses."""
 
-    def is_quorum(self, needed: Collection[Peer], answered: Collection[Peer]) -> bool:
-        return bool(answered)
+    def is_quorum(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
+        return bool(responded)
 
 
 class NeedsNoSurvivorList(Rules):
@@ -169,8 +169,8 @@ class AdmitsWithOneElector(Rules):
 class DecidesWithOneElector(Rules):
     """A single elector can make a decision, instead of a quorum."""
 
-    def is_majority(self, electors: Collection[Peer], answered: Collection[Peer]) -> bool:
-        return bool(set(electors).intersection(answered))
+    def is_majority(self, electors: Collection[Peer], responded: Collection[Peer]) -> bool:
+        return bool(set(electors).intersection(responded))
 
 
 class ElectsWithoutRoster(Rules):

@@ -41,7 +41,7 @@ from simulations.simulator.pools import rings_of
 from simulations.simulator.timeline import Timeline
 from simulations.simulator.trace import Trace
 from simulations.simulator.views import addresses_of, count_free_addresses, owned_by, progress_of
-from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init
+from weaveipam.core.forming.other_daemons import JOIN_ONLY, Init
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.codec import WIRE, Wire
 from weaveipam.core.protocol.effects import Report
@@ -202,14 +202,13 @@ class World:
         seeds = tuple(names[: self.layout.seeds])
         join, by_seeds = tuple(endpoints[name] for name in seeds), Init(tuple(sorted(seeds)))
         return [
-            self._add(name, endpoints[name], join, by_seeds if name in seeds else NOT_TO_FORM)
-            for name in names
+            self._add(name, endpoints[name], join, by_seeds if name in seeds else JOIN_ONLY) for name in names
         ]
 
     def add(self, name: str, join: Sequence[str]) -> Machine:
         """Creates a machine whose daemon will join through the machines in `join`, without starting it."""
         endpoints = tuple(self.machines[name].settings.endpoint for name in join)
-        return self._add(name, self._endpoint(len(self.machines)), endpoints, NOT_TO_FORM)
+        return self._add(name, self._endpoint(len(self.machines)), endpoints, JOIN_ONLY)
 
     def _endpoint(self, number: int) -> Endpoint:
         return Endpoint(str(IPv4Address(FIRST_HOST + number)), PORT)
@@ -220,7 +219,7 @@ class World:
             join=tuple(peer for peer in join if peer != endpoint),
             seeds=init.seeds,
             consensus=init.consensus,
-            pools=self.layout.pools if init != NOT_TO_FORM else (),
+            pools=self.layout.pools if init != JOIN_ONLY else (),
             gossip=self.gossip,
             allocation=self._allocation_settings(len(self.machines)),
             wire=self.layout.wire,

@@ -37,7 +37,7 @@ from weaveipam.config.pools import parse_pools
 from weaveipam.config.routes import ROUTES
 from weaveipam.config.sections import parse_settings
 from weaveipam.core.forming.election import CONSENSUS_MAX
-from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init
+from weaveipam.core.forming.other_daemons import JOIN_ONLY, Init
 from weaveipam.core.gossip.settings import GossipSettings
 from weaveipam.core.protocol.selectors import labels_problems, value_problem
 from weaveipam.core.protocol.values import Endpoint, Pool
@@ -93,7 +93,7 @@ def _init(text: str) -> Init:
     """Parses the value of `--init`."""
     word, _, value = text.partition("=")
     if text == "observe":
-        return NOT_TO_FORM
+        return JOIN_ONLY
     if word == "consensus":
         if not re.fullmatch(r"[0-9]{1,9}", value) or not 1 <= int(value) <= CONSENSUS_MAX:
             raise ValueError(
@@ -191,7 +191,7 @@ class Config:
         "A peer to join. Can be repeated. DNS names are resolved again, so their addresses can change.",
     )
     init: Init = option(
-        NOT_TO_FORM,
+        JOIN_ONLY,
         _init,
         "INIT",
         "How to bootstrap the cluster: seeds=A,B,C forms it with these daemons, consensus=N forms it with "
@@ -456,7 +456,7 @@ class _ConfigParser:
         """
         can_find_peers = bool(join) or self._value("kubernetes")
         if self._options["init"].value is None:
-            return NOT_TO_FORM if can_find_peers else Init((name,))
+            return JOIN_ONLY if can_find_peers else Init((name,))
         init: Init | None = self._parse_option("init").get("init")
         is_only_seed = (
             init is not None and not join and [same_host(seed, name) for seed in init.seeds] == [True]
@@ -468,7 +468,7 @@ class _ConfigParser:
             if init.consensus:
                 others = "another of those daemons"
             self._problems.append(f"{self._options['init'].where}: add --join with the address of {others}")
-        return init or NOT_TO_FORM
+        return init or JOIN_ONLY
 
     def _check_families(self, bind: Endpoint, advertise: Endpoint | None, join: tuple[Endpoint, ...]) -> None:
         """

@@ -63,14 +63,14 @@ class Rules:
         """R3: if more members are fenced than the ballot lists, all members promise again in a new ballot."""
         return set(more) <= set(fenced)
 
-    def is_quorum(self, needed: Collection[Peer], answered: Collection[Peer]) -> bool:
+    def is_quorum(self, needed: Collection[Peer], responded: Collection[Peer]) -> bool:
         """
         R4: every remaining member must respond before a decision takes a member's addresses.
 
         The remaining members are those that any elector has admitted and that are not fenced. Despite its
         name, this method requires all of them. `is_majority` defines the quorum of the electors.
         """
-        return set(needed) <= set(answered)
+        return set(needed) <= set(responded)
 
     def electors_suffice(self, fenced: Collection[Peer], electors: Collection[Peer]) -> bool:
         """
@@ -131,9 +131,9 @@ class Rules:
 
     # Majority decisions
 
-    def is_majority(self, electors: Collection[Peer], answered: Collection[Peer]) -> bool:
+    def is_majority(self, electors: Collection[Peer], responded: Collection[Peer]) -> bool:
         """`majority`: more than half of the electors must respond, or exactly half including the first."""
-        return self.electors_suffice(set(electors).difference(answered), electors)
+        return self.electors_suffice(set(electors).difference(responded), electors)
 
     def has_roster(self, electors: Collection[Peer], accepted: Collection[Peer]) -> bool:
         """`new-electors`: a quorum of the next electors must accept too, and thereby receives the roster."""
@@ -178,9 +178,7 @@ class Rules:
         return statements
 
     def is_own_vote(self, *, same_ballot: bool) -> bool:
-        """
-        `own-ballot`: a member applies the proposal that it accepted only if the same ballot was decided.
-        """
+        """`own-ballot`: a member applies its vote only if that same ballot made the decision."""
         return same_ballot
 
     def learns_from(self, sender: Peer, fenced: Collection[Peer]) -> bool:
@@ -192,9 +190,7 @@ class Rules:
         return sender not in fenced
 
     def skips(self) -> int:
-        """
-        `skips`: survivors skip this many decision numbers, so their decisions supersede the lost electors'.
-        """
+        """`skips`: survivors skip decision numbers, to supersede the lost electors' decisions."""
         return SURVIVORS_SKIP
 
     # Members that are marked as absent

@@ -14,8 +14,8 @@ from weaveipam.core.decisions.absences import (
     CHECKS_MAX,
     AbsenceWatch,
     next_absences,
+    owners_sharing_with_unreachable,
     reclaimable_members,
-    sharing_owners,
 )
 from weaveipam.core.protocol.decisions import REMOVED_MAX, Absence, ClusterConfig, Command, Removal
 from weaveipam.core.protocol.values import Allocation, Assigned, Pool, PoolRange, RingId, RingRuns
@@ -57,7 +57,9 @@ def test_an_allocation_that_is_partly_at_an_absent_member_delays_the_removal() -
     """A removal waits if an absent member owns part of an allocation, because no heir could adopt it."""
     rings = {V4: Ring.of([run(0, X, 8), run(1, P, 0), run(2, Y, 8), run(3, A, 0)])}
 
-    assert {X, P} == sharing_owners([durable(0, 1), durable(2, 3)], rings, reachable={A, X, Y})
+    assert {X, P} == owners_sharing_with_unreachable(
+        [durable(0, 1), durable(2, 3)], rings, reachable={A, X, Y}
+    )
 
 
 def test_the_configuration_forgets_what_is_older_than_its_removals() -> None:
@@ -96,7 +98,7 @@ def test_a_larger_cluster_waits_longer_before_it_marks_a_member(members: int, lo
 def test_only_a_marked_member_schedules_a_ballot() -> None:
     """Only a member that is marked as absent schedules a ballot for its return, within a second."""
     watch = AbsenceWatch(AllocationSettings(), Random(1))
-    watch.schedule_return(P, CONFIG, 100.0)
-    assert 100 < watch.return_at < 101
-    watch.schedule_return(A, CONFIG, 100.0)
-    assert math.inf == watch.return_at
+    watch.schedule_mark_clearing(P, CONFIG, 100.0)
+    assert 100 < watch.clear_mark_at < 101
+    watch.schedule_mark_clearing(A, CONFIG, 100.0)
+    assert math.inf == watch.clear_mark_at

@@ -99,13 +99,13 @@ def owners(found: Command) -> dict[int, str]:
 def test_the_quorum_is_every_member_that_is_not_fenced() -> None:
     """The quorum is every unfenced member on the proposer's roster or on a roster in a promise."""
     one = begun()
-    assert {A, B} == one.quorum
+    assert {A, B} == one.participants
     assert {B} == one.awaited
     asked = one.prepare(weigh)
     promise = Promise(1, asked.ballot, 1, True, (), None, (A, B, D, X))
     one = one.add_promise(B, promise)
 
-    assert {A, B, D} == one.quorum
+    assert {A, B, D} == one.participants
     assert {D} == one.awaited
     assert not one.is_promised()
 
@@ -202,7 +202,7 @@ def test_a_decision_needs_the_whole_quorum() -> None:
 
 def test_only_electors_get_the_roster() -> None:
     """Only current and new electors get the roster with the command."""
-    wide = replace(told_by(begun(), B, ring()), quorum=frozenset({A, B, C, D}))
+    wide = replace(told_by(begun(), B, ring()), participants=frozenset({A, B, C, D}))
     one = wide.with_command(ring())
     assert one.command is not None
     others = {A, B, C, D} - set(one.command.electors)
@@ -233,11 +233,11 @@ def test_losing_most_electors_needs_the_survivors() -> None:
 def test_there_is_an_odd_number_of_electors() -> None:
     """The number of electors is odd, and at most seven."""
     many = [Peer(f"m{number:02}", 1) for number in range(20)]
-    one = replace(told_by(begun(), B, ring()), quorum=frozenset({A, B, *many}))
+    one = replace(told_by(begun(), B, ring()), participants=frozenset({A, B, *many}))
 
     assert 7 == len(set(command_of(one).electors) & {A, B, *many})
     assert (A,) == command_of(
-        replace(one, quorum=frozenset({A}), state=replace(one.state, config=lone()))
+        replace(one, participants=frozenset({A}), state=replace(one.state, config=lone()))
     ).electors
 
 
@@ -328,11 +328,11 @@ def test_a_vote_fails_if_its_addresses_are_in_use() -> None:
             )
         return proposal
 
-    bound = told(one).with_vacated_of_vote()
+    bound = told(one).with_withholding_round()
     assert bound is not None
     assert everything == bound.prepare(weigh).vacates
     unused = told(bound)
-    assert unused.with_vacated_of_vote() is None
+    assert unused.with_withholding_round() is None
     assert unused.without_failed_vote() is None
     assert not unused.is_blocked()
     assert vote.command == command_of(unused)
@@ -341,7 +341,7 @@ def test_a_vote_fails_if_its_addresses_are_in_use() -> None:
     assert used.is_blocked()
     free = used.without_failed_vote()
     assert free is not None
-    again = told(free).with_vacated_of_vote()
+    again = told(free).with_withholding_round()
     assert again is not None
     assert () == again.prepare(weigh).vacates
     assert () == command_of(told(again)).drop
@@ -472,7 +472,7 @@ def test_a_change_needs_the_owners_of_its_addresses() -> None:
     assert one.lacks_owners()
     assert not with_promise(one, C, owned=rest).lacks_owners()
     assert not with_promise(with_promise(one, C), X).lacks_owners()
-    assert () == one.again().withheld
+    assert () == one.with_new_round().withheld
 
 
 def test_addresses_are_withheld_once_a_majority_has_promised() -> None:

@@ -125,7 +125,7 @@ def test_the_next_request_completes_a_decision() -> None:
 def test_a_ballot_that_waits_for_clients_is_left_alone() -> None:
     """No other member takes over a ballot that waits for a pool to drain, so its addresses stay withheld."""
     it = member(ME, B, C, DEAD)
-    it.acceptor.save(it.acceptor.state.found(), 0.0)
+    it.acceptor.save(it.acceptor.state.as_founded(), 0.0)
     kept = (RingRanges(RING, (Range(0, 8),)),)
     for asked in range(1, 20):
         now = it.wake_at

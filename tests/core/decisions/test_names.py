@@ -8,7 +8,7 @@ from ring.address import Family, Range
 from ring.ring import Peer, Ring, Run, Token
 from support.cluster import pool
 from weaveipam.core.decisions.names import (
-    EndedNames,
+    ObsoleteRecords,
     assign_heirs,
     name_space,
     orphaned_allocations,
@@ -86,8 +86,13 @@ def test_a_record_ends_when_a_decision_takes_its_address() -> None:
     config = ClusterConfig(3, (A,), POOLS, by_majority=True, statements=taken, kept=(kept,))
     records = [sticky(1), sticky(2), replace(sticky(3), token=Token(3, 0)), sticky(4)]
 
-    assert list(map(EndedNames(config, Pools(POOLS, 0).range_at), records)) == [True, False, False, False]
-    assert all(map(EndedNames(config, Pools(POOLS[1:], 0).range_at), records))
+    assert list(map(ObsoleteRecords(config, Pools(POOLS, 0).range_at), records)) == [
+        True,
+        False,
+        False,
+        False,
+    ]
+    assert all(map(ObsoleteRecords(config, Pools(POOLS[1:], 0).range_at), records))
 
 
 def test_a_name_is_kept_until_a_later_decision_takes_it() -> None:

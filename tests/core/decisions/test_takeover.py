@@ -26,7 +26,7 @@ def owners(ring: Ring) -> dict[int, str]:
 
 def test_remaining_members_get_the_addresses() -> None:
     """The remaining members get exactly the removed addresses, with the decision number as the generation."""
-    taken = takeover().removed_space(RING, SPLIT)
+    taken = takeover().reassign_removed(RING, SPLIT)
 
     assert set(range(8, 16)) == set(owners(taken))
     assert set(owners(taken).values()) <= {"a", "b"}
@@ -39,7 +39,7 @@ def test_an_address_in_use_goes_to_the_member_that_uses_it() -> None:
 
     This includes addresses that are new in a pool.
     """
-    taken = takeover(a=Range(9, 10), b=Range(10, 11)).removed_space(RING, SPLIT)
+    taken = takeover(a=Range(9, 10), b=Range(10, 11)).reassign_removed(RING, SPLIT)
     new = takeover(b=Range(21, 22)).new_space(RingRanges(RING, (Range(20, 23),)), [A])
 
     assert ("a", "b") == (owners(taken)[9], owners(taken)[10])

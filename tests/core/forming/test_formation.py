@@ -12,7 +12,7 @@ from ring.ring import Peer
 from support.members import header
 from weaveipam.core.forming.formation import GREETERS, Formation, InitOptions, is_valid_genesis
 from weaveipam.core.forming.known_identities import IDENTITIES_MAX
-from weaveipam.core.forming.other_daemons import INQUIRIES_BEFORE_ALONE, OTHERS_MAX, Init
+from weaveipam.core.forming.other_daemons import OTHERS_MAX, UNANSWERED_INQUIRIES_MAX, Init
 from weaveipam.core.protocol.effects import Durability, Level, Persist, Report, SendMessage
 from weaveipam.core.protocol.messages import UNFORMED, Header
 from weaveipam.core.protocol.messages.forming import Inquiry, InquiryReply
@@ -106,11 +106,11 @@ def test_a_single_seed_first_asks_other_endpoints() -> None:
     """A single seed forms a cluster only after the other endpoints have had time to reply."""
     one = formation(A, ("a",), ("b",))
     decided = []
-    for _ in range(INQUIRIES_BEFORE_ALONE):
+    for _ in range(UNANSWERED_INQUIRIES_MAX):
         decided.append(one.decide(LATER_S))
         one.wake(one.wake_at)
 
-    assert [None] * INQUIRIES_BEFORE_ALONE == decided
+    assert [None] * UNANSWERED_INQUIRIES_MAX == decided
     assert one.decide(LATER_S) is not None
 
 

@@ -25,7 +25,7 @@ from weaveipam.core.protocol.values import (
     PoolRange,
     RingId,
 )
-from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
+from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.settings import AllocationSettings
 from weaveipam.core.transfer.donor import Donor
@@ -85,17 +85,17 @@ def world() -> World:
 
 def test_own_addresses_need_no_confirmation(world: World) -> None:
     """A key may use addresses that its own daemon owns without a confirmation."""
-    assert world.confirmation.of(world.hold(1, 2)) is OwnerResponse.CONFIRMED
+    assert world.confirmation.of(world.hold(1, 2)) is Verdict.CONFIRMED
 
 
 def test_containers_of_one_machine_share_an_address(world: World) -> None:
     """Containers of one machine share an address, which the owner confirms for their common key."""
     held = world.hold(1, 5, 6, key=shared_key("vm"))
-    assert world.confirmation.of(held) is OwnerResponse.AWAITED
+    assert world.confirmation.of(held) is Verdict.AWAITED
     world.say(Range(5, 6), shared_key("vm"))
-    assert world.confirmation.of(held) is OwnerResponse.AWAITED
+    assert world.confirmation.of(held) is Verdict.AWAITED
     world.say(Range(6, 7), shared_key("vm"))
-    assert world.confirmation.of(held) is OwnerResponse.CONFIRMED
+    assert world.confirmation.of(held) is Verdict.CONFIRMED
 
 
 def test_an_address_of_another_key_is_lost(world: World) -> None:
@@ -103,20 +103,20 @@ def test_an_address_of_another_key_is_lost(world: World) -> None:
     held = world.hold(5)
     world.say(Range(5, 6), "other")
 
-    assert world.confirmation.of(held) is OwnerResponse.LOST
+    assert world.confirmation.of(held) is Verdict.LOST
 
 
 @pytest.mark.parametrize(
     ("peer", "state", "answer"),
     [
-        (YOU, MemberState.ALIVE, OwnerResponse.AWAITED),
-        (YOU, MemberState.SUSPECT, OwnerResponse.AWAITED),
-        (YOU, MemberState.DEAD, OwnerResponse.UNREACHABLE),
-        (Peer("you", 2), MemberState.ALIVE, OwnerResponse.UNREACHABLE),
+        (YOU, MemberState.ALIVE, Verdict.AWAITED),
+        (YOU, MemberState.SUSPECT, Verdict.AWAITED),
+        (YOU, MemberState.DEAD, Verdict.UNREACHABLE),
+        (Peer("you", 2), MemberState.ALIVE, Verdict.UNREACHABLE),
     ],
 )
 def test_only_a_running_owner_is_awaited(
-    world: World, peer: Peer, state: MemberState, answer: OwnerResponse
+    world: World, peer: Peer, state: MemberState, answer: Verdict
 ) -> None:
     """Only a running owner is awaited, as its later identity does not know what the earlier one confirmed."""
     held = world.hold(5)
@@ -127,12 +127,12 @@ def test_only_a_running_owner_is_awaited(
 
 def test_an_address_in_no_pool_is_lost(world: World) -> None:
     """An address in no pool is lost: no owner can confirm it, and a later pool may allocate it to any key."""
-    assert world.confirmation.of(world.hold(100)) is OwnerResponse.LOST
+    assert world.confirmation.of(world.hold(100)) is Verdict.LOST
 
 
 def test_the_refusal_names_the_owner(world: World) -> None:
     """The refusal names the owner and the address, and says what to do."""
-    refusal = world.confirmation.why_not(world.hold(5))
+    refusal = world.confirmation.why_unconfirmed(world.hold(5))
 
     assert refusal.reason is Reason.NOT_READY
     assert refusal.detail.startswith(

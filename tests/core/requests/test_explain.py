@@ -14,7 +14,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.symptoms import REQUESTS_REFUSED, is_explained
 from weaveipam.core.protocol.values import ClusterGenesis, Pool, PoolRange, RingId
-from weaveipam.core.requests.explain import why_late, why_none
+from weaveipam.core.requests.explain import why_late, why_unavailable
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
@@ -50,7 +50,7 @@ def waiting(*, taken: SpaceQuery | None = None) -> WaitingClient:
 def test_an_unreachable_owner_is_the_nearest_cause() -> None:
     """The message for an unreachable owner gives the number of its addresses, and advice about it."""
     line = AddressQuery(V4, (BLUE,), (), 1)
-    refusal = why_none(local(), line, waiting(), {ME})
+    refusal = why_unavailable(local(), line, waiting(), {ME})
 
     assert Reason.EXHAUSTED is refusal.reason
     assert refusal.detail == (
@@ -64,13 +64,13 @@ def test_a_range_with_an_unreachable_owner_can_be_widened() -> None:
     """The message suggests widening a range with an unreachable owner, which helps without waiting."""
     query = AddressQuery(V4, (BLUE,), (Range(0, 64),), 1, ranged=True)
 
-    assert "To get addresses now, widen the range" in why_none(local(), query, waiting(), {ME}).detail
+    assert "To get addresses now, widen the range" in why_unavailable(local(), query, waiting(), {ME}).detail
 
 
 def test_a_running_daemon_is_not_called_unreachable() -> None:
     """A running daemon is not called unreachable when its earlier identity owns the addresses."""
     later = Peer(OTHER.name, OTHER.incarnation + 1)
-    detail = why_none(local(), AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, later}).detail
+    detail = why_unavailable(local(), AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, later}).detail
 
     assert f"32 addresses belong to {OTHER}, an earlier identity of other;" in detail
 
@@ -78,7 +78,7 @@ def test_a_running_daemon_is_not_called_unreachable() -> None:
 def test_a_refused_block_has_a_remedy() -> None:
     """If all members have replied, the message for a block suggests a release or a smaller block."""
     line = AddressQuery(V4, (BLUE,), (), 16)
-    detail = why_none(local(), line, waiting(), {ME, OTHER}).detail
+    detail = why_unavailable(local(), line, waiting(), {ME, OTHER}).detail
 
     assert "pool blue has no free block of 16 addresses" in detail
     assert detail.endswith("Release addresses, or request a smaller block.")
@@ -88,7 +88,7 @@ def test_withheld_addresses_are_counted() -> None:
     """The message counts addresses that are withheld while a change of their pool waits for the users."""
     made = local()
     made.set_pools(BIRTH.pools, (RingRanges(V4, (Range(0, 40),)),), 0.0)
-    detail = why_none(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, OTHER}).detail
+    detail = why_unavailable(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME, OTHER}).detail
 
     assert "40 of 64 addresses are being removed from their pool" in detail
 
@@ -100,7 +100,7 @@ def test_the_largest_unreachable_owners_are_named() -> None:
     made = LocalState(ME, AllocationSettings())
     made.join_cluster(genesis)
     made.merge(V4, grant(made.rings[V4], Range(0, 4), ME, many[6]))
-    detail = why_none(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME}).detail
+    detail = why_unavailable(made, AddressQuery(V4, (BLUE,), (), 1), waiting(), {ME}).detail
 
     assert (
         "60 addresses belong to unreachable members: n6 (12), n0 (8), n1 (8), n2 (8), n3 (8) and 2 more"
@@ -113,7 +113,7 @@ def test_a_refused_block_names_the_best_candidate() -> None:
     one = waiting()
     goal = SpaceQuery(BLUE, (), 64)
     one.failed[goal] = Search(goal, Need.COOLING, best_candidate=(Range(0, 64), 40))
-    detail = why_none(local(), line, one, {ME, OTHER}).detail
+    detail = why_unavailable(local(), line, one, {ME, OTHER}).detail
 
     assert "this node's largest has 32" in detail
     assert "the best one, 0.0.0.0/26, has 40 of 64 free" in detail
@@ -122,7 +122,7 @@ def test_a_refused_block_names_the_best_candidate() -> None:
 def test_an_address_in_use_is_refused_with_its_node() -> None:
     """If the owner reports that an address is in use, the message names its node."""
     line = AddressQuery(V4, (BLUE,), (Range(40, 41),), 1)
-    found = why_none(local(), line, waiting(taken=SpaceQuery(BLUE, line.within, 1)), {ME, OTHER})
+    found = why_unavailable(local(), line, waiting(taken=SpaceQuery(BLUE, line.within, 1)), {ME, OTHER})
 
     assert found == Refusal(
         Reason.IN_USE, "0.0.0.40 is in use at other. Release it there, or request another address."
@@ -132,7 +132,7 @@ def test_an_address_in_use_is_refused_with_its_node() -> None:
 def test_an_address_of_an_unreachable_owner_is_refused_with_its_name() -> None:
     """The message for an unreachable owner's address names the owner, and does not report exhaustion."""
     line = AddressQuery(V4, (BLUE,), (Range(40, 41),), 1)
-    found = why_none(local(), line, waiting(), {ME})
+    found = why_unavailable(local(), line, waiting(), {ME})
 
     assert Reason.NOT_OWNER is found.reason
     assert "0.0.0.40 is owned by other, which is unreachable; start other" in found.detail
@@ -169,7 +169,7 @@ def full(*pools: str, within: tuple[Range, ...] = ()) -> str:
         )
     )
     made.pools.mark_used(V4, Range(0, 8 * len(pools)))
-    found = why_none(made, AddressQuery(V4, tuple(made.pools.spaces), within, 1), waiting(), {ME})
+    found = why_unavailable(made, AddressQuery(V4, tuple(made.pools.spaces), within, 1), waiting(), {ME})
     assert Reason.EXHAUSTED is found.reason
     return found.detail
 

@@ -6,7 +6,7 @@ from ring.address import Family, Range
 from ring.ring import Peer
 from weaveipam.core.protocol.values import NAMES, Allocation, ClusterGenesis, Pool, PoolRange, RingId
 from weaveipam.core.requests.resolve import AddressQuery
-from weaveipam.core.requests.swap import exchange, reusable
+from weaveipam.core.requests.swap import exchange, reusable_addresses
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.pools import PoolSlice
 from weaveipam.core.state.settings import AllocationSettings
@@ -41,8 +41,8 @@ def test_a_kept_address_is_used_once() -> None:
         AddressQuery(V4, (PoolSlice("red", V4),), (), 1),
     )
 
-    assert (kept.given[1], kept.given[0]) == reusable(kept, (red, blue))
-    assert (kept.given[0], None) == reusable(kept, (blue, blue))
+    assert (kept.given[1], kept.given[0]) == reusable_addresses(kept, (red, blue))
+    assert (kept.given[0], None) == reusable_addresses(kept, (blue, blue))
 
 
 def test_replaced_addresses_cool_down() -> None:

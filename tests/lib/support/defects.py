@@ -41,7 +41,7 @@ from weaveipam.core.requests.cluster_keys import ClusterKeys
 from weaveipam.core.requests.comparison import Comparison
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.nameless_records import NamelessRecords
-from weaveipam.core.requests.pool_choice import _meant_by_ranges, _without_restricted
+from weaveipam.core.requests.pool_choice import _implied_by_ranges, _without_restricted
 from weaveipam.core.requests.recall import Recall
 from weaveipam.core.requests.replication import Replication
 from weaveipam.core.requests.stale_records import StaleRecords
@@ -205,7 +205,7 @@ DEFECTS = (
         "pods-wait-for-electors",
         "A daemon that has replaced an earlier identity keeps pods waiting for the electors.",
         Mutation(
-            Recall.holds_back,
+            Recall.must_wait,
             "request.durable and is_plain and self._is_pending()",
             "is_plain and self._is_done and not request.durable",
         ),
@@ -233,7 +233,7 @@ DEFECTS = (
     defect(
         "key-not-confirmed",
         "A daemon answers for a cluster-wide key with an address that it has lost.",
-        Mutation(ClusterKeys.handle_request, "self._confirmation.of(...)", "OwnerResponse.CONFIRMED"),
+        Mutation(ClusterKeys.handle_request, "self._confirmation.of(...)", "Verdict.CONFIRMED"),
         caught_by="keys",
         seed=1,
         nodes=3,
@@ -462,7 +462,7 @@ DEFECTS = (
     defect(
         "range-spans-no-pools",
         "A derived pool serves only ranges that lie entirely inside it.",
-        Mutation(_meant_by_ranges, "pool.is_derived", "False"),
+        Mutation(_implied_by_ranges, "pool.is_derived", "False"),
         caught_by="policies",
         seed=4,
         tuned=((policies, "POLICIES_CHANCE", 1.0), (policies, "DERIVED_CHANCE", 1.0)),

@@ -90,7 +90,7 @@ def reclaimable_members(
     )
 
 
-def sharing_owners(
+def owners_sharing_with_unreachable(
     kept: Iterable[Allocation], rings: Mapping[RingId, Ring], reachable: Collection[Peer]
 ) -> frozenset[Peer]:
     """
@@ -98,12 +98,12 @@ def sharing_owners(
 
     An allocation can have several owners if its addresses were being transferred when a member failed.
     """
-    found: set[Peer] = set()
+    all_owners: set[Peer] = set()
     for allocation in kept:
         owners = set(owners_of(allocation, rings))
         if not owners.issubset(reachable):
-            found |= owners
-    return frozenset(found)
+            all_owners |= owners
+    return frozenset(all_owners)
 
 
 class AbsenceWatch:
@@ -116,20 +116,22 @@ class AbsenceWatch:
         """For each unreachable member, the number of consecutive checks that have found it unreachable."""
         self.overdue: frozenset[Peer] = frozenset()
         """The members that have been unreachable for long enough to be marked."""
-        self.return_at = math.inf
+        self.clear_mark_at = math.inf
         """
         When this member proposes a decision that clears its own mark, in seconds on the monotonic clock.
         """
 
     def count(self, unreachable: Collection[Peer], member_count: int) -> None:
         """Records which members a housekeeping check has found unreachable, and updates `overdue`."""
-        needed = min(CHECKS_MIN + member_count // MEMBERS_PER_CHECK, CHECKS_MAX)
+        required_checks = min(CHECKS_MIN + member_count // MEMBERS_PER_CHECK, CHECKS_MAX)
         self._missed_checks = {member: self._missed_checks.get(member, 0) + 1 for member in unreachable}
-        self.overdue = frozenset(member for member, checks in self._missed_checks.items() if checks >= needed)
+        self.overdue = frozenset(
+            member for member, checks in self._missed_checks.items() if checks >= required_checks
+        )
 
-    def schedule_return(self, me: Peer, config: ClusterConfig, now: float) -> None:
+    def schedule_mark_clearing(self, me: Peer, config: ClusterConfig, now: float) -> None:
         """
-        Sets `return_at` to a new random time, or to infinity if this member is not marked.
+        Sets `clear_mark_at` to a new random time, or to infinity if this member is not marked.
 
         One ballot clears the marks of all members that take part in it. So if a whole zone returns, its
         members spread their attempts over time, and each postpones its attempt when it sees another member's
@@ -137,6 +139,6 @@ class AbsenceWatch:
         """
         since = config.absent_since
         if me not in since:
-            self.return_at = math.inf
+            self.clear_mark_at = math.inf
             return
-        self.return_at = now + self._settings.repeat_s * (1 + len(since) * self._rng.random())
+        self.clear_mark_at = now + self._settings.repeat_s * (1 + len(since) * self._rng.random())

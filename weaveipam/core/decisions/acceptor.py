@@ -35,7 +35,7 @@ from weaveipam.core.decisions.inheritance import (
     inherited_allocations,
     keep_newest,
 )
-from weaveipam.core.decisions.names import EndedNames, may_end_names, stores_records
+from weaveipam.core.decisions.names import ObsoleteRecords, may_obsolete_records, stores_records
 from weaveipam.core.protocol.codec import digest_key, run_digests
 from weaveipam.core.protocol.decisions import (
     SURVIVORS_SKIP,
@@ -73,7 +73,7 @@ HEARD_MAX = 20_000
 USES_MAX = 20
 """The maximum number of used addresses in one promise: enough to explain why a range cannot be removed."""
 
-Known: TypeAlias = Mapping[RingId, Ring]
+RingsById: TypeAlias = Mapping[RingId, Ring]
 """The rings that a member knows, by ID. A ring about which it knows nothing may be missing."""
 RunsDigest: TypeAlias = Callable[[RingRuns], int]
 """
@@ -160,18 +160,18 @@ class AcceptorState:
         return self.withheld_among(lambda _put, _drop: self.pools)
 
     def withheld_among(
-        self, concerned: Callable[[Sequence[Pool], Sequence[str]], tuple[Pool, ...]]
+        self, affected_pools: Callable[[Sequence[Pool], Sequence[str]], tuple[Pool, ...]]
     ) -> tuple[RingRanges, ...]:
         """
         Computes `withheld` without examining every pool.
 
-        `concerned` receives the pools that the vote creates or replaces and the names of those that it
+        `affected_pools` receives the pools that the vote creates or replaces and the names of those that it
         deletes. It must return the current pools that these changes affect.
         """
         if self.vote is None:
             return self.withholds
         put, drop = self.vote.command.put, self.vote.command.drop
-        before = concerned(put, drop)
+        before = affected_pools(put, drop)
         return merge_spans((*self.withholds, *removed_ranges(before, with_changes(before, put, drop))))
 
     @property
@@ -222,12 +222,12 @@ class AcceptorState:
         until_decided = self.config.by_majority and rules.withholds_until_decided()
         if self.withholds and (until_decided or rules.keeps_withholding(same_ballot=same_ballot)):
             withholds = merge_spans((*self.withholds, *withholds))
-        after = replace(
+        next_state = replace(
             self, promised=request.ballot, fenced=fenced, roster_grew=roster_grew, withholds=withholds
         )
         if rules.freezes_names(listed=request.names):
-            after = replace(after, freezes_names=True)
-        return after, None
+            next_state = replace(next_state, freezes_names=True)
+        return next_state, None
 
     def accept(self, request: Accept, rules: Rules = RULES) -> tuple[AcceptorState, Declined | None]:
         """Handles `Accept` (phase 2). Returns the next state, and the objection if this member declines."""
@@ -299,7 +299,7 @@ class AcceptorState:
             fenced=self.fenced - former,
         )
 
-    def found(self) -> AcceptorState:
+    def as_founded(self) -> AcceptorState:
         """
         Returns the state of a newly formed cluster, which makes majority decisions from the start.
 
@@ -352,9 +352,11 @@ class AcceptorState:
 
     def records_since(self, before: AcceptorState) -> tuple[list[Record], list[RecordKey]]:
         """Returns the records to write and the keys to delete in a store that has the state `before`."""
-        first = self.config.number > 0 and before.config.number == 0  # the initial roster is not on disk
-        known = frozenset[Peer]() if first else before.roster
-        put: list[Record] = [RosterEntry(peer) for peer in sorted(self.roster - known)]
+        is_first_decision = (
+            self.config.number > 0 and before.config.number == 0
+        )  # the initial roster is not on disk
+        stored_roster = frozenset[Peer]() if is_first_decision else before.roster
+        put: list[Record] = [RosterEntry(peer) for peer in sorted(self.roster - stored_roster)]
         delete = [RosterEntry(peer).record_key for peer in sorted(before.roster - self.roster)]
         if self.config != before.config:
             put.append(ConfigRecord(self.config))
@@ -408,7 +410,7 @@ def still_running(heard: Iterable[Peer], request: Prepare, rules: Rules = RULES)
 
 
 def statements_about(
-    known: Known, fenced: Collection[Peer], spans: Iterable[RingRanges]
+    known: RingsById, fenced: Collection[Peer], spans: Iterable[RingRanges]
 ) -> tuple[RingRuns, ...]:
     """
     Returns the known runs that are within `spans`, or whose owner or author is fenced, grouped by ring.
@@ -416,25 +418,25 @@ def statements_about(
     If any member is fenced, the cost is linear in the number of runs in all rings.
     """
     ranges = {span.ring: span.ranges for span in spans}
-    found = []
+    statements = []
     ring_ids = set(ranges)
     if fenced:  # fenced members can have statements in any ring
         ring_ids.update(known)
     for ring in sorted(ring_ids):
         runs = known.get(ring, EMPTY)
-        of_fenced = (
+        fenced_ranges = (
             [run.range for run in runs if run.owner in fenced or run.author in fenced] if fenced else []
         )
-        parts = union((*ranges.get(ring, ()), *of_fenced))
-        inside = tuple(run for part in parts for run in runs.within(part))
-        if inside:
-            found.append(RingRuns(ring, inside))
-    return tuple(found)
+        parts = union((*ranges.get(ring, ()), *fenced_ranges))
+        selected_runs = tuple(run for part in parts for run in runs.within(part))
+        if selected_runs:
+            statements.append(RingRuns(ring, selected_runs))
+    return tuple(statements)
 
 
 def promise_reply(
     state: AcceptorState,
-    known: Known,
+    rings: RingsById,
     request: Prepare,
     digest: RunsDigest,
     uses: Iterable[AddressUse] = (),
@@ -445,15 +447,15 @@ def promise_reply(
 
     The statements are omitted if their digest shows that the proposer already has the same ones.
     """
-    statements = statements_about(known, {*request.fenced, *state.config.closed}, request.spans)
-    same = sum(map(digest, statements)) % TOTALS == request.digest
+    statements = statements_about(rings, {*request.fenced, *state.config.closed}, request.spans)
+    digests_match = sum(map(digest, statements)) % TOTALS == request.digest
     elector = state.me in state.config.electors
     return Promise(
         request.number,
         request.ballot,
         request.asked,
-        same,
-        () if same else statements,
+        digests_match,
+        () if digests_match else statements,
         state.vote,
         tuple(sorted(state.roster)) if elector else (),
         tuple(islice(uses, USES_MAX)),
@@ -488,7 +490,7 @@ class Acceptor:
         self._withheld = self.state.withheld
 
     @property
-    def rings(self) -> Known:
+    def rings(self) -> RingsById:
         """All rings of this daemon, by ID."""
         return self._local.rings.all()
 
@@ -558,38 +560,40 @@ class Acceptor:
         adoption_steps = self.adoption.finish(now)
         before, name_space = self.state, self._local.pools.name_space()
         owners_before = dict(self.rings) if state.config.kept else {}
-        from_disk = frozenset(self._local.foreign.all()) if state.config.kept else frozenset()
+        foreign_allocations = frozenset(self._local.foreign.all()) if state.config.kept else frozenset()
         writes: list[Persist | None] = [*self._local.grants.acknowledge_restated(self._local.rings)]
         writes.append(self._change_state(state, now))
-        after: list[Step] = []
+        follow_up: list[Step] = []
         changes: list[RingChange] = []
         for statement in statements:
             changes.append(change := self._local.apply_decision(statement, now))
             writes.append(change.persist)
             # Do not gossip these statements. Members that know the decision already have them, and other
             # members would ignore them.
-            after += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
+            follow_up += [step for step in self._local.announce(change, now) if not isinstance(step, Publish)]
         gained = gained_ranges(self._local, changes, frozenset(removed)) if state.config.kept else {}
-        kept = inherited_allocations(self._local, state.config.still_kept, gained)
+        inherited = inherited_allocations(self._local, state.config.still_kept, gained)
         # Drop obsolete name records, and forget the removed members that were still transferring addresses.
         if self._local.names:
             writes += self._forget_names(before.config, name_space)
         owned = self._local.rings.owned() if removed else ()
         donors = {run.author for _, run in owned}.union(self._local.departing)
         for peer in sorted(donors.intersection(removed)):
-            after += forget_departed(self._local, peer, now)
+            follow_up += forget_departed(self._local, peer, now)
         # Adopt the allocations that the decision has preserved. `inheritance.py` describes these steps.
-        kept, outdated = keep_newest(self._local, kept, from_disk, owners_before, removed, now)
-        holders = holder_names(self._local, kept, owners_before, removed)
-        after += [*outdated, *self.adoption.begin(state.config, holders, gained, now)]
+        inherited, deletions = keep_newest(
+            self._local, inherited, foreign_allocations, owners_before, removed, now
+        )
+        holders = holder_names(self._local, inherited, owners_before, removed)
+        follow_up += [*deletions, *self.adoption.begin(state.config, holders, gained, now)]
         # These writes must be atomic with the decision, because nothing would repeat them after a crash.
-        writes += [step for step in after if isinstance(step, Persist)]
-        others = [step for step in after if not isinstance(step, Persist)]
+        writes += [step for step in follow_up if isinstance(step, Persist)]
+        other_steps = [step for step in follow_up if not isinstance(step, Persist)]
         should_report = before.admitted or before.vote is not None
         return [
             *adoption_steps,
             combine(*writes),
-            *others,
+            *other_steps,
             *(_report_decision(before.config, state.config, removed) if should_report else ()),
         ]
 
@@ -601,8 +605,8 @@ class Acceptor:
             return names.clear(size)
         has_less_space = not set(space_before) <= set(self._local.pools.name_space())
         # A scan of all records is expensive, so a large store is scanned only if it may have obsolete ones.
-        is_due = names.size <= size or has_less_space or may_end_names(before, config)
-        return names.drop(EndedNames(config, self._local.pools.range_at)) if is_due else []
+        is_due = names.size <= size or has_less_space or may_obsolete_records(before, config)
+        return names.drop(ObsoleteRecords(config, self._local.pools.range_at)) if is_due else []
 
     def digest(self, statement: RingRuns) -> int:
         """Returns the sum of the keyed digests of the statement's runs."""
@@ -655,7 +659,7 @@ def _report_decision(before: ClusterConfig, after: ClusterConfig, removed: Seque
     """Logs which members and pools the decisions have changed, and notifies the rest of the daemon."""
     pools = differences(before.pools, after.pools)
     was_absent, absent = before.absent_since.keys(), after.absent_since.keys()
-    decided = DecisionsApplied(
+    notification = DecisionsApplied(
         absent_members=tuple(peer.name for peer in sorted(absent - was_absent)),
         closed_members=tuple(peer.name for peer in sorted(set(after.closed).difference(before.closed))),
         removed_members=tuple(peer.name for peer in removed),
@@ -666,21 +670,25 @@ def _report_decision(before: ClusterConfig, after: ClusterConfig, removed: Seque
         deleted_pools=tuple(name for name, _, new in pools if new is None),
     )
     logged = {
-        "absent": decided.absent_members,
-        "closed": decided.closed_members,
-        "created": decided.created_pools,
-        "changed": decided.changed_pools,
-        "deleted": decided.deleted_pools,
+        "absent": notification.absent_members,
+        "closed": notification.closed_members,
+        "created": notification.created_pools,
+        "changed": notification.changed_pools,
+        "deleted": notification.deleted_pools,
     }
     changes = {field: ",".join(names) for field, names in logged.items() if names}
-    gone = ",".join(decided.removed_members)
+    removed_names = ",".join(notification.removed_members)
     detail = (
-        f"{gone} included half of the electors or more. Their durable allocations and sticky names are lost, "
-        "unless a survivor had a replica. Restore a backup before you allocate more addresses"
+        f"{removed_names} included half of the electors or more. Their durable allocations and sticky names "
+        "are lost, unless a survivor had a replica. Restore a backup before you allocate more addresses"
     )
     lost_majority = removed and after.number - before.number >= SURVIVORS_SKIP
     return [
-        Report.info("decided", number=after.number, removed=gone, **changes),
-        *([Report.warning("records-may-be-lost", removed=gone, detail=detail)] if lost_majority else ()),
-        Notify(decided),
+        Report.info("decided", number=after.number, removed=removed_names, **changes),
+        *(
+            [Report.warning("records-may-be-lost", removed=removed_names, detail=detail)]
+            if lost_majority
+            else ()
+        ),
+        Notify(notification),
     ]

@@ -71,10 +71,12 @@ class Adoption:
             now: Seconds on the monotonic clock.
         """
         if len(holders) <= self._slice_size:
-            kept = config.still_kept if holders else ()
-            return inherit(self._local, [(kept[index], name) for index, name in holders.items()], now)
+            preserved = config.still_kept if holders else ()
+            return inherit(self._local, [(preserved[index], name) for index, name in holders.items()], now)
         blocked = tuple(RingRanges(ring, subtract(parts, [NAMES])) for ring, parts in sorted(gained.items()))
-        record = Adopting(self._local.me, config.number, _slices(holders, self._slice_size), blocked)
+        record = Adopting(
+            self._local.me, config.number, _split_into_slices(holders, self._slice_size), blocked
+        )
         self._start(record, config)
         return [Persist((record,), (), Durability.HOST)]
 
@@ -96,9 +98,11 @@ class Adoption:
         for span in record.closed:
             for addresses in span.ranges:
                 self._local.pools.remove_free(span.ring, addresses)
-        kept = config.still_kept
-        self.keys = frozenset(each.key for part in record.slices for each in kept[part.start : part.stop])
-        self._work = self._writes(record, kept)
+        preserved = config.still_kept
+        self.keys = frozenset(
+            allocation.key for part in record.slices for allocation in preserved[part.start : part.stop]
+        )
+        self._work = self._adopt_in_slices(record, preserved)
 
     def advance(self, now: float) -> list[Step]:
         """Adopts the next slice. Call it only while `is_pending` is true."""
@@ -113,7 +117,7 @@ class Adoption:
             steps += self.advance(now)
         return steps
 
-    def _writes(self, record: Adopting, kept: Sequence[Allocation]) -> Iterator[list[Step]]:
+    def _adopt_in_slices(self, record: Adopting, preserved: Sequence[Allocation]) -> Iterator[list[Step]]:
         """Adopts the allocations in batches, then frees the unused addresses. Yields each batch's steps."""
         local, slices = self._local, list(record.slices)
         blocked = {span.ring: span.ranges for span in record.closed}
@@ -121,31 +125,38 @@ class Adoption:
             batch: list[tuple[Allocation, str]] = []
             while slices and len(batch) < self._slice_size:
                 start, stop, holder = slices.pop()
-                batch += ((allocation, holder) for allocation in kept[start:stop])
+                batch += ((allocation, holder) for allocation in preserved[start:stop])
             for ring, ranges in ranges_by_ring(allocation for allocation, _ in batch).items():
-                parts = (part for each in union(ranges) for part in meeting(blocked.get(ring, ()), each))
-                self._reopen(ring, list(parts))
-            rest = Adopting(record.heir, record.number, tuple(slices), record.closed)
-            yield [*inherit(local, batch, self._now), Persist((rest,), (), Durability.HOST)]
-        for ring, whole in blocked.items():
+                parts = (
+                    part for addresses in union(ranges) for part in meeting(blocked.get(ring, ()), addresses)
+                )
+                self._unblock(ring, list(parts))
+            remaining_work = Adopting(record.heir, record.number, tuple(slices), record.closed)
+            yield [*inherit(local, batch, self._now), Persist((remaining_work,), (), Durability.HOST)]
+        for ring, blocked_ranges in blocked.items():
             unused = subtract(
-                whole, [part for each in whole for part in local.allocations.allocated_ranges_in(ring, each)]
+                blocked_ranges,
+                [
+                    part
+                    for addresses in blocked_ranges
+                    for part in local.allocations.allocated_ranges_in(ring, addresses)
+                ],
             )
             for first in range(0, len(unused), self._slice_size):
-                self._reopen(ring, unused[first : first + self._slice_size])
+                self._unblock(ring, unused[first : first + self._slice_size])
                 yield []
         self._work, self.keys = None, frozenset()
         # Make the node retry the requests that had to wait for the adoption.
         local.changes.conditions = True
         yield [Persist((), (record.record_key,), Durability.HOST)]
 
-    def _reopen(self, ring: RingId, ranges: Sequence[Range]) -> None:
+    def _unblock(self, ring: RingId, ranges: Sequence[Range]) -> None:
         """Returns inherited addresses to their pool with a cooldown, unless they are allocated."""
         for addresses in ranges:
             self._local.start_cooldown(ring, addresses, self._now, include_untracked=True)
 
 
-def _slices(holders: Mapping[int, str], size: int) -> tuple[KeptSlice, ...]:
+def _split_into_slices(holders: Mapping[int, str], size: int) -> tuple[KeptSlice, ...]:
     """
     Groups the indexes in `holders` into slices of at most `size` consecutive indexes.
 

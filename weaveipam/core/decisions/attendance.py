@@ -60,8 +60,8 @@ class Attendance:
 
     def note(self, proposal: Proposal, now: float) -> None:
         """Records which members have not promised. Call it when the proposer stops waiting for them."""
-        self._last_ballot_members = proposal.quorum
-        silent = proposal.quorum - proposal.promised
+        self._last_ballot_members = proposal.participants
+        silent = proposal.participants - proposal.promised
         self._silent_since = {member: self._silent_since.get(member, now) for member in silent}
 
     def note_unconfirmed(self, proposal: Proposal, now: float) -> None:
@@ -99,7 +99,7 @@ class Attendance:
         members = state.roster.union(state.electors, self.owners(), self._last_ballot_members)
         return members - state.fenced - state.config.former_peers - self.present()
 
-    def can_free(self) -> bool:
+    def can_reclaim(self) -> bool:
         """
         Returns whether the reachable members could reclaim the addresses of at least one closed member.
 
@@ -154,10 +154,10 @@ class Attendance:
         if not spans:
             return {}
         owners = self._owners_of(spans)
-        former = owners.keys() & state.config.former_peers
+        former_owners = owners.keys() & state.config.former_peers
         # A closed member may have transferred its addresses to any other member, so every unreachable member
         # is a possible owner of those addresses.
-        closed_spans = [span for owner in former for span in owners.pop(owner)]
+        closed_spans = [span for owner in former_owners for span in owners.pop(owner)]
         awaited = {owner: owners[owner] for owner in owners if not self.is_expected(owner, now)}
         if closed_spans:
             for member in self.absent():
@@ -177,9 +177,9 @@ class Attendance:
 
     def _owners_of(self, spans: Iterable[RingRanges]) -> dict[Peer, list[RingRanges]]:
         """Returns the parts of `spans` that each member owns according to the local rings."""
-        found: dict[Peer, list[RingRanges]] = {}
+        spans_by_owner: dict[Peer, list[RingRanges]] = {}
         for span in spans:
             ring = self._acceptor.rings.get(span.ring, EMPTY)
             for run in (run for addresses in span.ranges for run in ring.within(addresses)):
-                found.setdefault(run.owner, []).append(RingRanges(span.ring, (run.range,)))
-        return found
+                spans_by_owner.setdefault(run.owner, []).append(RingRanges(span.ring, (run.range,)))
+        return spans_by_owner

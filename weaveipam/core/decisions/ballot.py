@@ -33,8 +33,12 @@ from typing import Any, Self
 
 from ring.merge import merge
 from ring.ring import EMPTY, TOTALS, Peer, Ring
-from weaveipam.core.decisions.absences import next_absences, reclaimable_members, sharing_owners
-from weaveipam.core.decisions.acceptor import AcceptorState, Known, RunsDigest, statements_about
+from weaveipam.core.decisions.absences import (
+    next_absences,
+    owners_sharing_with_unreachable,
+    reclaimable_members,
+)
+from weaveipam.core.decisions.acceptor import AcceptorState, RingsById, RunsDigest, statements_about
 from weaveipam.core.decisions.electors import next_electors
 from weaveipam.core.decisions.first_owners import first_owners
 from weaveipam.core.decisions.names import (
@@ -77,7 +81,7 @@ class DecisionRequest:
     """All name addresses: the hidden addresses that represent sticky names and cluster-wide keys."""
     may_have_records: bool = False
     """Whether the electors may have records of durable allocations even if `name_space` is empty."""
-    names_of: frozenset[Peer] = frozenset()
+    unreachable_name_owners: frozenset[Peer] = frozenset()
     """Members whose unused name addresses the proposer takes, unless those members promise."""
     wanted_names: tuple[Place, ...] = field(default=(), compare=False)
     """The name addresses for which the proposer's clients are waiting."""
@@ -134,7 +138,7 @@ class Proposal:
     These are the addresses of removed members, the addresses whose owner the proposer does not know, and the
     addresses that are being added to a pool, which may still be allocated from an earlier pool.
     """
-    quorum: frozenset[Peer]
+    participants: frozenset[Peer]
     """All remaining members that are known so far. Each elector's promise can reveal more of them."""
     asked: int = 1
     """The number of `Prepare` rounds in this ballot so far."""
@@ -177,7 +181,7 @@ class Proposal:
     def begin(
         cls,
         state: AcceptorState,
-        known: Known,
+        known: RingsById,
         request: DecisionRequest,
         ballot_round: int,
         more: Collection[Peer] = (),
@@ -211,17 +215,17 @@ class Proposal:
             known=own_rings,
             spans=merge_spans((*owned_by(gone, own_rings), *unowned, *request.new_space)),
             vacates=request.vacates,
-            quorum=state.roster.union(state.electors, (state.me,)) - ignored,
+            participants=state.roster.union(state.electors, (state.me,)) - ignored,
         )
 
     def with_survivors(self, survivors: Iterable[Peer]) -> Proposal:
         """
-        Returns the ballot with the survivors that the operator has listed added to its participants.
+        Returns the ballot with the operator's list of survivors added to its participants.
 
         The remaining electors may not know all of them. Removed members are not added, because they could
         mistake a `Prepare` for proof that their last vote was decided.
         """
-        return replace(self, quorum=self.quorum.union(survivors) - self.gone)
+        return replace(self, participants=self.participants.union(survivors) - self.gone)
 
     def with_candidacies(self, candidacies: dict[Peer, Candidacy]) -> Proposal:
         """Returns the ballot with the candidacies from which the next electors are chosen."""
@@ -293,7 +297,7 @@ class Proposal:
         return replace(
             self,
             known=known,
-            quorum=self.quorum
+            participants=self.participants
             | {*promise.roster, *next_electors_of_vote}.difference(self.fenced, self.state.config.closed),
             promised=self.promised | {member},
             heard=frozenset(heard.union((member, peer) for peer in promise.heard)),
@@ -313,7 +317,7 @@ class Proposal:
     def awaited(self) -> frozenset[Peer]:
         """The members that have not responded yet, or that must respond again."""
         if self.command is None:
-            return self.quorum - self._promised_without_objection
+            return self.participants - self._promised_without_objection
         return self.asked_to_accept - self.accepted
 
     @property
@@ -324,7 +328,7 @@ class Proposal:
         Their promises have been counted, so the roster in `Accept` includes every member that they have
         admitted.
         """
-        return self.quorum & self.promised
+        return self.participants & self.promised
 
     @property
     def withheld(self) -> tuple[RingRanges, ...]:
@@ -344,7 +348,7 @@ class Proposal:
 
     def all_promised(self, rules: Rules = RULES) -> bool:
         """Returns whether every remaining member has promised."""
-        return rules.is_quorum(self.quorum, self._promised_without_objection)
+        return rules.is_quorum(self.participants, self._promised_without_objection)
 
     def is_promised(self, rules: Rules = RULES) -> bool:
         """Returns whether enough members have promised for a decision, and no command has been chosen yet."""
@@ -372,29 +376,31 @@ class Proposal:
         """
         if not self._needs_survivors(rules):
             return ""
-        known = {peer.name for peer in self.quorum}
+        known_names = {peer.name for peer in self.participants}
         if self.request.survivors is None:
-            return ask_for_survivors(known)
-        return wrong_survivors(self.request.survivors - known)
+            return ask_for_survivors(known_names)
+        return wrong_survivors(self.request.survivors - known_names)
 
     # Further rounds of phase 1 within the same ballot
 
     def with_next_round(self, rules: Rules = RULES) -> Proposal | None:
         """Returns the ballot in its next `Prepare` round, or None if the promises suffice for a command."""
-        more = self.with_more_spans() if self._takes_addresses(rules) else None
+        wider_round = self.with_more_spans() if self._takes_addresses(rules) else None
         # Ask the members to withhold the request's addresses if that was postponed. An earlier proposal needs
         # no such round, because members withhold its addresses until the decision.
-        is_asked = self.vacates == self.request.vacates
-        return more or (None if is_asked else replace(self.again(), vacates=self.request.vacates))
+        is_withholding = self.vacates == self.request.vacates
+        return wider_round or (
+            None if is_withholding else replace(self.with_new_round(), vacates=self.request.vacates)
+        )
 
     def with_more_spans(self) -> Proposal | None:
         """Returns the next round if the promises reveal more addresses of removed members, or else None."""
         spans = owned_by(self.gone, self.known)
         if not subtract_spans(spans, self.spans):
             return None
-        return replace(self.again(), spans=merge_spans((*self.spans, *spans)))
+        return replace(self.with_new_round(), spans=merge_spans((*self.spans, *spans)))
 
-    def again(self) -> Self:
+    def with_new_round(self) -> Self:
         """Returns the ballot in a new `Prepare` round, in which earlier promises no longer count."""
         empty: frozenset[Any] = frozenset()
         return replace(
@@ -422,7 +428,7 @@ class Proposal:
 
     def with_command(
         self,
-        rings: Known,
+        rings: RingsById,
         rules: Rules = RULES,
         *,
         is_settled: bool = False,
@@ -457,23 +463,25 @@ class Proposal:
         vote, config = self._vote(rules), self.state.config
         electors = self._next_electors() if vote is None else vote.command.electors
         gone, runs = self.gone, chain(*self.known.values())
-        may_keep = any(run.owner in gone or run.author in gone for run in runs)
-        takes_names = self.request.names_of - self.promised or (self._takes_addresses(rules) and may_keep)
+        may_preserve = any(run.owner in gone or run.author in gone for run in runs)
+        takes_names = self.request.unreachable_name_owners - self.promised or (
+            self._takes_addresses(rules) and may_preserve
+        )
         passes_names = rules.passes_names_on(new_electors=electors != config.electors)
         needs_names = passes_names or self.request.lists_names or (vote is None and takes_names)
-        return replace(self.again(), asks_names=True) if needs_names else None
+        return replace(self.with_new_round(), asks_names=True) if needs_names else None
 
     def accept(self, member: Peer) -> Accept:
         """Returns the `Accept` message for one member. Electors also receive the complete roster."""
         assert self.command is not None, "promises come first"
-        elector = member in self.command.electors or member in self.state.config.electors
+        is_elector = member in self.command.electors or member in self.state.config.electors
         lists_names = self.asks_names and stores_records(member, self.command.electors)
         names = self.names if lists_names else ()
-        if not elector:
+        if not is_elector:
             return Accept(self.number, self.ballot, self.command, (), names, lists_names)
         # A repeated command may specify owners that no elector in this ballot knew.
         statements = self.command.statements
-        roster = self.quorum.union(run.owner for statement in statements for run in statement.runs)
+        roster = self.participants.union(run.owner for statement in statements for run in statement.runs)
         return Accept(self.number, self.ballot, self.command, tuple(sorted(roster)), names, lists_names)
 
     def add_accepted(self, member: Peer) -> Proposal:
@@ -483,7 +491,7 @@ class Proposal:
     def is_decided(self, rules: Rules = RULES) -> bool:
         """Returns whether enough members have accepted for the decision to be complete."""
         if self.command is None or self.needs_all(rules):
-            return self.command is not None and rules.is_quorum(self.quorum, self.accepted)
+            return self.command is not None and rules.is_quorum(self.participants, self.accepted)
         old, new = self.state.electors, self.command.electors
         return rules.is_majority(old, self.accepted) and rules.has_roster(new, self.accepted)
 
@@ -510,27 +518,31 @@ class Proposal:
     def _takes_addresses(self, rules: Rules) -> bool:
         return self._may_reclaim_all(rules) or bool(self._reclaimable_members(self.known, rules))
 
-    def _reclaimable_members(self, rings: Known, rules: Rules) -> frozenset[Peer]:
+    def _reclaimable_members(self, rings: RingsById, rules: Rules) -> frozenset[Peer]:
         """Returns the ignored members whose addresses can be reclaimed without the marked members."""
         if not self.ignored or self._next_absences(rules) is None:
             return frozenset()
         return reclaimable_members(
-            self.ignored, self.quorum - self._promised_without_objection, self.state.config, rings, rules
+            self.ignored,
+            self.participants - self._promised_without_objection,
+            self.state.config,
+            rings,
+            rules,
         )
 
     def _next_absences(self, rules: Rules) -> tuple[Absence, ...] | None:
         """Returns the absence marks after this decision, or None if a member's release lacks such marks."""
-        config, silent = self.state.config, self.quorum - self.promised
+        config, silent = self.state.config, self.participants - self.promised
         if self.ignores_absences or self.request.ends_absences:
             return None
-        known = (self.candidacies[member] for member in silent.intersection(self.candidacies))
-        if config.absent is None and not all(candidacy.obeys_absences for candidacy in known):
+        candidacies = (self.candidacies[member] for member in silent.intersection(self.candidacies))
+        if config.absent is None and not all(candidacy.obeys_absences for candidacy in candidacies):
             return None
         return next_absences(config, self.number + self._skips(rules), silent, self.request.marks)
 
     def _members_to_reclaim(
-        self, rings: Known, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
-    ) -> tuple[frozenset[Peer], Known]:
+        self, rings: RingsById, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
+    ) -> tuple[frozenset[Peer], RingsById]:
         """
         Returns the members whose addresses the decision takes, and the current owners of all addresses.
 
@@ -541,37 +553,37 @@ class Proposal:
             if takes_nothing:
                 return self.gone, {}
             return self.gone, with_lost_owners(self._owners(rings), self.state.pools, self.gone)
-        losers = self._reclaimable_members(self.known, rules)
-        if not losers:
-            return losers, {}
+        reclaimed = self._reclaimable_members(self.known, rules)
+        if not reclaimed:
+            return reclaimed, {}
         # Since its own promise, the proposer may have learned of more addresses, which the ballot has not
         # asked the members about.
         owners = self._owners(rings)
-        losers &= self._reclaimable_members(owners, rules)
-        losers = frozenset(
-            peer for peer in losers if not subtract_spans(owned_by([peer], owners), self.spans)
+        reclaimed &= self._reclaimable_members(owners, rules)
+        reclaimed = frozenset(
+            peer for peer in reclaimed if not subtract_spans(owned_by([peer], owners), self.spans)
         )
         # An allocation must be inherited as a whole. So if part of it belongs to a member that has not
         # promised and is not being removed, postpone reclaiming the addresses of its other owners.
-        while shared := losers & sharing_owners(
-            orphaned_allocations(names, owners, losers), owners, losers | self.promised
+        while postponed := reclaimed & owners_sharing_with_unreachable(
+            orphaned_allocations(names, owners, reclaimed), owners, reclaimed | self.promised
         ):
-            losers -= shared
-        return losers, owners if losers else {}
+            reclaimed -= postponed
+        return reclaimed, owners if reclaimed else {}
 
     def _new_command(
-        self, rings: Known, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
+        self, rings: RingsById, names: Sequence[NameRecord], rules: Rules, *, is_settled: bool
     ) -> Command:
         """Builds the command for the request: the new owners, the pool changes and the next electors."""
-        request, frees, skips = self.request, self._may_reclaim_all(rules), self._skips(rules)
-        losers, owners = self._members_to_reclaim(rings, names, rules, is_settled=is_settled)
-        kept = orphaned_allocations(names, owners, losers) if owners else ()
+        request, reclaims_all, skips = self.request, self._may_reclaim_all(rules), self._skips(rules)
+        reclaimed, owners = self._members_to_reclaim(rings, names, rules, is_settled=is_settled)
+        preserved = orphaned_allocations(names, owners, reclaimed) if owners else ()
         takeover = Takeover(
             number=self.number + skips,
-            removed=losers,
+            removed=reclaimed,
             remaining=self.asked_to_accept,
             foreign_uses=self.foreign_uses,
-            keepers=assign_heirs(kept, sorted(self.asked_to_accept), owners, losers),
+            inherited=assign_heirs(preserved, sorted(self.asked_to_accept), owners, reclaimed),
         )
         statements = [
             *self._reclaim_statements(takeover, owners, rules),
@@ -580,12 +592,16 @@ class Proposal:
         if rules.restates_owners(all_promised=self.all_promised(rules)):
             statements += takeover.restated(self.owned)
         # A decision that reclaims nothing may instead take the unused name addresses of unreachable members.
-        if self.asks_names and not (frees or losers) and (absent := request.names_of - self.promised):
+        if (
+            self.asks_names
+            and not (reclaims_all or reclaimed)
+            and (absent := request.unreachable_name_owners - self.promised)
+        ):
             unused = unused_names(request.name_space, rings, absent, names)
-            taken = select_gaps(unused, request.wanted_names, request.gaps_max)
-            statements += assign_ranges(self.state.me, taken, takeover.number)
+            gaps = select_gaps(unused, request.wanted_names, request.gaps_max)
+            statements += assign_ranges(self.state.me, gaps, takeover.number)
         return Command(
-            removes=tuple(sorted(self.ignored & losers)),
+            removes=tuple(sorted(self.ignored & reclaimed)),
             statements=tuple(statement for statement in statements if statement.runs),
             electors=self._next_electors(),
             put=request.put,
@@ -593,10 +609,10 @@ class Proposal:
             open=request.open,
             close=request.close,
             by_majority=True,
-            closes=tuple(sorted(self.fenced - losers)),
+            closes=tuple(sorted(self.fenced - reclaimed)),
             all_promised=self.all_promised(rules),
             skips=skips,
-            kept=kept,
+            kept=preserved,
             absent=self._next_absences(rules),
         )
 
@@ -607,25 +623,25 @@ class Proposal:
             remaining, self.asked_to_accept, self.candidacies, request.retired, request.overdue_electors
         )
 
-    def _owners(self, rings: Known) -> Known:
+    def _owners(self, rings: RingsById) -> RingsById:
         """Returns the owners of all addresses, according to the proposer's rings and the promises."""
         return {
             ring: merge(rings.get(ring, EMPTY), self.known.get(ring, EMPTY)).ring
             for ring in rings.keys() | self.known.keys()
         }
 
-    def _reclaim_statements(self, takeover: Takeover, rings: Known, rules: Rules) -> Iterable[RingRuns]:
+    def _reclaim_statements(self, takeover: Takeover, rings: RingsById, rules: Rules) -> Iterable[RingRuns]:
         """Yields, for each ring, the statements that reassign the addresses of the removed members."""
         ignored, gone = self.ignored.intersection(takeover.removed), self.gone
         for ring, owners in sorted(rings.items()):
-            taken = takeover.removed_space(ring, owners)
+            new_owners = takeover.reassign_removed(ring, owners)
             if self.differs or not self.all_promised(rules):
                 # Some members may not know the last transfers that the fenced members made, and from now on
                 # all ignore statements from those members. So the decision repeats these transfers.
                 runs = self.known.get(ring, EMPTY)
-                last = (run for run in runs if run.author in ignored and run.owner not in gone)
-                taken = merge(Ring.of(last), taken).ring
-            yield RingRuns(ring, tuple(taken))
+                last_transfers = (run for run in runs if run.author in ignored and run.owner not in gone)
+                new_owners = merge(Ring.of(last_transfers), new_owners).ring
+            yield RingRuns(ring, tuple(new_owners))
 
     def _new_space_statements(self, takeover: Takeover) -> Iterable[RingRuns]:
         """Yields the statements that assign the addresses which the request adds to the pools."""

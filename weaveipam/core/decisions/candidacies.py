@@ -129,5 +129,7 @@ class Candidacies:
                 del self._received[member]
 
     def _messages_to(self, members: Iterable[Peer], message: Candidacy | CandidacyQuery) -> list[SendMessage]:
-        found = (as_identity(member, self._membership) for member in members if member != self._acceptor.me)
-        return [SendMessage(member.endpoint, message) for member in found if member is not None]
+        recipients = (
+            as_identity(member, self._membership) for member in members if member != self._acceptor.me
+        )
+        return [SendMessage(member.endpoint, message) for member in recipients if member is not None]

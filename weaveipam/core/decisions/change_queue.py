@@ -160,7 +160,7 @@ class ChangeQueue:
             besides: A change that stays queued after its deadline, because it may still be decided.
         """
         replies: list[Reply] = []
-        kept = []
+        remaining = []
         for queued in self._queue:
             request = queued.request(config)
             if request is None:
@@ -171,8 +171,8 @@ class ChangeQueue:
                 detail = f"not done: {explain(request)}"
                 replies += queued.reply(Refusal(Reason.NOT_READY, detail))
             else:
-                kept.append(queued)
-        self._queue = kept
+                remaining.append(queued)
+        self._queue = remaining
         return replies
 
     def refuse_first(self, refusal: Refusal) -> list[Reply]:

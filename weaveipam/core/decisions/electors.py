@@ -32,9 +32,7 @@ TOLERANT_MIN = 3
 
 
 def elector_count(member_count: int) -> int:
-    """
-    Returns the ideal number of electors: the largest odd number up to `member_count` and `ELECTORS_MAX`.
-    """
+    """Returns the ideal number of electors: odd, and at most `member_count` and `ELECTORS_MAX`."""
     return min(ELECTORS_MAX, (member_count - 1) // 2 * 2 + 1)
 
 
@@ -58,19 +56,27 @@ def next_electors(
         unreachable: Electors that have been unreachable for a long time. They stay only if no other member
             can replace them, and if they do not reduce the number of failures that the others tolerate.
     """
-    known = {**candidacies}
+    effective_candidacies = {**candidacies}
     for member in retired:
-        known[member] = replace(known.get(member, _UNKNOWN), leaving=True, may_stay=False)
-    chosen = _choose(current, responding | current, known, unreachable - responding)
+        effective_candidacies[member] = replace(
+            effective_candidacies.get(member, _UNKNOWN), leaving=True, may_stay=False
+        )
+    chosen = _choose(current, responding | current, effective_candidacies, unreachable - responding)
     if not RULES.is_majority(chosen, responding):
-        chosen = _choose(current, responding, known)
+        chosen = _choose(current, responding, effective_candidacies)
     reachable = [member for member in chosen if member in responding or member not in unreachable]
     for base in (reachable, chosen):  # a cordoned member is a better elector than an unreachable one
-        if len(base) < TOLERANT_MIN and (filled := _with_cordoned(base, current, responding, known)):
-            return filled
+        if len(base) < TOLERANT_MIN and (
+            extended := _with_cordoned(base, current, responding, effective_candidacies)
+        ):
+            return extended
     # With an even number of electors, ties depend on the first elector. Add a leaving member to make the
     # number odd, provided that the others still form a quorum without it.
-    leaving = {member for member in responding.difference(chosen) if known.get(member, _UNKNOWN).leaving}
+    leaving = {
+        member
+        for member in responding.difference(chosen)
+        if effective_candidacies.get(member, _UNKNOWN).leaving
+    }
     if len(chosen) % 2 or not leaving:
         return chosen
     odd = tuple(sorted((*chosen, min(leaving, key=lambda member: (member not in current, member)))))
@@ -95,8 +101,8 @@ def _with_cordoned(
         return ()
     eligible = (member for member, candidacy in others.items() if candidacy.may_stay or not candidacy.leaving)
     best = sorted(eligible, key=lambda member: (others[member].leaving, member not in current, member))
-    filled = (*chosen, *best)[:TOLERANT_MIN]
-    return tuple(sorted(filled)) if len(filled) == TOLERANT_MIN else ()
+    extended = (*chosen, *best)[:TOLERANT_MIN]
+    return tuple(sorted(extended)) if len(extended) == TOLERANT_MIN else ()
 
 
 def _choose(
@@ -133,9 +139,9 @@ class _Candidates:
     candidacies: Mapping[Peer, Candidacy]
     current: frozenset[Peer]
 
-    def pick(self, count: int, kept: Collection[Peer] = ()) -> set[Peer]:
-        """Returns `kept` extended to `count` members, each taken from a group with the fewest electors."""
-        chosen, groups = set(kept), self._groups(count)
+    def pick(self, count: int, initial: Collection[Peer] = ()) -> set[Peer]:
+        """Returns `initial` extended to `count` members, each taken from a group with the fewest electors."""
+        chosen, groups = set(initial), self._groups(count)
         while len(chosen) < count:
             options = (
                 (len(chosen.intersection(group)), self._rank(best), best)

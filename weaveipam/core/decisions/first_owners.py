@@ -41,20 +41,23 @@ def first_owners(
         pools: The pools that the decision creates or changes.
         members: The members that can receive addresses, starting with the proposer.
     """
-    shares = _shares(span, pools, len(members))
+    shares = _divide_largest_range(span, pools, len(members))
     groups: list[tuple[tuple[Range, ...], Sequence[Peer]]]
     groups = [((share,), [member]) for share, member in zip(shares, members, strict=False)]
     # The controller allocates from manual pools, in which each range belongs to one Kubernetes object. Split
     # every range among a few members, so that it stays usable if the controller's node fails.
     owners_of_rest = members[: FIRST_OWNERS_MAX if pools and all(pool.manual for pool in pools) else 1]
-    others = subtract(span.ranges, shares)
-    divided = [part for part in others if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
-    groups += [*(((part,), owners_of_rest) for part in divided), (subtract(others, divided), owners_of_rest)]
+    remaining_ranges = subtract(span.ranges, shares)
+    divided = [part for part in remaining_ranges if part.size >= FIRST_OWNERS_MAX][:DIVIDED_RANGES_MAX]
+    groups += [
+        *(((part,), owners_of_rest) for part in divided),
+        (subtract(remaining_ranges, divided), owners_of_rest),
+    ]
     runs = (takeover.new_space(RingRanges(span.ring, parts), owners) for parts, owners in groups if parts)
     return RingRuns(span.ring, tuple(Ring.of(sorted(chain(*runs), key=lambda run: run.start))))
 
 
-def _shares(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
+def _divide_largest_range(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
     """
     Divides the range with the most consecutive usable addresses into `count` shares.
 
@@ -72,7 +75,7 @@ def _shares(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
     piece, pool = max(usable, key=lambda pair: pair[0].size)
     # Each share consists of one or two aligned CIDR blocks (units), so it needs at most two routes.
     unit = 1 << piece.size.bit_length()
-    while unit > 1 and len(_units(piece, unit)) < count:
+    while unit > 1 and len(_block_indexes(piece, unit)) < count:
         unit //= 2
     family = span.ring.family
     blocks = [1 << (family.bits - size.prefix_length) for size in pool.block_size if size.family is family]
@@ -80,12 +83,12 @@ def _shares(span: RingRanges, pools: Sequence[Pool], count: int) -> list[Range]:
     if unit < max([SHARE_MIN, *blocks]):
         return []
     # Cut at unit boundaries. The outer shares extend to the ends of the new range.
-    units, whole = _units(piece, unit), next(part for part in span.ranges if part.covers(piece))
+    units, whole = _block_indexes(piece, unit), next(part for part in span.ranges if part.covers(piece))
     inner = [unit * units[len(units) * index // count] for index in range(1, count)]
     return [Range(*edges) for edges in pairwise([whole.start, *inner, whole.stop])]
 
 
-def _units(addresses: Range, size: int) -> range:
+def _block_indexes(addresses: Range, size: int) -> range:
     """Returns the indexes of the aligned blocks of `size` addresses that are at least half in the range."""
     return range((addresses.start + size // 2) // size, (addresses.stop + size // 2) // size)
 

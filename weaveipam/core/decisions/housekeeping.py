@@ -83,7 +83,7 @@ class Housekeeping:
         """The decision number, promised ballot and accepted ballot at the last check."""
         self._unfinished_checks = 0
         """The number of consecutive checks that have found the same unfinished ballot."""
-        self._left_checks = 0
+        self._departed_checks = 0
         """The number of consecutive checks that have found a member that has left but is not yet removed."""
         self._has_asked = False
         """Whether this member has asked for candidacies since it became the first elector."""
@@ -106,12 +106,12 @@ class Housekeeping:
         """Schedules the first check, which comes sooner while decisions still have to be unanimous."""
         if not self._acceptor.state.config.by_majority:
             self._next_check.first_s = self._settings.repeat_s / 2
-        self.schedule_return(now)
+        self.schedule_mark_clearing(now)
         self.schedule_check(now)
 
-    def schedule_return(self, now: float) -> None:
+    def schedule_mark_clearing(self, now: float) -> None:
         """Schedules or postpones the ballot that clears this member's mark, if it is marked as absent."""
-        self.absences.schedule_return(self._acceptor.me, self._acceptor.state.config, now)
+        self.absences.schedule_mark_clearing(self._acceptor.me, self._acceptor.state.config, now)
 
     def schedule_check(self, now: float) -> None:
         """Schedules the next check. The interval doubles up to `member_check_s`, and has random jitter."""
@@ -136,13 +136,13 @@ class Housekeeping:
 
     def would_change_electors(self, now: float) -> bool:
         """Returns whether a decision by the reachable members would choose different electors."""
-        state, known = self._acceptor.state, self._candidacies
+        state, candidacies = self._acceptor.state, self._candidacies
         current = state.electors - state.fenced
         chosen = next_electors(
             current,
             self._participants(),
-            known.known(now),
-            known.reported_leaving(now),
+            candidacies.known(now),
+            candidacies.reported_leaving(now),
             self.overdue_electors,
         )
         return current != frozenset(chosen)
@@ -182,24 +182,24 @@ class Housekeeping:
         if self._unfinished_checks >= CHECKS_FOR_PROPOSER and self._proposer == self._acceptor.me:
             return DecisionRequest()
         first = self._is_first_elector()
-        left = self._left_members(state, present, first=first) | self.unremoved(state)
-        finishes = self._unfinished_checks >= self._checks_needed(present, first=first)
-        if finishes and state.withholds:
+        left = self._departed_members_to_remove(state, present, first=first) | self.unremoved(state)
+        should_finish = self._unfinished_checks >= self._checks_needed(present, first=first)
+        if should_finish and state.withholds:
             # Propose even without a quorum. Under the unanimous rules of an old cluster, promising a higher
             # ballot lets a member allocate the withheld addresses again.
             return DecisionRequest()
-        is_due = finishes or bool(left) or self._wants_other_electors(now, first=first)
-        if has_majority and (is_due or (first and self._has_work_without_absent(now))):
+        is_due = should_finish or bool(left) or self._wants_other_electors(now, first=first)
+        if has_majority and (is_due or (first and self._can_mark_or_reclaim(now))):
             return DecisionRequest(removes=left)
         # The remaining cases need the promise of every member that has not left.
         has_leftovers = bool(state.config.closed) or self._acceptor.has_removed_owners
         is_due = is_due or (first and (has_leftovers or not state.config.by_majority))
         return DecisionRequest(removes=left) if is_due and self._attendance.absent() <= left else None
 
-    def _has_work_without_absent(self, now: float) -> bool:
+    def _can_mark_or_reclaim(self, now: float) -> bool:
         """Returns whether a decision would mark a member, or reclaim addresses without the marked members."""
         config = self._acceptor.state.config
-        return bool(self.members_to_mark(now)) or (bool(config.closed) and self._attendance.can_free())
+        return bool(self.members_to_mark(now)) or (bool(config.closed) and self._attendance.can_reclaim())
 
     def members_to_mark(self, now: float) -> frozenset[Peer]:
         """
@@ -212,14 +212,16 @@ class Housekeeping:
         overdue = frozenset(member for member in overdue if not self._attendance.is_present(member))
         if not overdue or state.config.absent is not None:
             return overdue - state.config.former_peers
-        known, members = self._candidacies.known(now), state.roster | state.electors | overdue
+        candidacies, members = self._candidacies.known(now), state.roster | state.electors | overdue
         # An unreachable member whose release is unknown is assumed to support marks, because it could
         # otherwise never be marked.
-        is_unasked = any(map(self._attendance.is_present, members.difference(known)))
-        is_outdated = any(not known[member].obeys_absences for member in members.intersection(known))
-        return frozenset() if is_unasked or is_outdated else overdue
+        has_unknown_release = any(map(self._attendance.is_present, members.difference(candidacies)))
+        has_old_release = any(
+            not candidacies[member].obeys_absences for member in members.intersection(candidacies)
+        )
+        return frozenset() if has_unknown_release or has_old_release else overdue
 
-    def restart_count(self) -> None:
+    def reset_unfinished_count(self) -> None:
         """Resets the count of checks that found an unfinished ballot. Call it when its proposer is active."""
         self._unfinished_checks = 0
 
@@ -227,14 +229,14 @@ class Housekeeping:
         """Counts the consecutive checks that have found the same unfinished ballot."""
         vote = state.vote
         unfinished = state.fenced or state.withholds or state.freezes_names or vote is not None
-        seen = (state.config.number, state.promised, None if vote is None else vote.ballot)
+        ballot_state = (state.config.number, state.promised, None if vote is None else vote.ballot)
         if not unfinished:
             self._unfinished_checks = 0
-        elif seen == self._last_ballot_state:
+        elif ballot_state == self._last_ballot_state:
             self._unfinished_checks += 1
         else:
             self._unfinished_checks = 1
-        self._last_ballot_state = seen
+        self._last_ballot_state = ballot_state
 
     @property
     def _proposer(self) -> Peer | None:
@@ -265,23 +267,23 @@ class Housekeeping:
         state = self._acceptor.state
         if state.me not in state.electors:
             return False
-        known = self._candidacies.known(now)
+        candidacies = self._candidacies.known(now)
         leaving = self._candidacies.reported_leaving(now).union(
-            member for member in known if known[member].leaving
+            member for member in candidacies if candidacies[member].leaving
         )
         was_leaving, self._saw_leaving_elector = self._saw_leaving_elector, bool(leaving & state.electors)
         is_overdue = self.overdue_electors or (was_leaving and self._saw_leaving_elector)
         can_replace = is_overdue and self._participants() - state.electors
         return bool(can_replace or (first and self._has_asked)) and self.would_change_electors(now)
 
-    def _left_members(
+    def _departed_members_to_remove(
         self, state: AcceptorState, present: Collection[Peer], *, first: bool
     ) -> frozenset[Peer]:
         """Returns the members that have left, if it is this member's turn to propose their removal."""
         is_elector = self._acceptor.me in state.electors
         left = self.left(state.roster.difference(present)) if is_elector else frozenset()
-        self._left_checks = self._left_checks + 1 if left else 0
-        return left if first or self._left_checks >= CHECKS_FOR_OTHERS else frozenset()
+        self._departed_checks = self._departed_checks + 1 if left else 0
+        return left if first or self._departed_checks >= CHECKS_FOR_OTHERS else frozenset()
 
     def left(self, members: Collection[Peer]) -> frozenset[Peer]:
         """Returns the `members` that have announced that they left the cluster, and own no addresses."""

@@ -72,19 +72,19 @@ def inherited_allocations(
         ring: [bound for part in ranges for bound in (part.start, part.stop)]
         for ring, ranges in gained.items()
     }
-    found = {}
+    inherited = {}
     for index, allocation in enumerate(kept):
         last = allocation.addresses[-1]
         # Starts and stops alternate in `bounds`, so an odd insertion point is inside a range.
         is_gained = bisect_right(bounds.get((allocation.network, last.family), ()), last.range.start) % 2
         if is_gained and not (sent_places and record_place(allocation) in sent_places):
-            found[index] = allocation
-    return found
+            inherited[index] = allocation
+    return inherited
 
 
 def keep_newest(
     local: LocalState,
-    kept: dict[int, Allocation],
+    inherited: dict[int, Allocation],
     from_disk: Collection[Allocation],
     owners: Mapping[RingId, Ring],
     removed: Sequence[Peer],
@@ -104,7 +104,7 @@ def keep_newest(
 
     Args:
         local: The state of this daemon, after the decision.
-        kept: The result of `inherited_allocations`.
+        inherited: The result of `inherited_allocations`.
         from_disk: The allocations that this daemon had before the decision without owning their addresses,
             such as those made by an earlier identity.
         owners: The rings before the decision.
@@ -112,24 +112,24 @@ def keep_newest(
         now: Seconds on the monotonic clock.
 
     Returns:
-        The entries of `kept` to adopt, and the steps that delete the outdated local allocations.
+        The entries of `inherited` to adopt, and the steps that delete the outdated local allocations.
     """
     if not from_disk:
-        return kept, []
-    by_place = {record_place(record): record for record in kept.values()}
+        return inherited, []
+    by_place = {record_place(record): record for record in inherited.values()}
 
     def is_comparable(allocation: Allocation) -> bool:
         """
         Returns whether a local allocation may be an older or newer version of an inherited record.
 
-        That is not the case if `kept` contains the allocation's own record, because a second record with the
-        same key may then describe an unrelated allocation that came from another node.
+        That is not the case if `inherited` contains the allocation's own record, because a second record with
+        the same key may then describe an unrelated allocation that came from another node.
         """
         return allocation in from_disk and not is_same(allocation, by_place.get(record_place(allocation)))
 
     adopted: dict[int, Allocation] = {}
     steps: list[Step] = []
-    for index, record in kept.items():
+    for index, record in inherited.items():
         if local.is_earlier(_former_holder(record, owners, removed)) and not _is_stored(local, record):
             # `others` are the conflicting local allocations that are newer, or that are not comparable.
             older, others = conflicting_allocations(local, record, is_comparable)
@@ -147,19 +147,25 @@ def keep_newest(
 
 
 def holder_names(
-    local: LocalState, kept: Mapping[int, Allocation], owners: Mapping[RingId, Ring], removed: Sequence[Peer]
+    local: LocalState,
+    inherited: Mapping[int, Allocation],
+    owners: Mapping[RingId, Ring],
+    removed: Sequence[Peer],
 ) -> dict[int, str]:
     """
-    Returns the name of the member that had each inherited allocation, under the same index as in `kept`.
+    Returns the name of the member that had each inherited allocation, under the same index as in `inherited`.
 
     `owners` are the rings before the decision, and `removed` are the members that the decision has removed.
     """
     if len(removed) == 1:
-        return dict.fromkeys(kept, removed[0].name)
-    return {index: (_former_holder(each, owners, removed) or local.me).name for index, each in kept.items()}
+        return dict.fromkeys(inherited, removed[0].name)
+    return {
+        index: (_former_holder(allocation, owners, removed) or local.me).name
+        for index, allocation in inherited.items()
+    }
 
 
-def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: float) -> list[Step]:
+def inherit(local: LocalState, inherited: Iterable[tuple[Allocation, str]], now: float) -> list[Step]:
     """
     Stores inherited allocations at this daemon, and reports those that cannot be kept.
 
@@ -167,12 +173,12 @@ def inherit(local: LocalState, kept: Iterable[tuple[Allocation, str]], now: floa
 
     Args:
         local: The state of this daemon, after the decision.
-        kept: The allocations, each with the name of the removed member that had it.
+        inherited: The allocations, each with the name of the removed member that had it.
         now: Seconds on the monotonic clock.
     """
     stored: list[Leased] = []
     reports: list[Report] = []
-    for allocation, holder in kept:
+    for allocation, holder in inherited:
         if not can_adopt(local, allocation):
             if not _is_stored(local, allocation):
                 reports.append(lose_name(local, allocation))

@@ -102,7 +102,7 @@ class DecisionMember:
         """
         self.acceptor.restore(genesis, records)
         is_founded = genesis.by_majority and not self.number
-        steps = self.acceptor.save(self.acceptor.state.found(), now) if is_founded else []
+        steps = self.acceptor.save(self.acceptor.state.as_founded(), now) if is_founded else []
         earlier = next((record.peer for record in records if isinstance(record, Left)), None)
         self.admission.replaces = self.proposer.housekeeping.previous_identity = earlier
         self.proposer.housekeeping.start(now)
@@ -197,8 +197,8 @@ class DecisionMember:
             return steps
         # A ballot that waits for unreachable members would delay the admission of new members.
         missing = attendance.missing_electors() if state.config.by_majority else attendance.absent()
-        named = frozenset(elector for elector in state.electors if elector.name in names)
-        if missing or not named or not self.proposer.housekeeping.would_change_electors(now):
+        named_electors = frozenset(elector for elector in state.electors if elector.name in names)
+        if missing or not named_electors or not self.proposer.housekeeping.would_change_electors(now):
             return steps
         return [*steps, *self.proposer.replace_electors(now)]
 
@@ -209,7 +209,7 @@ class DecisionMember:
             self.proposer.housekeeping.check_soon(now)
         return [*(announcements or ())]
 
-    def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
+    def take_names(self, owners: frozenset[Peer], wanted_names: tuple[Place, ...], now: float) -> list[Step]:
         """
         Proposes to take over the unused name addresses of unreachable members (see `names.py`).
 
@@ -217,18 +217,22 @@ class DecisionMember:
         If that ballot collects the names in use and its proposer is reachable, it gets more time, because
         there may be many thousands of names.
         """
-        settings, state, own = self._settings, self.acceptor.state, self.proposer.proposal
-        if not state.admitted or (own is not None and own.asks_names and own.ballot == state.promised):
+        settings, state, own_proposal = self._settings, self.acceptor.state, self.proposer.proposal
+        if not state.admitted or (
+            own_proposal is not None and own_proposal.asks_names and own_proposal.ballot == state.promised
+        ):
             return []
         if state.promised is not None:
-            other = state.promised.proposer
-            is_listing = state.freezes_names and other != self._me and is_present(other, self._membership)
+            proposer = state.promised.proposer
+            is_listing = (
+                state.freezes_names and proposer != self._me and is_present(proposer, self._membership)
+            )
             timeout_s = (
                 settings.member_check_s if is_listing else settings.donor_timeout_s + settings.repeat_s
             )
             if now < self._promised_at + timeout_s:
                 return []
-        return self.proposer.take_names(owners, wanted, now)
+        return self.proposer.take_names(owners, wanted_names, now)
 
     # Messages
 
@@ -309,40 +313,40 @@ class DecisionMember:
             case ConfigShare():
                 return self._receive_config(header, message, now)
             case RemovalNotice():
-                return self._stop(header.sender, message.removed)
+                return self._stop_if_removed(header.sender, message.removed)
 
     def _prepare(self, header: Header, request: Prepare, now: float) -> list[Step]:
         if RULES.must_stop(self._me, request.fenced):
-            return self._stop(header.sender, request.fenced)
+            return self._stop_if_removed(header.sender, request.fenced)
         steps: list[Step] = []
         if self.acceptor.state.has_accepted(request.number - 1):
             # A proposer starts the next decision only after the previous one is complete.
             steps += self._complete(now)
         heard = self.acceptor.heard_recently(request.fenced, now)
-        after, declined = self.acceptor.state.promise(request, heard)
+        next_state, declined = self.acceptor.state.promise(request, heard)
         if declined is not None:
             return [*steps, *self._decline(header, declined)]
         self._promised_at = now
-        self.proposer.housekeeping.restart_count()
-        self.proposer.housekeeping.schedule_return(now + 2 * self._settings.donor_timeout_s)
-        steps += self.acceptor.save(after, now)
+        self.proposer.housekeeping.reset_unfinished_count()
+        self.proposer.housekeeping.schedule_mark_clearing(now + 2 * self._settings.donor_timeout_s)
+        steps += self.acceptor.save(next_state, now)
         promise = replace(self._lists.build_promise(request, now), candidacy=self.candidacies.own(now))
         return [*steps, SendMessage(header.endpoint, promise)]
 
     def _accept(self, header: Header, request: Accept, now: float) -> list[Step]:
         removed = (*request.command.removes, *request.command.closes)
         if RULES.must_stop(self._me, removed):
-            return self._stop(header.sender, removed)
+            return self._stop_if_removed(header.sender, removed)
         state = self.acceptor.state
         accepted = SendMessage(header.endpoint, Accepted(request.number, request.ballot))
         if (state.accepted_number, state.vote and state.vote.ballot) == (request.number, request.ballot):
             return [accepted]  # a retransmitted request
-        after, declined = state.accept(request)
+        next_state, declined = state.accept(request)
         if declined is not None:
             return self._decline(header, declined)
         if request.offer:
             return self._lists.store(request, partial(self._accept, header))
-        return [*self.acceptor.save_vote(after, request, now), accepted]
+        return [*self.acceptor.save_vote(next_state, request, now), accepted]
 
     def _decline(self, header: Header, declined: Declined) -> list[Step]:
         steps: list[Step] = [SendMessage(header.endpoint, declined)]
@@ -365,14 +369,14 @@ class DecisionMember:
         busy = state.promised is not None and now < self._promised_at + 2 * self._settings.inquiry_s
         busy = busy or now < self._lists.pages.progressing_until
         is_new = header.sender not in state.roster
-        after, on_roster = state.add_to_roster(header.sender)
+        next_state, on_roster = state.add_to_roster(header.sender)
         # Admitting a new member during a ballot would force the ballot to restart.
         if not on_roster or (busy and is_new):
             return []
         if is_new:
             self.proposer.housekeeping.check_soon(now)
         return [
-            *self.acceptor.save(after, now),
+            *self.acceptor.save(next_state, now),
             SendMessage(header.endpoint, AdmissionVote(request.number, header.sender)),
         ]
 
@@ -402,7 +406,7 @@ class DecisionMember:
         if config.number <= state.config.number:
             return []
         if RULES.must_stop(self._me, config.former_peers):
-            return self._stop(header.sender, (self._me,))
+            return self._stop_if_removed(header.sender, (self._me,))
         if state.has_accepted(config.number, config):
             return self._complete(now)
         if state.may_miss_decisions and not (
@@ -415,7 +419,7 @@ class DecisionMember:
     def replace_config(self, header: Header, config: ClusterConfig, now: float) -> list[Step]:
         """Resolves a split brain by adopting a member's different configuration with the same number."""
         if RULES.must_stop(self._me, config.former_peers):
-            return self._stop(header.sender, (self._me,))
+            return self._stop_if_removed(header.sender, (self._me,))
         return [*self.acceptor.adopt(config, now), *self.proposer.after_decision(now)]
 
     def _help_lagging_member(self, header: Header, number: int) -> SendMessage:
@@ -440,7 +444,7 @@ class DecisionMember:
     def _complete(self, now: float) -> list[Step]:
         return [*self.acceptor.complete(now), *self.proposer.after_decision(now)]
 
-    def _stop(self, sender: Peer, removed: Collection[Peer]) -> list[Step]:
+    def _stop_if_removed(self, sender: Peer, removed: Collection[Peer]) -> list[Step]:
         """Takes a new identity if this member is among the `removed` members."""
         if self._me not in removed:
             return []

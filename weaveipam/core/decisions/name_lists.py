@@ -118,14 +118,14 @@ class NameLists:
             return promise
         promise = replace(promise, fetches=True)
         if lists.own is None:
-            own = own_names(self._local)
-            first = tuple(islice(own, self._page_size + 1))
-            if store.size + len(first) <= self._page_size:
+            local_names = own_names(self._local)
+            first_names = tuple(islice(local_names, self._page_size + 1))
+            if store.size + len(first_names) <= self._page_size:
                 names, ended, listed = store.as_list()
-                return replace(promise, names=(*names, *first), ended=ended, listed=listed)
+                return replace(promise, names=(*names, *first_names), ended=ended, listed=listed)
             names, ended, listed = store.snapshot()
             pages = chain(
-                map(NameList, in_pages(chain(names, first, own), self._page_size)),
+                map(NameList, in_pages(chain(names, first_names, local_names), self._page_size)),
                 (NameList(ended=page) for page in in_pages(ended, self._page_size)),
             )
             lists.own = lists.pages.offer(pages), listed
@@ -140,42 +140,48 @@ class NameLists:
         lists, proposer = self._lists, request.ballot.proposer
         if lists.proposed:
             return lists.pages.remind(proposer)
-        lists.proposed, intake = request.offer, ListReceiver(self._local.names, request.number)
+        lists.proposed, receiver = request.offer, ListReceiver(self._local.names, request.number)
 
-        def take(page: NamePage, _now: float) -> list[Step]:
+        def store_page(page: NamePage, _now: float) -> list[Step]:
             if page.is_last:
-                lists.pages.work(intake.finish(self._page_size), partial(accept, without_names(request)))
-            return [*intake.add(page.names)]
+                lists.pages.work(receiver.finish(self._page_size), partial(accept, without_names(request)))
+            return [*receiver.add(page.names)]
 
-        lists.pages.fetch(proposer, request.offer, take)
+        lists.pages.fetch(proposer, request.offer, store_page)
         return []
 
     # As the proposer
 
     def collect(
-        self, member: Peer, promise: Promise, count: Callable[[Peer, Promise, float], list[Step]], now: float
+        self,
+        member: Peer,
+        promise: Promise,
+        count_promise: Callable[[Peer, Promise, float], list[Step]],
+        now: float,
     ) -> list[Step]:
-        """Calls `count` with a member's complete promise, immediately or after its last page arrives."""
+        """Calls `count_promise` with a member's complete promise, as soon as all pages have arrived."""
         lists = self._lists
         if not promise.offer:
-            return count(member, promise, now)
+            return count_promise(member, promise, now)
         if (promise.number, promise.ballot) != (lists.config.number + 1, lists.ballot) or lists.is_chosen:
             return []
-        known = lists.promised.get(member)
-        if known is not None and known.promise.offer == promise.offer:
-            known.promise = promise
+        previous = lists.promised.get(member)
+        if previous is not None and previous.promise.offer == promise.offer:
+            previous.promise = promise
             return (
-                count(member, known.with_records(), now) if known.is_complete else lists.pages.remind(member)
+                count_promise(member, previous.with_records(), now)
+                if previous.is_complete
+                else lists.pages.remind(member)
             )
-        new = lists.promised[member] = _PagedPromise(promise)
+        paged = lists.promised[member] = _PagedPromise(promise)
 
-        def take(page: NamePage, now: float) -> list[Step]:
-            new.names += map(self._local.names.intern, page.names)
-            new.ended += page.ended
-            new.is_complete = page.is_last
-            return count(member, new.with_records(), now) if new.is_complete else []
+        def add_page(page: NamePage, now: float) -> list[Step]:
+            paged.names += map(self._local.names.intern, page.names)
+            paged.ended += page.ended
+            paged.is_complete = page.is_last
+            return count_promise(member, paged.with_records(), now) if paged.is_complete else []
 
-        lists.pages.fetch(member, promise.offer, take)
+        lists.pages.fetch(member, promise.offer, add_page)
         return []
 
     def choose(
@@ -187,13 +193,16 @@ class NameLists:
         If the lists are long, `vote` is called later, after they have been merged and stored.
         """
         lists, acceptor = self._lists, self._acceptor
-        is_short = sum(len(known.names) + len(known.ended) for known in proposal.listed) <= self._page_size
-        assert not self.is_dropped(proposal), "only a member that has promised may store the list"
+        is_short = (
+            sum(len(name_list.names) + len(name_list.ended) for name_list in proposal.listed)
+            <= self._page_size
+        )
+        assert not self.has_lost_lists(proposal), "only a member that has promised may store the list"
         if is_short:
             chosen = proposal.with_command(acceptor.rings, is_settled=acceptor.is_settled)
             return vote(chosen, chosen.accept(acceptor.me), now)
 
-        def pieces() -> Iterator[list[Persist]]:
+        def merge_and_store() -> Iterator[list[Persist]]:
             """Merges the lists, chooses the command and stores the list, yielding after each small step."""
             nonlocal proposal
             merged = NameStore()
@@ -203,15 +212,15 @@ class NameLists:
             if len(names) > self._page_size:
                 lists.proposed = lists.pages.offer(map(NameList, in_pages(names, self._page_size)))
             if proposal.accept(acceptor.me).lists_names:
-                intake = ListReceiver(self._local.names, proposal.number)
-                yield from map(intake.add, in_pages(names, self._page_size))
-                yield from intake.finish(self._page_size)
+                receiver = ListReceiver(self._local.names, proposal.number)
+                yield from map(receiver.add, in_pages(names, self._page_size))
+                yield from receiver.finish(self._page_size)
             assert proposal.command is not None, "it was just chosen"
             yield from ([] for _ in encode_ahead(proposal.command.kept, PAGES_PER_STEP * self._page_size))
 
         lists.is_chosen = True
         lists.pages.work(
-            pieces(), lambda now: vote(proposal, without_names(proposal.accept(acceptor.me)), now)
+            merge_and_store(), lambda now: vote(proposal, without_names(proposal.accept(acceptor.me)), now)
         )
         return []
 
@@ -221,7 +230,7 @@ class NameLists:
         is_offered = lists.ballot == proposal.ballot and lists.proposed
         return replace(request, names=(), offer=lists.proposed) if request.names and is_offered else request
 
-    def is_dropped(self, proposal: Proposal) -> bool:
+    def has_lost_lists(self, proposal: Proposal) -> bool:
         """
         Returns whether a ballot cannot continue because its lists have been discarded.
 

@@ -93,27 +93,27 @@ class NamePages:
         self._offers[number] = _Offer(pages)
         return number
 
-    def fetch(self, member: Peer, offer: int, take: Callable[[NamePage, float], list[Step]]) -> None:
+    def fetch(self, member: Peer, offer: int, on_page: Callable[[NamePage, float], list[Step]]) -> None:
         """
-        Starts to fetch a member's list, and passes each page to `take` exactly once and in order.
+        Starts to fetch a member's list, and passes each page to `on_page` exactly once and in order.
 
         The fetch replaces any earlier fetch from the same member.
         """
         self._stalled.pop(member, None)
-        self._fetches[member] = _Fetch(offer, take)
+        self._fetches[member] = _Fetch(offer, on_page)
 
     def remind(self, member: Peer) -> list[Step]:
         """Requests the missing page again if the fetch from this member has timed out."""
         return self._query(member, self._stalled[member]) if member in self._stalled else []
 
-    def work(self, pieces: Iterator[Sequence[Step]], then: Callable[[float], list[Step]]) -> None:
+    def work(self, task: Iterator[Sequence[Step]], on_done: Callable[[float], list[Step]]) -> None:
         """
         Starts a long task that runs in small steps.
 
-        Each call of `wake` takes one item from `pieces`. When none is left, `wake` calls `then` with the
+        Each call of `wake` takes one item from `task`. When none is left, `wake` calls `on_done` with the
         current time.
         """
-        self._work = pieces, then
+        self._work = task, on_done
 
     def respond(self, header: Header, query: NamePageQuery, now: float) -> list[Step]:
         """Responds with the requested page, or not at all if the offer no longer exists."""
@@ -143,11 +143,11 @@ class NamePages:
         """Advances the current task by one step, or else requests the next pages."""
         if self._work is not None:
             self.note_progress(now)
-            pieces, then = self._work
-            if (piece := next(pieces, None)) is not None:
-                return [*piece]
+            task, on_done = self._work
+            if (task_steps := next(task, None)) is not None:
+                return [*task_steps]
             self._work = None
-            return then(now)
+            return on_done(now)
         steps: list[Step] = []
         for member, fetch in self._active_fetches():
             if fetch.until <= now:
@@ -166,8 +166,10 @@ class NamePages:
         return list(islice(self._fetches.items(), FETCHES_MAX))
 
     def _query(self, member: Peer, fetch: _Fetch) -> list[Step]:
-        found = as_identity(member, self._membership)
-        return [] if found is None else [SendMessage(found.endpoint, NamePageQuery(fetch.offer, fetch.index))]
+        sender = as_identity(member, self._membership)
+        return (
+            [] if sender is None else [SendMessage(sender.endpoint, NamePageQuery(fetch.offer, fetch.index))]
+        )
 
     def _page(self, member: Peer, query: NamePageQuery, now: float) -> NamePage | None:
         offer, index = self._offers.get(query.offer), query.index

@@ -68,12 +68,12 @@ def unused_names(
     remains the donor until the receiver has the grant and reissues the statement.
     """
     used = by_ring(record.place for record in records)
-    found = []
+    unused = []
     for span in space:
         runs = (run for part in span.ranges for run in rings.get(span.ring, EMPTY).within(part))
         owned = [run.range for run in runs if run.owner in owners or run.author in owners]
-        found.append(RingRanges(span.ring, subtract(owned, used.get(span.ring, ()))))
-    return merge_spans(found)
+        unused.append(RingRanges(span.ring, subtract(owned, used.get(span.ring, ()))))
+    return merge_spans(unused)
 
 
 def select_gaps(unused: Sequence[RingRanges], wanted: Iterable[Place], count: int) -> tuple[RingRanges, ...]:
@@ -110,7 +110,7 @@ def orphaned_allocations(
     wins.
     """
     # Each entry is (whether the record's token is current, when it was allocated, the allocation).
-    found: list[tuple[bool, int, Allocation]] = []
+    candidates: list[tuple[bool, int, Allocation]] = []
     for record in records:
         run = rings.get(record.ring, EMPTY).at(record.address.start)
         if record.kept is None or run is None or not (run.owner in removed or run.author in removed):
@@ -121,33 +121,35 @@ def orphaned_allocations(
         # stale. An address that a remaining member owns is then the only sign of a release.
         if record.number or all(owner in removed for owner in owners_of(record.kept, rings)):
             # A release raises the ring's token, so a record whose token is still current ranks first.
-            found.append((run.token == record.token, record.kept.since, record.kept))
-    kept = [allocation for _, _, allocation in found]
-    if _may_overlap(kept):
-        ranked = sorted(found, key=lambda ranked: ranked[:2], reverse=True)
-        kept = _without_overlaps(allocation for _, _, allocation in ranked)
-    return tuple(sorted(kept, key=_place_order))
+            candidates.append((run.token == record.token, record.kept.since, record.kept))
+    allocations = [allocation for _, _, allocation in candidates]
+    if _may_overlap(allocations):
+        ranked = sorted(candidates, key=lambda ranked: ranked[:2], reverse=True)
+        allocations = _without_overlaps(allocation for _, _, allocation in ranked)
+    return tuple(sorted(allocations, key=_place_order))
 
 
 def _may_overlap(allocations: Iterable[Allocation]) -> bool:
     """Returns whether two allocations may share an address. This quick check ignores their networks."""
     bounds = sorted(
-        (address.range.start, address.range.stop) for each in allocations for address in each.addresses
+        (address.range.start, address.range.stop)
+        for allocation in allocations
+        for address in allocation.addresses
     )
     return any(start < stop for (_, stop), (start, _) in pairwise(bounds))
 
 
 def _without_overlaps(allocations: Iterable[Allocation]) -> list[Allocation]:
     """Returns the allocations in order, and skips each one that shares an address with one already kept."""
-    taken: dict[RingId, list[Range]] = {}
-    kept: list[Allocation] = []
+    used_ranges: dict[RingId, list[Range]] = {}
+    disjoint: list[Allocation] = []
     for allocation in allocations:
         ranges = allocation.ranges
-        if not any(meeting(taken.get(ring, ()), addresses) for ring, addresses in ranges):
-            kept.append(allocation)
+        if not any(meeting(used_ranges.get(ring, ()), addresses) for ring, addresses in ranges):
+            disjoint.append(allocation)
             for ring, addresses in ranges:
-                insort(taken.setdefault(ring, []), addresses, key=_START)
-    return kept
+                insort(used_ranges.setdefault(ring, []), addresses, key=_START)
+    return disjoint
 
 
 def _place_order(allocation: Allocation) -> tuple[str, int, int]:
@@ -174,33 +176,33 @@ def assign_heirs(
     the heir, because the clients on a host whose disk was replaced still use that host's daemon. An
     allocation that was being transferred goes to the member that already owns a part of it.
     """
-    namesakes, turns = {member.name: member for member in members}, cycle(members)
-    heirs = {peer: namesakes.get(peer.name) or next(turns) for peer in sorted(removed)}
+    namesakes, round_robin = {member.name: member for member in members}, cycle(members)
+    heirs = {peer: namesakes.get(peer.name) or next(round_robin) for peer in sorted(removed)}
     remaining = frozenset(members)
     # Heirs get entire runs. Only an allocation with several owners is assigned address by address.
-    whole: dict[Peer, set[tuple[RingId, Run]]] = {}
-    exact: dict[Peer, list[RingRanges]] = {}
-    last: dict[tuple[str, Family], Run] = {}  # a shortcut: the runs of the last allocation, by ring
+    runs_by_heir: dict[Peer, set[tuple[RingId, Run]]] = {}
+    spans_by_heir: dict[Peer, list[RingRanges]] = {}
+    last_runs: dict[tuple[str, Family], Run] = {}  # a shortcut: the runs of the last allocation, by ring
     for allocation in kept:
-        if _is_within(allocation, last):
+        if _is_within(allocation, last_runs):
             continue
         runs = [
             (ring, run) for ring, part in allocation.ranges for run in _overlapping_runs(rings, ring, part)
         ]
         owners = [run.owner for _, run in runs]
         if len(set(owners)) == 1 and owners[0] in heirs:
-            whole.setdefault(heirs[owners[0]], set()).update(runs)
-            last = dict(runs)
+            runs_by_heir.setdefault(heirs[owners[0]], set()).update(runs)
+            last_runs = dict(runs)
             continue
         receivers = [owner for owner in owners if owner in remaining] or [heirs.get(owners[-1], members[0])]
         spans = (RingRanges(ring, (addresses,)) for ring, addresses in allocation.ranges)
-        exact.setdefault(receivers[-1], []).extend(spans)
-    taken = merge_spans(chain(*exact.values()))
-    for heir, parts in whole.items():
+        spans_by_heir.setdefault(receivers[-1], []).extend(spans)
+    assigned_individually = merge_spans(chain(*spans_by_heir.values()))
+    for heir, parts in runs_by_heir.items():
         ranges = by_ring((ring, run.range) for ring, run in parts)
-        inherited = (RingRanges(ring, tuple(each)) for ring, each in ranges.items())
-        exact.setdefault(heir, []).extend(subtract_spans(inherited, taken))
-    return {member: merge_spans(spans) for member, spans in exact.items()}
+        inherited = (RingRanges(ring, tuple(ring_ranges)) for ring, ring_ranges in ranges.items())
+        spans_by_heir.setdefault(heir, []).extend(subtract_spans(inherited, assigned_individually))
+    return {member: merge_spans(spans) for member, spans in spans_by_heir.items()}
 
 
 def _is_within(allocation: Allocation, runs: Mapping[tuple[str, Family], Run]) -> bool:
@@ -225,7 +227,7 @@ def owners_of(allocation: Allocation, rings: Mapping[RingId, Ring]) -> list[Peer
     return [run.owner for ring, part in allocation.ranges for run in rings.get(ring, EMPTY).within(part)]
 
 
-class EndedNames:
+class ObsoleteRecords:
     """
     A predicate that selects the name records that the decisions in a configuration have made obsolete.
 
@@ -255,16 +257,18 @@ class EndedNames:
         return self._pool_at(ring, address) is None
 
 
-def may_end_names(before: ClusterConfig, after: ClusterConfig) -> bool:
+def may_obsolete_records(before: ClusterConfig, after: ClusterConfig) -> bool:
     """
     Returns whether the decisions between two configurations may have made name records obsolete.
 
     That is the case if they have reassigned name addresses, or changed the allocations that are preserved.
-    This check is much cheaper than testing every record with `EndedNames`.
+    This check is much cheaper than testing every record with `ObsoleteRecords`.
     """
     earlier = {statement.ring: statement.runs for statement in before.statements}
     for statement in after.statements:
-        runs, runs_before = (_name_runs(each) for each in (statement.runs, earlier.get(statement.ring, ())))
+        runs, runs_before = (
+            _name_runs(all_runs) for all_runs in (statement.runs, earlier.get(statement.ring, ()))
+        )
         if runs and (runs != runs_before or after.still_kept != before.still_kept):
             return True
     return False

@@ -108,7 +108,7 @@ def removal_command(gone: Collection[Peer], state: AcceptorState, membership: Me
         state: This daemon's acceptor state.
         membership: The members that this daemon knows.
     """
-    command = f"weaveipam peer remove {' '.join(_shell_word(peer, membership) for peer in sorted(gone))}"
+    command = f"weaveipam peer remove {' '.join(_quote_identity(peer, membership) for peer in sorted(gone))}"
     # Members that have left are automatically added to a removal that waits for them.
     left = (elector for elector in state.electors if membership.state_of(elector) is MemberState.LEFT)
     fenced = state.fenced.union(gone, left)
@@ -127,7 +127,7 @@ def reachable_names(
     return {peer.name for peer in peers.difference(besides, state.config.former_peers)}
 
 
-def _shell_word(identity: Peer, membership: MembershipView) -> str:
+def _quote_identity(identity: Peer, membership: MembershipView) -> str:
     """
     Returns an identity as a shell argument, in the form `name` or `name#incarnation`.
 
@@ -178,8 +178,9 @@ class RemovalAdvisor:
         if not gone:
             return ""
         if len(gone) == len(self.silent) or len(self.silent) > LISTED_IDENTITIES_MAX:
-            return self._options()
-        return f"a removal also needs a response from {self._names(self.silent - gone)}; {self._options()}"
+            return self._describe_options()
+        others = self._format_names(self.silent - gone)
+        return f"a removal also needs a response from {others}; {self._describe_options()}"
 
     def problems(self, owned: Mapping[Peer, int]) -> list[Problem]:
         """
@@ -197,20 +198,21 @@ class RemovalAdvisor:
         earlier = {peer for peer in self.silent if is_earlier(peer, self.membership)}
         down = self.silent - earlier
         transferring = owned.keys() - self.silent - closed
+        closed_names = self._format_names(closed)
         facts = [
-            (down, f"there is no response from {self._names(down)}"),
-            (earlier, f"an earlier identity was never removed: {self._names(earlier)}"),
-            (closed, f"the removal of {self._names(closed)} is decided, and has not freed the addresses yet"),
-            (transferring, f"the addresses of {self._names(transferring)} are not transferred yet"),
+            (down, f"there is no response from {self._format_names(down)}"),
+            (earlier, f"an earlier identity was never removed: {self._format_names(earlier)}"),
+            (closed, f"the removal of {closed_names} is decided, and has not freed the addresses yet"),
+            (transferring, f"the addresses of {self._format_names(transferring)} are not transferred yet"),
         ]
         cause = "; ".join(text for peers, text in facts if peers)
         if owned:
             effect = f"No node can allocate {short_count(sum(owned.values()))} addresses"
         else:
             effect = "Removals may wait" if self.state.config.by_majority else "Nothing is decided"
-        sentences = [cause, f"{effect} meanwhile", self._remedy(down, earlier)]
+        sentences = [cause, f"{effect} meanwhile", self._first_step(down, earlier)]
         if down and not self.on_kubernetes:
-            sentences += self._causes(down)
+            sentences += self._describe_causes(down)
         if down:
             sentences.append(REMOVAL_RISK)
         if self.silent:
@@ -218,17 +220,17 @@ class RemovalAdvisor:
         detail = ". ".join(text[0].upper() + text[1:] for text in sentences)
         return [Problem(OWNER_AWAY if owned else LEFT_OVER, detail)]
 
-    def _remedy(self, down: Collection[Peer], earlier: Collection[Peer]) -> str:
+    def _first_step(self, down: Collection[Peer], earlier: Collection[Peer]) -> str:
         """Returns the harmless first step that the operator should take."""
         if len(self.silent) > LISTED_IDENTITIES_MAX:
             return "check the network, and the unresponsive daemons"
         if not down:
-            return f"remove {self._names(earlier)}" if earlier else "wait a moment"
+            return f"remove {self._format_names(earlier)}" if earlier else "wait a moment"
         if self.on_kubernetes:
-            return f"run weaveipam check on this node for advice about {self._names(down)}"
-        return f"run weaveipam check on {self._names(down)}"
+            return f"run weaveipam check on this node for advice about {self._format_names(down)}"
+        return f"run weaveipam check on {self._format_names(down)}"
 
-    def _causes(self, down: Collection[Peer]) -> list[str]:
+    def _describe_causes(self, down: Collection[Peer]) -> list[str]:
         """Returns sentences about the likely reasons why the `down` daemons do not respond."""
         members = filter(None, (self.membership.get(peer.name) for peer in down))
         ports = sorted({str(member.endpoint.port) for member in members})
@@ -239,12 +241,12 @@ class RemovalAdvisor:
         ]
 
     def _advice_for_closed(self, closed: Collection[Peer]) -> str:
-        what = f"the removal of {self._names(closed)} is decided, and frees the addresses"
+        what = f"the removal of {self._format_names(closed)} is decided, and frees the addresses"
         if not self.silent:
             return f"{what} in a moment"
-        return f"{what} after a response from {self._names(self.silent)}: {self._options()}"
+        return f"{what} after a response from {self._format_names(self.silent)}: {self._describe_options()}"
 
-    def _options(self) -> str:
+    def _describe_options(self) -> str:
         """Returns what the operator can do: first check the unresponsive daemons, and then remove them."""
         down = [peer for peer in self.silent if not is_earlier(peer, self.membership)]
         if len(self.silent) > LISTED_IDENTITIES_MAX:
@@ -252,7 +254,7 @@ class RemovalAdvisor:
             return f"{many}, so check the network, and run weaveipam check; {self._removal_advice()}"
         if not down:
             return self._removal_advice()
-        names = self._names(down)
+        names = self._format_names(down)
         if self.on_kubernetes:
             return f"bring {names} back online (see kubectl weaveipam check); {self._removal_advice()}"
         return f"run weaveipam check on {names}, which may be down or unreachable; {self._removal_advice()}"
@@ -265,20 +267,25 @@ class RemovalAdvisor:
         earlier = {peer for peer in self.silent if is_earlier(peer, self.membership)}
         down = {peer.name for peer in self.silent - earlier}
         hosts = listed(sorted({peer.name for peer in earlier}))
-        drained = f"no pod on {hosts} has an address from an earlier identity"
-        gone = "all their hosts are" if len(down) > 1 else f"the host of {min(down, default='')} is"
+        drain_condition = f"no pod on {hosts} has an address from an earlier identity"
+        hosts_are = "all their hosts are" if len(down) > 1 else f"the host of {min(down, default='')} is"
         if self.on_kubernetes:
-            steps = [f"the controller removes {self._names(earlier)} once {drained}"] if earlier else []
+            steps = (
+                [f"the controller removes {self._format_names(earlier)} once {drain_condition}"]
+                if earlier
+                else []
+            )
             if down:
                 command = shlex.join(["kubectl", "delete", "node", *sorted(down)])
-                steps.append(f"only if {gone} permanently gone and powered off, run {command}")
+                steps.append(f"only if {hosts_are} permanently gone and powered off, run {command}")
             return "; ".join(steps)
         command = removal_command(self.silent, self.state, self.membership)
         if not down:
-            return f"once {drained}, run {command}"
-        return f"only if {gone} permanently down{f' and {drained}' if earlier else ''}, run {command}"
+            return f"once {drain_condition}, run {command}"
+        also_drained = f" and {drain_condition}" if earlier else ""
+        return f"only if {hosts_are} permanently down{also_drained}, run {command}"
 
-    def _names(self, identities: Collection[Peer]) -> str:
+    def _format_names(self, identities: Collection[Peer]) -> str:
         if len(identities) > LISTED_IDENTITIES_MAX:
             return f"{len(identities)} members"
         return listed([display_name(peer, self.membership) for peer in sorted(identities)])

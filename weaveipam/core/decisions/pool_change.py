@@ -47,10 +47,10 @@ PROBLEMS_SHOWN = 3
 def clashes(pools: Collection[Pool]) -> list[str]:
     """Returns a message for each duplicate name, empty pool, invalid nesting or overlap among the pools."""
     names = sorted(pool.name for pool in pools)
-    found = [f"there are two pools named {name}" for name, other in pairwise(names) if name == other]
-    found += [f"pool {pool.name} has no ranges" for pool in pools if not pool.ranges]
-    found += _nesting_problems(pools)
-    return [*found, *_overlaps(pools)]
+    problems = [f"there are two pools named {name}" for name, other in pairwise(names) if name == other]
+    problems += [f"pool {pool.name} has no ranges" for pool in pools if not pool.ranges]
+    problems += _nesting_problems(pools)
+    return [*problems, *_describe_overlaps(pools)]
 
 
 def exceeded_limit(
@@ -67,7 +67,7 @@ def exceeded_limit(
         before: The pools before the change.
         totals: The cluster's `Pools.counts` before the change, if `pools` and `before` are only subsets.
     """
-    new, old = _counts(pools), _counts(before)
+    new, old = _count_pools_and_ranges(pools), _count_pools_and_ranges(before)
     had_pools, had_ranges = totals or old
     pools_count, ranges_count = had_pools + new[0] - old[0], had_ranges + new[1] - old[1]
     if pools_count > max(POOLS_MAX, had_pools):
@@ -80,13 +80,13 @@ def exceeded_limit(
     return ""
 
 
-def _counts(pools: Iterable[Pool]) -> tuple[int, int]:
+def _count_pools_and_ranges(pools: Iterable[Pool]) -> tuple[int, int]:
     """Returns the number of pools and the number of their ranges, not counting automatic pools."""
     sizes = [len(pool.ranges) for pool in pools if not is_automatic(pool)]
     return len(sizes), sum(sizes)
 
 
-def _overlaps(pools: Iterable[Pool]) -> list[str]:
+def _describe_overlaps(pools: Iterable[Pool]) -> list[str]:
     """
     Returns a message for each pair of pools that overlap illegally, up to `OVERLAPS_MAX`.
 
@@ -103,39 +103,39 @@ def _overlaps(pools: Iterable[Pool]) -> list[str]:
         for pool in pools
         for addresses in pool.ranges
     )
-    found: dict[tuple[str, str], str] = {}
+    messages: dict[tuple[str, str], str] = {}
     for index, (ring, start, stop, name, kind) in enumerate(ranges):
         for after in range(index + 1, len(ranges)):
             other_ring, other_start, other_stop, other_name, other_kind = ranges[after]
             if other_start >= stop or other_ring != ring:
                 break
-            if (kind and other_kind) or (name, other_name) in found:
+            if (kind and other_kind) or (name, other_name) in messages:
                 continue
             addresses = format_range(ring.family, Range(start, stop))
             other = format_range(ring.family, Range(other_start, other_stop))
-            found[name, other_name] = (
+            messages[name, other_name] = (
                 f"pools {name} ({addresses}) and {other_name} ({other}) overlap in network {ring.network}. "
                 "Change one of the ranges"
             )
-            if len(found) == OVERLAPS_MAX:
-                return list(found.values())
-    return list(found.values())
+            if len(messages) == OVERLAPS_MAX:
+                return list(messages.values())
+    return list(messages.values())
 
 
 def _nesting_problems(pools: Collection[Pool]) -> list[str]:
     """Returns a message for each invalid pool with a `kind`, or, if all are valid, for each nesting error."""
-    found: list[str] = []
-    placed: dict[str, list[Prefix]] = {}
+    problems: list[str] = []
+    prefixes_by_network: dict[str, list[Prefix]] = {}
     for pool in pools:
         if pool.kind and pool.ranges:
             try:
-                placed.setdefault(pool.network, []).append(prefix_of(pool))
+                prefixes_by_network.setdefault(pool.network, []).append(prefix_of(pool))
             except ValueError as error:
-                found.append(f"pool {pool.name}: {error}")
-    return found or [
+                problems.append(f"pool {pool.name}: {error}")
+    return problems or [
         f"network {network}: {clash}"
-        for network in sorted(placed)
-        for clash in nesting.clashes(placed[network])
+        for network in sorted(prefixes_by_network)
+        for clash in nesting.clashes(prefixes_by_network[network])
     ]
 
 
@@ -182,10 +182,15 @@ def request_for(
     if refusal is None and problems:
         # The advice for a misplaced prefix suggests a free location, so it needs all pools of the network.
         networks, seen = {pool.network for pool in put if pool.kind}, {pool.name for pool in pools}
-        if further := [pool for pool in config.pools if pool.network in networks and pool.name not in seen]:
-            problems = clashes([*after, *further])
-        more = len(problems) - PROBLEMS_SHOWN
-        problems = [*problems[:PROBLEMS_SHOWN], *([f"and {more} more like these"] if more > 0 else ())]
+        if unexamined := [
+            pool for pool in config.pools if pool.network in networks and pool.name not in seen
+        ]:
+            problems = clashes([*after, *unexamined])
+        omitted_count = len(problems) - PROBLEMS_SHOWN
+        problems = [
+            *problems[:PROBLEMS_SHOWN],
+            *([f"and {omitted_count} more like these"] if omitted_count > 0 else ()),
+        ]
         refusal = Refusal(Reason.CONFLICT, "; ".join(problems))
     return refusal or DecisionRequest(
         put=put,
@@ -214,15 +219,15 @@ def _replaced_automatic_pools(pools: Iterable[Pool], put: Iterable[Pool]) -> dic
     return {pool.name: new[pool.network] for pool in pools if pool.network in new and is_automatic(pool)}
 
 
-def _refuse_invalid_change(pool: Pool, wanted: Pool | None, others: Collection[Pool]) -> Refusal | None:
-    """Returns why an existing pool cannot be changed to `wanted` (or deleted, if None); None if it can."""
-    if wanted is None:
-        for gone in prefixes([pool], pool.network):
-            if problem := nesting.removal_problem(prefixes(others, pool.network), gone):
+def _refuse_invalid_change(pool: Pool, replacement: Pool | None, others: Collection[Pool]) -> Refusal | None:
+    """Returns a `Refusal` if a pool cannot be replaced, or cannot be deleted if `replacement` is None."""
+    if replacement is None:
+        for prefix in prefixes([pool], pool.network):
+            if problem := nesting.removal_problem(prefixes(others, pool.network), prefix):
                 return Refusal(Reason.IN_USE, problem)
-    elif pool.network != wanted.network:
+    elif pool.network != replacement.network:
         return Refusal(Reason.INVALID, f"a pool stays in its network; {pool.name} is in {pool.network}")
-    elif pool.kind != wanted.kind:
+    elif pool.kind != replacement.kind:
         kind = f"kind {pool.kind}" if pool.kind else "no kind"
         return Refusal(Reason.INVALID, f"a pool keeps its kind; {pool.name} is of {kind}")
     return None
@@ -241,11 +246,11 @@ def _network_request_for(
     if change.name == DEFAULT_NETWORK:
         return Refusal(Reason.INVALID, f"network {DEFAULT_NETWORK} always exists. Delete its pools instead.")
     everything = (RingRanges(RingId(change.name, family), (Range(0, family.size),)) for family in Family)
-    near = config.pools if index is None else index.overlapping(everything)
-    pools = [pool for pool in near if pool.network == change.name]
-    inside = [pool.name for pool in pools if not is_automatic(pool)]
-    if inside:
-        detail = f"network {change.name} has pools: {listed(inside)}; delete them first"
+    candidates = config.pools if index is None else index.overlapping(everything)
+    pools = [pool for pool in candidates if pool.network == change.name]
+    pool_names = [pool.name for pool in pools if not is_automatic(pool)]
+    if pool_names:
+        detail = f"network {change.name} has pools: {listed(pool_names)}; delete them first"
         return Refusal(Reason.IN_USE, detail)
     return DecisionRequest(
         drop=tuple(pool.name for pool in pools), close=(change.name,), vacates=removed_ranges(pools, ())

@@ -76,9 +76,9 @@ class Progress:
             present = self._attendance.present() - fenced - state.config.former_peers
             members = present.intersection((*state.roster, *state.electors, *self._attendance.owners()))
             self._missing_survivors = self._attendance.absent() - fenced - left
-            known = {peer.name for peer in present | self._missing_survivors}
+            known_names = {peer.name for peer in present | self._missing_survivors}
             # The wrong names are the members that are not listed, and the listed names that are unknown.
-            why = wrong_survivors({peer.name for peer in members} - survivors | survivors - known)
+            why = wrong_survivors({peer.name for peer in members} - survivors | survivors - known_names)
             if self._missing_survivors and not why:
                 why = "with --survivors, the removal begins only when all remaining daemons answer"
         if why:
@@ -179,9 +179,9 @@ def survivors_problem(proposal: Proposal | None) -> str:
 
 def in_use(uses: Mapping[Peer, Iterable[AddressUse]]) -> str:
     """Lists the addresses in use with their members and keys in a message; empty if there are none."""
-    found = [
+    descriptions = [
         f"{range_in_words(use.ring.family, use.range)} at {member.name} by {use.key}"
         for member in sorted(uses)
         for use in uses[member]
     ]
-    return f"still in use: {listed(found)}" if found else ""
+    return f"still in use: {listed(descriptions)}" if descriptions else ""

@@ -80,9 +80,7 @@ GAPS_PER_PAGE = 8
 
 
 class Proposer:
-    """
-    Proposes the requests of operators, clients and `Housekeeping`, and drives each ballot to a decision.
-    """
+    """Runs the ballots for the requests of operators, clients and `Housekeeping`."""
 
     def __init__(
         self,
@@ -162,8 +160,8 @@ class Proposer:
         left = self.housekeeping.left(self.attendance.absent())
         # A proposal that members have already accepted can specify different electors, most of which are
         # fenced, so the current ballot may need survivors too.
-        suffice = RULES.electors_suffice(fenced, self._acceptor.state.electors)
-        needs_survivors = not suffice or survivors_problem(self.proposal)
+        quorum_remains = RULES.electors_suffice(fenced, self._acceptor.state.electors)
+        needs_survivors = not quorum_remains or survivors_problem(self.proposal)
         if needs_survivors and not self.progress.check_survivors(fenced, left, request.survivors):
             return []
         self.request = request
@@ -210,11 +208,13 @@ class Proposer:
         self.request, self._is_housekeeping = DecisionRequest(ends_absences=True), True
         return self._start_ballot(now)
 
-    def take_names(self, owners: frozenset[Peer], wanted: tuple[Place, ...], now: float) -> list[Step]:
+    def take_names(self, owners: frozenset[Peer], wanted_names: tuple[Place, ...], now: float) -> list[Step]:
         """Proposes to take the unused name addresses of `owners`, unless a ballot is making progress."""
         if self.proposal is not None and (self.proposal.command is not None or self._grace_until < math.inf):
             return []
-        self.request = replace(self.request or DecisionRequest(), names_of=owners, wanted_names=wanted)
+        self.request = replace(
+            self.request or DecisionRequest(), unreachable_name_owners=owners, wanted_names=wanted_names
+        )
         self._is_housekeeping = False
         return self._start_ballot(now)
 
@@ -319,7 +319,10 @@ class Proposer:
         """Makes this member's own promise, and sends `Prepare` to all other members."""
         assert self.proposal is not None, "there is something to ask"
         request = self.proposal.prepare(self._acceptor.digest)
-        heard = {*self._acceptor.heard_recently(self._not_yet_fenced(), now), *self._still_present()}
+        heard = {
+            *self._acceptor.heard_recently(self._not_yet_fenced(), now),
+            *self._running_removal_targets(),
+        }
         state, declined = self._acceptor.state.promise(request, heard)
         if declined is not None and declined.why is not Objection.HEARD:
             return self._back_off_and_retry(now)  # this member has since promised another ballot
@@ -335,11 +338,11 @@ class Proposer:
         self._retry.start(now)
         self._grace_until = math.inf if self.proposal.needs_all() else now + self._settings.donor_timeout_s
         steps: list[Step] = [*self._acceptor.save(state, now)]
-        own = self._lists.build_promise(request, now)
-        if own.offer:
+        own_promise = self._lists.build_promise(request, now)
+        if own_promise.offer:
             steps += self._send_requests(self.proposal.awaited)
-            return [*steps, *self._lists.collect(self._acceptor.me, own, self._count_promise, now)]
-        self._add_promise(self._acceptor.me, own)
+            return [*steps, *self._lists.collect(self._acceptor.me, own_promise, self._count_promise, now)]
+        self._add_promise(self._acceptor.me, own_promise)
         return [*steps, *self._send_requests(self.proposal.awaited), *self._advance_ballot(now)]
 
     def _add_promise(self, member: Peer, promise: Promise) -> None:
@@ -355,15 +358,15 @@ class Proposer:
         state = self._acceptor.state
         return self.proposal.request.removes.difference(state.fenced, state.config.closed)
 
-    def _still_present(self) -> list[Peer]:
+    def _running_removal_targets(self) -> list[Peer]:
         """Returns the members that are to be removed without force, but that appear to be running."""
         assert self.proposal is not None, "a ballot names the fenced members"
         request = self.proposal.request
         state = self._acceptor.state
-        named = self._addressable(
+        targets = self._with_endpoints(
             request.removes.difference(request.forced, state.fenced, state.config.closed)
         )
-        return [member.peer for member in named if member.present]
+        return [member.peer for member in targets if member.present]
 
     def _send_requests(self, members: Collection[Peer]) -> list[SendMessage]:
         """Sends `Prepare` or `Accept`, depending on the ballot's phase, to the given other members."""
@@ -372,16 +375,16 @@ class Proposer:
             return []
         if proposal.command is None:
             prepare = proposal.prepare(self._acceptor.digest)
-            return [SendMessage(member.endpoint, prepare) for member in self._addressable(members)]
+            return [SendMessage(member.endpoint, prepare) for member in self._with_endpoints(members)]
         return [
             SendMessage(member.endpoint, self._lists.accept(proposal, member.peer))
-            for member in self._addressable(members)
+            for member in self._with_endpoints(members)
         ]
 
-    def _addressable(self, members: Collection[Peer]) -> list[MemberView]:
+    def _with_endpoints(self, members: Collection[Peer]) -> list[MemberView]:
         # A member can be sent a message only while gossip knows its endpoint.
-        found = (as_identity(member, self._membership) for member in sorted(members))
-        return [member for member in found if member is not None]
+        views = (as_identity(member, self._membership) for member in sorted(members))
+        return [member for member in views if member is not None]
 
     def receive_promise(self, header: Header, promise: Promise, now: float) -> list[Step]:
         """Handles a member's `Promise`."""
@@ -396,9 +399,12 @@ class Proposer:
             return []
         before = self.proposal
         self._add_promise(member, promise)
-        return [*self._send_requests(self.proposal.quorum - before.quorum), *self._advance_ballot(now)]
+        return [
+            *self._send_requests(self.proposal.participants - before.participants),
+            *self._advance_ballot(now),
+        ]
 
-    def _waits_for_more(self, proposal: Proposal, now: float) -> bool:
+    def _should_wait_for_promises(self, proposal: Proposal, now: float) -> bool:
         """Returns whether to wait for more promises, although there are already enough for a decision."""
         if proposal.all_promised():
             return False
@@ -407,7 +413,7 @@ class Proposer:
             if needed:
                 return all(map(self.attendance.is_present, needed))
         in_grace_period = now < self._grace_until < math.inf
-        awaited = proposal.awaited - proposal.request.names_of
+        awaited = proposal.awaited - proposal.request.unreachable_name_owners
         return in_grace_period and any(self.attendance.is_expected(member, now) for member in awaited)
 
     def _only_reclaims(self, now: float) -> bool:
@@ -420,14 +426,17 @@ class Proposer:
         request = proposal.request
         changes_marks = request.marks or request.ends_absences or state.me in state.config.absent_since
         is_needed = (
-            request.changes_pools or request.overdue_electors or request.names_of or state.freezes_names
+            request.changes_pools
+            or request.overdue_electors
+            or request.unreachable_name_owners
+            or state.freezes_names
         )
         is_needed = is_needed or changes_marks
         return not (is_needed or self._has_ready_change(now) or self._wants_other_electors)
 
     def _can_reclaim(self, now: float) -> bool:
         """Returns whether a ballot to reclaim closed members' addresses may succeed and delays no change."""
-        return self.attendance.can_free() and not self._has_ready_change(now)
+        return self.attendance.can_reclaim() and not self._has_ready_change(now)
 
     # Phase 2: acceptances
 
@@ -436,9 +445,9 @@ class Proposer:
         proposal = self.proposal
         if proposal is None or not proposal.is_promised() or proposal.survivors_problem():
             return []
-        if self._lists.is_dropped(proposal):
+        if self._lists.has_lost_lists(proposal):
             return self._back_off_and_retry(now)
-        if self._lists.pages.is_busy or self._waits_for_more(proposal, now):
+        if self._lists.pages.is_busy or self._should_wait_for_promises(proposal, now):
             return []
         self.attendance.note(proposal, now)
         next_round = proposal.with_next_round()
@@ -503,7 +512,7 @@ class Proposer:
             return []  # completing now would leave an elector without the name records
         steps = [*self._acceptor.complete(now), *self.after_decision(now)]
         decided = Decided(self._acceptor.state.config.number, proposal.ballot)
-        others = self._addressable(proposal.quorum - {self._acceptor.me})
+        others = self._with_endpoints(proposal.participants - {self._acceptor.me})
         return [*steps, *(SendMessage(member.endpoint, decided) for member in others)]
 
     def after_decision(self, now: float) -> list[Step]:
@@ -514,7 +523,7 @@ class Proposer:
         has_closed = self.proposal is None or bool(self.proposal.fenced)
         self.proposal = None
         self._backoff.reset()
-        self.housekeeping.schedule_return(now)
+        self.housekeeping.schedule_mark_clearing(now)
         self._also_fenced = self._also_fenced - former
         self.progress.objections.clear()
         steps = self._reply_to_changes(now)
@@ -576,8 +585,14 @@ class Proposer:
     def _back_off_and_retry(self, now: float) -> list[Step]:
         """Schedules a new ballot after a random delay, so that proposers stop preempting each other."""
         self.proposal = None
-        names_of = frozenset[Peer]() if self.request is None else self.request.names_of
-        if names_of and self.request == DecisionRequest(names_of=names_of) and not self.changes:
+        unreachable_name_owners = (
+            frozenset[Peer]() if self.request is None else self.request.unreachable_name_owners
+        )
+        if (
+            unreachable_name_owners
+            and self.request == DecisionRequest(unreachable_name_owners=unreachable_name_owners)
+            and not self.changes
+        ):
             self._give_up()  # the clients will ask again once the other ballot has had time to finish
             return []
         if not self.changes:
@@ -591,7 +606,7 @@ class Proposer:
     def wake_at(self) -> float:
         """When `wake` is next due, in seconds on the monotonic clock."""
         deadline = self.changes.next_deadline(self._accepted_change) if self.changes else math.inf
-        housekeeping_at = min(self.housekeeping.wake_at, self.housekeeping.absences.return_at)
+        housekeeping_at = min(self.housekeeping.wake_at, self.housekeeping.absences.clear_mark_at)
         return min(self._retry.at, self._grace_until, self._recheck_at, housekeeping_at, deadline)
 
     def wake(self, now: float) -> list[Step]:
@@ -615,8 +630,8 @@ class Proposer:
         if self.housekeeping.wake_at <= now:
             self.housekeeping.schedule_check(now)
             steps += [*self._run_housekeeping(now), *self.housekeeping.ask_for_candidacies(now)]
-        if self.housekeeping.absences.return_at <= now:
-            self.housekeeping.schedule_return(now)
+        if self.housekeeping.absences.clear_mark_at <= now:
+            self.housekeeping.schedule_mark_clearing(now)
             steps += self._clear_own_mark(now)
         return steps
 
@@ -630,7 +645,7 @@ class Proposer:
     def _retransmit(self, proposal: Proposal, now: float) -> list[Step]:
         """Retransmits to the members that have not responded, or starts a new round or ballot if needed."""
         me, command = self._acceptor.me, proposal.command
-        if self._lists.is_dropped(proposal):
+        if self._lists.has_lost_lists(proposal):
             return self._back_off_and_retry(now)
         is_progressing = now < self._lists.pages.progressing_until
         if self._lists.is_awaited(proposal) and not is_progressing:
@@ -644,7 +659,7 @@ class Proposer:
             not command and me in proposal.awaited
         )
         if may_change and not self._lists.pages.is_busy:
-            self.proposal = proposal.again()  # the promises may be different by now
+            self.proposal = proposal.with_new_round()  # the promises may be different by now
             return self._send_prepare(now)
         if command is not None and not proposal.needs_all() and not is_progressing:
             electors = proposal.awaited.intersection((*proposal.state.electors, *command.electors))
@@ -653,7 +668,7 @@ class Proposer:
         self._retry.again(now)
         # Tell the members that name lists are still being transferred, so that they do not preempt the
         # ballot.
-        members = self._addressable(proposal.quorum - {me}) if is_progressing else []
+        members = self._with_endpoints(proposal.participants - {me}) if is_progressing else []
         listings = [
             SendMessage(member.endpoint, Listing(proposal.number, proposal.ballot)) for member in members
         ]

@@ -43,10 +43,10 @@ class Takeover:
     """The members that can receive addresses."""
     foreign_uses: Mapping[Peer, tuple[RingRanges, ...]]
     """For each member, the addresses that it has allocated although another member owns them."""
-    keepers: Mapping[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
+    inherited: Mapping[Peer, tuple[RingRanges, ...]] = field(default_factory=dict)
     """For each heir, the addresses of the allocations that it inherits. `foreign_uses` takes precedence."""
 
-    def removed_space(self, ring: RingId, known: Ring) -> Ring:
+    def reassign_removed(self, ring: RingId, known: Ring) -> Ring:
         """Returns the new owners of all addresses that the removed members own in a ring."""
         return self._assign_to_users(
             ring, take_over(known, self.removed, sorted(self.remaining), self.number)
@@ -73,17 +73,17 @@ class Takeover:
             rings[ring] = merge(rings.get(ring, EMPTY), runs).ring
         return [RingRuns(ring, tuple(rings[ring])) for ring in sorted(rings)]
 
-    def _assign_to_users(self, ring: RingId, taken: Ring) -> Ring:
-        """Reassigns the addresses in `keepers` and `foreign_uses` to the members that need them."""
-        for member, spans in (*sorted(self.keepers.items()), *sorted(self.foreign_uses.items())):
+    def _assign_to_users(self, ring: RingId, new_owners: Ring) -> Ring:
+        """Reassigns the addresses in `inherited` and `foreign_uses` to the members that need them."""
+        for member, spans in (*sorted(self.inherited.items()), *sorted(self.foreign_uses.items())):
             used = (addresses for span in spans if span.ring == ring for addresses in span.ranges)
             runs = [
                 run._replace(owner=member, author=member)
                 for addresses in used
-                for run in taken.within(addresses)
+                for run in new_owners.within(addresses)
             ]
-            taken = taken.overlaid(runs).ring if runs else taken
-        return taken
+            new_owners = new_owners.overlaid(runs).ring if runs else new_owners
+        return new_owners
 
 
 def with_lost_owners(
@@ -95,14 +95,14 @@ def with_lost_owners(
     If no remaining member knows the owner of an address, then all members that knew it are gone, so the
     decision must reclaim that address too.
     """
-    known = dict(rings)
+    completed = dict(rings)
     if not removed:
-        return known
+        return completed
     owner = min(removed)
     for span in without_owner(pools, rings):
         lost = Ring.of(Run(part.start, part.stop, Token(0, 0), owner, owner) for part in span.ranges)
-        known[span.ring] = merge(known.get(span.ring, EMPTY), lost).ring
-    return known
+        completed[span.ring] = merge(completed.get(span.ring, EMPTY), lost).ring
+    return completed
 
 
 def owned_by(owners: Collection[Peer], rings: Mapping[RingId, Ring]) -> tuple[RingRanges, ...]:

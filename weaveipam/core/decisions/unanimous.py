@@ -45,7 +45,7 @@ class UnanimousProposal(Proposal):
     @property
     def asked_to_accept(self) -> frozenset[Peer]:
         """All remaining members."""
-        return self.quorum
+        return self.participants
 
     def needs_all(self, rules: Rules = RULES) -> bool:  # noqa: ARG002 - as in `Proposal`
         return True
@@ -56,9 +56,9 @@ class UnanimousProposal(Proposal):
 
         Under these rules, members may have stopped withholding the addresses of an earlier proposal.
         """
-        return self.with_more_spans() or self.with_vacated_of_vote(rules) or self.without_failed_vote(rules)
+        return self.with_more_spans() or self.with_withholding_round(rules) or self.without_failed_vote(rules)
 
-    def with_vacated_of_vote(self, rules: Rules = RULES) -> Proposal | None:
+    def with_withholding_round(self, rules: Rules = RULES) -> Proposal | None:
         """
         Returns a round that asks the members to withhold the addresses that the command will remove.
 
@@ -70,7 +70,7 @@ class UnanimousProposal(Proposal):
         if vote is not None:
             vacates = removed_ranges(self.state.pools, self.state.config.after(vote.command).pools)
         same = rules.all_withheld(self.vacates, vacates)
-        return None if same else replace(self.again(), vacates=vacates)
+        return None if same else replace(self.with_new_round(), vacates=vacates)
 
     def without_failed_vote(self, rules: Rules = RULES) -> Proposal | None:
         """
@@ -81,7 +81,7 @@ class UnanimousProposal(Proposal):
         """
         if self._vote(rules) is None or not rules.vote_failed(in_use=bool(self.uses)):
             return None
-        return replace(self.again(), votes_failed=True)
+        return replace(self.with_new_round(), votes_failed=True)
 
     def is_blocked(self, rules: Rules = RULES) -> bool:
         """Returns whether the proposal removes addresses in use, even if it is a repeated proposal."""
@@ -90,7 +90,7 @@ class UnanimousProposal(Proposal):
     def with_names_round(self, rules: Rules = RULES) -> Proposal | None:  # noqa: ARG002 - as above
         """Returns a round that asks all members for their names, because the electors have no records yet."""
         is_needed = self.request.name_space and not self.asks_names
-        return replace(self.again(), asks_names=True) if is_needed else None
+        return replace(self.with_new_round(), asks_names=True) if is_needed else None
 
     def is_overtaken(self, state: AcceptorState) -> bool:  # noqa: ARG002 - as above
         """Returns False, because once all members have accepted, every later ballot repeats the proposal."""

@@ -23,7 +23,7 @@ from weaveipam.core.decisions.pool_change import clashes
 from weaveipam.core.forming.election import FounderElection
 from weaveipam.core.forming.known_identities import KnownIdentities
 from weaveipam.core.forming.other_clusters import OtherClusters
-from weaveipam.core.forming.other_daemons import NOT_TO_FORM, Init, OtherDaemon, OtherDaemons
+from weaveipam.core.forming.other_daemons import JOIN_ONLY, Init, OtherDaemon, OtherDaemons
 from weaveipam.core.forming.seeds import Seeds
 from weaveipam.core.protocol.effects import Durability, Persist, Report, SendMessage
 from weaveipam.core.protocol.messages import UNFORMED, Header
@@ -95,9 +95,9 @@ class Formation:
         self.refused = ""
         """The reason why this daemon must not join the cluster that it has found; empty if it may join."""
         self._name_conflict_s = settings.name_conflict_s
-        self._in_use_at = math.inf
+        self._name_conflict_first_at = math.inf
         """When a member first reported that this daemon's name is in use."""
-        self._in_use_until = -math.inf
+        self._name_conflict_last_at = -math.inf
         """When a member last reported that this daemon's name is in use."""
 
     def restore(self, records: Iterable[Record]) -> None:
@@ -156,8 +156,8 @@ class Formation:
 
     def endpoints(self) -> tuple[Endpoint, ...]:
         """Returns the distinct endpoints of the `join` option and of all known identities, except its own."""
-        found = dict.fromkeys((*self._options.join, *self.known.endpoints()))
-        return tuple(endpoint for endpoint in found if endpoint != self._options.endpoint)
+        candidates = dict.fromkeys((*self._options.join, *self.known.endpoints()))
+        return tuple(endpoint for endpoint in candidates if endpoint != self._options.endpoint)
 
     @property
     def _inquiry_endpoints(self) -> tuple[Endpoint, ...]:
@@ -175,13 +175,15 @@ class Formation:
         Args:
             listening: The endpoints of all live members.
         """
-        missed = {*self._options.join, *self.known.endpoints()} - listening - {self._options.endpoint}
-        if not missed:
+        unused_endpoints = (
+            {*self._options.join, *self.known.endpoints()} - listening - {self._options.endpoint}
+        )
+        if not unused_endpoints:
             return set()
-        founder = missed & self.known.endpoints_of(self._founder)
+        founder = unused_endpoints & self.known.endpoints_of(self._founder)
         # Each member contacts the founder with a probability of `GREETERS` divided by the cluster size.
         chosen = founder if self._rng.random() * len(listening) < GREETERS else set()
-        return {self._rng.choice(sorted(missed)), *chosen}
+        return {self._rng.choice(sorted(unused_endpoints)), *chosen}
 
     @property
     def may_form(self) -> bool:
@@ -261,14 +263,14 @@ class Formation:
         warnings = self._record_daemon(header, Init(reply.seeds, reply.consensus))
         other = self._others.others.get(header.sender.name)
         if other is not None:
-            other.answered, other.earlier, other.answered_at = True, reply.earlier, now
+            other.has_responded, other.earlier, other.responded_at = True, reply.earlier, now
             other.vote = reply.vote
         return [*stored, *warnings, *self.compare_init(header, reply), *self._vote()]
 
     def compare_init(self, header: Header, message: Inquiry | InquiryReply) -> list[Report]:
         """Logs a warning about the first daemon whose bootstrap options conflict with this daemon's."""
         remote, own = Init(message.seeds, message.consensus), self._options.init
-        if self._has_reported_options or remote == own or NOT_TO_FORM in {remote, own}:
+        if self._has_reported_options or remote == own or JOIN_ONLY in {remote, own}:
             return []
         self._has_reported_options = True
         return [Report.warning("seeds-differ", peer=str(header.sender), theirs=str(remote), ours=str(own))]
@@ -318,14 +320,15 @@ class Formation:
                 f"more daemons than expected were started with --init {self._options.init} ({names}): start "
                 "the surplus with --init observe; if one of them is permanently gone, start the others again"
             )
-        lost = self._others.earlier_identity()
+        reason = self._others.earlier_identity()
         earlier = self.known.others(self._me)
-        if earlier and not lost:
-            lost = f"another daemon knew an earlier identity of this one ({earlier[-1]})"
-        if lost:
+        if earlier and not reason:
+            reason = f"another daemon knew an earlier identity of this one ({earlier[-1]})"
+        if reason:
             return (
-                f"{lost}, so it does not vote, and joins the cluster that the others form; if there is none, "
-                "and they cannot form one, stop all, remove their data directories, and start them again"
+                f"{reason}, so it does not vote, and joins the cluster that the others form; "
+                "if there is none, and they cannot form one, "
+                "stop all, remove their data directories, and start them again"
             )
         if self._accepted_from is not None:
             return (
@@ -343,12 +346,15 @@ class Formation:
         """Updates and returns `refused`, which explains a name conflict that prevents joining the cluster."""
         name, earlier = self._me.name, reply.earlier
         if reply.in_use:
-            self._in_use_at, self._in_use_until = min(self._in_use_at, now), now
+            self._name_conflict_first_at, self._name_conflict_last_at = (
+                min(self._name_conflict_first_at, now),
+                now,
+            )
             self.refused = (
                 f"the name {name} is in use by {earlier}; give this daemon another --name, or start it again "
                 "once that one is gone"
             )
-        elif self._in_use_until >= self._in_use_at + self._name_conflict_s:
+        elif self._name_conflict_last_at >= self._name_conflict_first_at + self._name_conflict_s:
             self.refused = (
                 f"the name {name} was in use by another daemon, which may come back; give this one another "
                 "--name, or start it again if the other one is permanently gone"
@@ -368,7 +374,7 @@ class Formation:
         founders = () if reply.genesis is None else reply.genesis.seeds
         if reply.earlier is not None or any(founder.name == self._me.name for founder in founders):
             return True
-        return not reply.back and (bool(self._join_others) or not self._forms_alone)
+        return not reply.back and (bool(self._other_join_endpoints) or not self._forms_alone)
 
     @property
     def _forms_alone(self) -> bool:
@@ -382,13 +388,13 @@ class Formation:
         if self._forms_alone and (now < self._form_alone_at or self.refused):
             return None
         if not self._options.init.consensus:
-            return self._seeds.decide([*self._join_others, *self._greeters])
+            return self._seeds.decide([*self._other_join_endpoints, *self._greeters])
         votes = self._votes()
         won = self._election.has_won(votes) and not self._why_no_vote()
         return self._seeds.new_genesis(votes) if won else None
 
     @property
-    def _join_others(self) -> list[Endpoint]:
+    def _other_join_endpoints(self) -> list[Endpoint]:
         return [endpoint for endpoint in self._options.join if endpoint != self._options.endpoint]
 
     def why(self) -> str:
@@ -409,14 +415,14 @@ class Formation:
             return f"waiting for a member of a cluster to answer; asking {endpoints}"
         if self._me.name not in init.seeds:
             return f"waiting for the seeds {','.join(init.seeds)} to form a cluster"
-        return self._seeds.why(self._join_others)
+        return self._seeds.why(self._other_join_endpoints)
 
     def answered(self) -> tuple[UnformedPeer, ...]:
         """Returns the daemons that have responded, have no cluster and only join one, sorted by name."""
         return tuple(
-            UnformedPeer(other.header.sender, other.header.endpoint, other.answered_at)
+            UnformedPeer(other.header.sender, other.header.endpoint, other.responded_at)
             for _, other in sorted(self._others.others.items())
-            if other.answered and other.init == NOT_TO_FORM
+            if other.has_responded and other.init == JOIN_ONLY
         )
 
     def announce(self, genesis: ClusterGenesis) -> list[SendMessage]:

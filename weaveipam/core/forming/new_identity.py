@@ -31,7 +31,7 @@ NEW_IDENTITY_DETAIL = "this daemon is taking a new identity; try again in a mome
 """The message with which client requests are rejected while the identity changes."""
 
 
-def lost_statement(me: Peer, learned: RingChange) -> Run | None:
+def find_lost_statement(me: Peer, change: RingChange) -> Run | None:
     """
     Returns a ring entry that this identity once wrote but no longer has, or None if there is none.
 
@@ -41,15 +41,15 @@ def lost_statement(me: Peer, learned: RingChange) -> Run | None:
 
     Args:
         me: This daemon's identity.
-        learned: The result of merging a peer's statements into the local ring.
+        change: The result of merging a peer's statements into the local ring.
     """
     # Ignore statements with epoch 0. They are written on the owner's behalf when the cluster is formed or
     # when a decision reassigns addresses, so the owner may legitimately learn of them from a peer.
-    own = (run for run in learned.won if run.author == me and run.token.epoch > 0)
+    own = (run for run in change.won if run.author == me and run.token.epoch > 0)
     # A different statement with the same version means that this identity has used the version twice.
     conflicting = (
         conflict.theirs
-        for conflict in learned.conflicts
+        for conflict in change.conflicts
         if conflict.mine.author == conflict.theirs.author == me
     )
     return next(own, None) or next(conflicting, None)

@@ -20,7 +20,7 @@ from weaveipam.core.protocol.wording import listed
 
 OTHERS_MAX = 20_000
 """The maximum number of daemons to track while there is no cluster. Seeds are tracked beyond this limit."""
-INQUIRIES_BEFORE_ALONE = 3
+UNANSWERED_INQUIRIES_MAX = 3
 """The number of unanswered inquiries after which an endpoint no longer delays forming a cluster."""
 
 
@@ -33,12 +33,12 @@ class Init(NamedTuple):
     """The number of daemons that elect a founder, including this daemon; 0 if there is no election."""
 
     def __str__(self) -> str:
-        if self == NOT_TO_FORM:
+        if self == JOIN_ONLY:
             return "observe"
         return f"consensus={self.consensus}" if self.consensus else f"seeds={','.join(self.seeds)}"
 
 
-NOT_TO_FORM = Init()
+JOIN_ONLY = Init()
 """The options of a daemon that only joins a cluster (`--init observe`)."""
 
 
@@ -48,9 +48,9 @@ class OtherDaemon:
 
     header: Header
     init: Init
-    answered: bool = False
+    has_responded: bool = False
     """Whether the daemon has responded to an inquiry, as opposed to only sending its own."""
-    answered_at: float = -math.inf
+    responded_at: float = -math.inf
     """When the daemon last responded, in seconds on the monotonic clock."""
     earlier: Peer | None = None
     """An earlier identity of the local daemon that the other daemon knows; None if it knows none."""
@@ -96,11 +96,14 @@ class OtherDaemons:
         """
         Returns a message about the first endpoint that is still worth waiting for, or "" if there is none.
 
-        That is an endpoint that has not responded, and has had fewer than `INQUIRIES_BEFORE_ALONE` inquiries.
+        Such an endpoint has not responded, and has had fewer than `UNANSWERED_INQUIRIES_MAX` inquiries.
         """
-        answered = {other.header.endpoint for other in self.others.values() if other.answered}
+        responsive = {other.header.endpoint for other in self.others.values() if other.has_responded}
         for endpoint in endpoints:
-            if endpoint not in answered and self._inquiry_counts.get(endpoint, 0) < INQUIRIES_BEFORE_ALONE:
+            if (
+                endpoint not in responsive
+                and self._inquiry_counts.get(endpoint, 0) < UNANSWERED_INQUIRIES_MAX
+            ):
                 return f"{endpoint} is still being asked for a cluster"
         return ""
 
@@ -109,9 +112,9 @@ class OtherDaemons:
         silent = [
             str(endpoint)
             for endpoint in endpoints
-            if self._inquiry_counts.get(endpoint, 0) >= INQUIRIES_BEFORE_ALONE
+            if self._inquiry_counts.get(endpoint, 0) >= UNANSWERED_INQUIRIES_MAX
         ]
-        if not silent or any(other.answered for other in self.others.values()):
+        if not silent or any(other.has_responded for other in self.others.values()):
             return ""
         return (
             f"; no response from {listed(silent)}: if they are running, open the port in firewalls, and "
@@ -121,9 +124,9 @@ class OtherDaemons:
 
     def describe_conflicting_options(self, init: Init) -> str:
         """Returns a message suffix that lists any daemons with conflicting options, and otherwise ""."""
-        named = [
+        descriptions = [
             f"{name} with {other.init}"
             for name, other in sorted(self.others.items())
-            if other.init not in {NOT_TO_FORM, init}
+            if other.init not in {JOIN_ONLY, init}
         ]
-        return f"; started differently: {', '.join(named)}" if named else ""
+        return f"; started differently: {', '.join(descriptions)}" if descriptions else ""

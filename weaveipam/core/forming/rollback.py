@@ -123,10 +123,10 @@ class RollbackWitness:
     def restore(self, records: Iterable[RollbackMark], now: float) -> None:
         """Loads this daemon's own mark, and the marks that it stores as a witness."""
         self._stored_marks = {record.peer.name: record for record in records}
-        mine = self._stored_marks.pop(self._me.name, None)
-        self.confirmed = mine is None or mine.peer != self._me  # there is nothing to confirm
-        if mine is not None and mine.peer == self._me:
-            self._mark, self._initial_mark, self._proven = mine.mark, mine.mark, mine.proven
+        own_record = self._stored_marks.pop(self._me.name, None)
+        self.confirmed = own_record is None or own_record.peer != self._me  # there is nothing to confirm
+        if own_record is not None and own_record.peer == self._me:
+            self._mark, self._initial_mark, self._proven = own_record.mark, own_record.mark, own_record.proven
         self._send_at = now + REPEAT_S
         self.doubt_until = now + self._settings.sync_wait_s
         self._update_doubt()
@@ -216,9 +216,9 @@ class RollbackWitness:
         """Sends the mark to the first `count` witnesses and the other electors, unless they know it."""
         electors = (as_identity(elector, self._membership) for elector in sorted(self._electors - {self._me}))
         present = (elector for elector in electors if elector is not None and elector.present)
-        asked = {witness.peer: witness for witness in (*self._witnesses(count), *present)}
+        recipients = {witness.peer: witness for witness in (*self._witnesses(count), *present)}
         unaware = (
-            witness for peer, witness in asked.items() if self._confirmed_marks.get(peer) != self._mark
+            witness for peer, witness in recipients.items() if self._confirmed_marks.get(peer) != self._mark
         )
         return [
             SendMessage(
@@ -283,22 +283,24 @@ class RollbackWitness:
             return []  # the request is for another member, or from an earlier identity
         if stored is None and len(self._stored_marks) >= MARKS_MAX:
             return [Report.warning("marks-full", peer=str(peer))]
-        known = RollbackMark(peer, 0, 0, request.process)
+        previous = RollbackMark(peer, 0, 0, request.process)
         if stored is not None and stored.peer == peer:
-            known = stored
-        if request.mark < known.mark:  # a delayed request, or the sender's disk was rolled back
+            previous = stored
+        if request.mark < previous.mark:  # a delayed request, or the sender's disk was rolled back
             return [
-                SendMessage(header.endpoint, WitnessReply(peer, known.mark, request.process, known.proven))
+                SendMessage(
+                    header.endpoint, WitnessReply(peer, previous.mark, request.process, previous.proven)
+                )
             ]
         # On the first request of a process, remember the mark that earlier processes left. All replies to
         # that process report it, so that it can compare the mark with its disk.
         if self._last_senders.get(peer.name, (0, None))[0] != request.process:
             self._last_senders[peer.name] = (
                 request.process,
-                None if known.process == request.process else known.mark,
+                None if previous.process == request.process else previous.mark,
             )
         _, before = self._last_senders[peer.name]
-        updated = RollbackMark(peer, request.mark, max(known.proven, request.proven), request.process)
+        updated = RollbackMark(peer, request.mark, max(previous.proven, request.proven), request.process)
         response = SendMessage(
             header.endpoint, WitnessReply(peer, updated.mark, request.process, updated.proven, before)
         )

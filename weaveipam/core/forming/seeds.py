@@ -63,16 +63,16 @@ class Seeds:
             if name == self._me.name:
                 continue
             other = self._others.others.get(name)
-            if other is None or not other.answered:
+            if other is None or not other.has_responded:
                 return f"seed {name} has not responded; check that it is running and reachable through --join"
             if other.init.consensus:
                 return f"seed {name} was started with {other.init}"
             if other.init != self._init:
                 return f"seed {name} was started with other seeds ({','.join(other.init.seeds) or 'none'})"
-        lost = self._others.earlier_identity()
-        if lost:
+        reason = self._others.earlier_identity()
+        if reason:
             return (
-                f"{lost}, which may have formed a cluster: if there is one, start this daemon with --init "
+                f"{reason}, which may have formed a cluster: if there is one, start this daemon with --init "
                 "observe; otherwise stop all seeds, remove their data directories, and start them again"
             )
         return self._others.describe_pending_inquiry(join_others) if len(self._init.seeds) == 1 else ""

@@ -247,7 +247,7 @@ class Queries:
         proposal = self._decisions.proposer.proposal
         identities = {member.peer for member in self._gossip.members.all()}
         state = self._decisions.acceptor.state
-        identities.update(state.roster, state.electors, () if proposal is None else proposal.quorum)
+        identities.update(state.roster, state.electors, () if proposal is None else proposal.participants)
         identities.update(self._local.rings.owners, state.config.closed)
         identities.update(self._decisions.proposer.attendance.absent())
         return identities

@@ -22,7 +22,7 @@ from random import Random
 
 from ring.address import Range
 from ring.ring import Peer
-from weaveipam.core.forming.new_identity import lost_statement
+from weaveipam.core.forming.new_identity import find_lost_statement
 from weaveipam.core.forming.rollback import RollbackWitness
 from weaveipam.core.protocol.effects import Notify, Reply, Report, SendMessage, Step, TakeNewIdentity
 from weaveipam.core.protocol.messages import Header
@@ -130,7 +130,7 @@ class AddressManager:
         self.allocator = Allocator(self.local, self.waiting, self._searches, confirmation, limits, self.names)
         self.releases = Releases(self.local, self.waiting, self.allocator.replies, self.names, confirmation)
         self._gateway_claims = GatewayClaims(self.local, self._peer_requests, self.allocator.supply.gateways)
-        self._timed_before_serving, self._timed = self._list_timed()
+        self._timed_before_serving, self._timed = self._list_timed_components()
 
     @property
     def serving(self) -> bool:
@@ -207,7 +207,7 @@ class AddressManager:
 
     def settle(self, now: float) -> list[Step]:
         """Retries requests, starts refills and sets timers for all recorded changes, until none is left."""
-        steps = self.name_releases.take_stored()
+        steps = self.name_releases.take_ready_responses()
         while (
             (ended := self._searches.take_queries_to_retry()) or self.local.changes or self._blocks_changed()
         ):
@@ -245,8 +245,8 @@ class AddressManager:
 
     def _clients_to_retry(self, changes: Changes, ended: frozenset[SpaceQuery]) -> Iterable[WaitingClient]:
         """Returns the waiting requests whose outcome may have changed."""
-        known, self._known_blocks = self._known_blocks, self._claims.state
-        if changes.pools or changes.conditions or changes.freed or known != self._known_blocks:
+        previous_blocks, self._known_blocks = self._known_blocks, self._claims.state
+        if changes.pools or changes.conditions or changes.freed or previous_blocks != self._known_blocks:
             return self.waiting
         queries = {client.query for client in self.waiting} if changes.gained else ()
         retryable = {
@@ -334,9 +334,9 @@ class AddressManager:
             return [Report.warning("bad-statement", ring=str(ownership.ring))]
         change = self.local.merge(ownership.ring, trusted)
         # Members know a statement by this daemon that its disk lacks, so the disk was rolled back.
-        unknown = lost_statement(self.local.me, change)
-        if unknown is not None:
-            text = range_in_words(ownership.ring.family, Range(unknown.start, unknown.stop))
+        forgotten_run = find_lost_statement(self.local.me, change)
+        if forgotten_run is not None:
+            text = range_in_words(ownership.ring.family, Range(forgotten_run.start, forgotten_run.stop))
             return [
                 TakeNewIdentity(
                     f"members know what this daemon once said of {text}, and its own store does not"
@@ -418,11 +418,11 @@ class AddressManager:
         if reclaimed is not None:
             return reclaimed
         # The owner of a name does not transfer it while it is in use, and reports its allocation instead.
-        held = refusal.held
+        allocation = refusal.held
         steps = (
             []
-            if held is None
-            else self._cluster_keys.receive_from_holder(header.sender, refusal.request, held)
+            if allocation is None
+            else self._cluster_keys.receive_from_holder(header.sender, refusal.request, allocation)
         )
         return [*steps, *self._peer_requests.receive(header.sender, refusal, now)]
 
@@ -436,7 +436,7 @@ class AddressManager:
 
     # Timers
 
-    def _list_timed(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
+    def _list_timed_components(self) -> tuple[tuple[Timed, ...], tuple[Timed, ...]]:
         """
         Returns two lists of the components with timers, in the order in which they are woken.
 
@@ -495,5 +495,5 @@ class AddressManager:
         return holder is not None and holder != self.local.me and not is_present(holder, self._membership)
 
     def _defragment(self, now: float) -> list[Step]:
-        is_late = self._peer_requests.round_trip_s > 0
-        return self.donor.defragment(now, busy=self._is_busy or is_late or self.local.cordons.here)
+        is_network_slow = self._peer_requests.round_trip_s > 0
+        return self.donor.defragment(now, busy=self._is_busy or is_network_slow or self.local.cordons.here)

@@ -17,7 +17,7 @@ from weaveipam.core.protocol.requests.history import (
 )
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.protocol.wording import did_you_mean
-from weaveipam.core.requests.pool_choice import TO_LIST
+from weaveipam.core.requests.pool_choice import LIST_POOLS_HINT
 from weaveipam.core.state.allocation_table import AllocationTable
 from weaveipam.core.state.local_state import LocalState
 
@@ -44,34 +44,36 @@ class AllocationLister:
             suggestion = did_you_mean(
                 query.pool, (pool.name for pool in self._local.pools if not is_for_names(pool))
             )
-            return Refusal(Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{suggestion} {TO_LIST}")
-        found = (held for held in self._candidates(query) if _matches(held, query))
-        page, more = (tuple(found), False) if query.limit is None else _take_page(found, query.limit)
+            return Refusal(
+                Reason.NO_SUCH_POOL, f"there is no pool {query.pool}.{suggestion} {LIST_POOLS_HINT}"
+            )
+        matches = (held for held in self._candidates(query) if _matches(held, query))
+        page, has_more = (tuple(matches), False) if query.limit is None else _take_page(matches, query.limit)
         expirations = self._local.allocations.expirations
         left_s = tuple(expirations.left_s(allocation, now) for allocation in page) if expirations else ()
-        return Allocations(page, left_s, more, self._other_holders(query))
+        return Allocations(page, left_s, has_more, self._other_holders(query))
 
     def _candidates(self, query: GetAllocations) -> Iterable[Allocation]:
         """Returns the allocations that may match a query, sorted by network and key."""
         allocations = self._local.allocations
         if query.place is not None:
-            found = allocations.within(*query.place)
+            candidates = allocations.within(*query.place)
         elif query.key is not None:
             networks = allocations.networks() if query.network is None else (query.network,)
-            found = [
+            candidates = [
                 allocation for network in networks if (allocation := allocations.get(network, query.key))
             ]
-            found = found or self._of_pod(query.key, query.network)
+            candidates = candidates or self._allocations_of_pod(query.key, query.network)
         elif query.labels:
-            found = allocations.with_labels(query.labels, query.network)
+            candidates = allocations.with_labels(query.labels, query.network)
         else:
             return self._allocations_after(query)
         return sorted(
-            (allocation for allocation in found if _sort_key(allocation) > (query.after or ("", ""))),
+            (allocation for allocation in candidates if _sort_key(allocation) > (query.after or ("", ""))),
             key=_sort_key,
         )
 
-    def _of_pod(self, name: str, network: str | None) -> list[Allocation]:
+    def _allocations_of_pod(self, name: str, network: str | None) -> list[Allocation]:
         """Returns the allocations of a pod, if `name` has the form `NAMESPACE/POD`."""
         namespace, slash, pod = name.partition("/")
         if not slash or "/" in pod:
@@ -108,17 +110,17 @@ def present_entries(allocations: AllocationTable, query: GetHistory) -> tuple[Hi
     """Returns history entries for the current allocations that match a history query."""
     if query.address is not None:
         family, address = query.address
-        found = [allocations.at(RingId(network, family), address) for network in allocations.networks()]
+        candidates = [allocations.at(RingId(network, family), address) for network in allocations.networks()]
     else:
         user = query.user or ""
-        found = [allocations.get(network, user) for network in allocations.networks()]
-        found += _search_by_name(allocations, user)
-    used = {
+        candidates = [allocations.get(network, user) for network in allocations.networks()]
+        candidates += _search_by_name(allocations, user)
+    in_use = {
         _sort_key(allocation): allocation
-        for allocation in found
+        for allocation in candidates
         if allocation and not allocation.waits and allocation.since <= query.end
     }
-    return tuple(map(HistoryEntry, used.values()))
+    return tuple(map(HistoryEntry, in_use.values()))
 
 
 def _search_by_name(allocations: AllocationTable, name: str) -> list[Allocation]:
@@ -133,11 +135,11 @@ def _search_by_name(allocations: AllocationTable, name: str) -> list[Allocation]
     return [allocation for allocation in candidates if name in search_terms(allocation)]
 
 
-def _take_page(found: Iterable[Allocation], limit: int) -> tuple[tuple[Allocation, ...], bool]:
+def _take_page(allocations: Iterable[Allocation], limit: int) -> tuple[tuple[Allocation, ...], bool]:
     """Returns the allocations that fit on one page, and whether more follow."""
     page: list[Allocation] = []
     size = 0
-    for allocation in found:
+    for allocation in allocations:
         if len(page) >= limit or size >= PAGE_BYTES:
             return tuple(page), True
         page.append(allocation)

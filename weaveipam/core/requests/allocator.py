@@ -68,7 +68,7 @@ class Allocator:
         existing = (
             None if request.dry_run else shared_allocations.existing_for(self._local.allocations, request)
         )
-        if self._recall.holds_back(request, existing):
+        if self._recall.must_wait(request, existing):
             return self.replies.wait_for_electors(waiting)
         if existing is not None:
             return self._repeats.respond(waiting, existing, now)
@@ -97,23 +97,23 @@ class Allocator:
 
     # Waiting requests
 
-    def retry(self, chosen: Iterable[WaitingClient], now: float) -> list[Step]:
+    def retry(self, clients: Iterable[WaitingClient], now: float) -> list[Step]:
         """Tries the given waiting requests again."""
         if not self._local.readiness.serving:
             return []  # all waiting requests are retried when the daemon starts to serve
         steps: list[Step] = []
         # The requests that have found no address in this pass, with the query that each is waiting for.
         unserved: dict[Allocate, SpaceQuery | None] = {}
-        for waiting in chosen:
+        for waiting in clients:
             if waiting not in self._waiting:
                 continue  # an earlier attempt in this loop has already completed it
-            wanted = _normalized(waiting.request)
-            if wanted in unserved and not waiting.failed and not waiting.unconfirmed:
-                waiting.query = unserved[wanted]  # an equivalent request has just found no address
+            normalized = _normalized(waiting.request)
+            if normalized in unserved and not waiting.failed and not waiting.unconfirmed:
+                waiting.query = unserved[normalized]  # an equivalent request has just found no address
                 continue
             steps += self._attempt(waiting, now)
             if waiting in self._waiting and not waiting.unconfirmed:
-                unserved[wanted] = waiting.query
+                unserved[normalized] = waiting.query
         return steps
 
     @property
@@ -138,7 +138,7 @@ class Allocator:
         if waiting not in self._waiting:
             return steps
         existing = shared_allocations.existing_for(self._local.allocations, waiting.request)
-        if self._local.readiness.serving and self._recall.holds_back(waiting.request, existing):
+        if self._local.readiness.serving and self._recall.must_wait(waiting.request, existing):
             refusal = Refusal(Reason.NOT_READY, self._recall.why_waiting())
         else:
             refusal = self.shortage.why_late(waiting, search)

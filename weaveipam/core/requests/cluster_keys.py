@@ -17,7 +17,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate, Allocated
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
+from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.resolve import repeated, resolve, satisfies
 from weaveipam.core.requests.shared_allocations import join
@@ -69,9 +69,9 @@ class ClusterKeys:
         if not self._local.readiness.serving:
             return not_ready
         match self._confirmation.of(allocation):
-            case OwnerResponse.CONFIRMED:
+            case Verdict.CONFIRMED:
                 return self._reply_with_allocation(header, request, allocation, now)
-            case OwnerResponse.LOST:
+            case Verdict.LOST:
                 return [*self._allocation_manager.release([allocation], now, Ending.CONFLICT), *not_ready]
             case _:
                 self._confirmation.ask(now)
@@ -90,8 +90,8 @@ class ClusterKeys:
             for client in self._waiting
             if client.request.network == request.ring.network
         )
-        wanted = any(name and name_address(name) == address for name in names)
-        return wanted and self._local.has_received(request.ring, address)
+        is_awaited = any(name and name_address(name) == address for name in names)
+        return is_awaited and self._local.has_received(request.ring, address)
 
     def _reply_with_allocation(
         self, header: Header, request: SpaceRequest, allocation: Allocation, now: float

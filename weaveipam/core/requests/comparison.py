@@ -25,7 +25,7 @@ from weaveipam.core.protocol.decisions import SURVIVORS_SKIP, ClusterConfig, Nam
 from weaveipam.core.protocol.effects import Durability, Persist, Step
 from weaveipam.core.protocol.records import Leased, ReplicaMark
 from weaveipam.core.protocol.values import Allocation
-from weaveipam.core.requests.replication import PAIR
+from weaveipam.core.requests.replication import SELF_QUORUM_ELECTORS_MAX
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, is_present
 from weaveipam.core.state.newest_record import conflicting_allocations, drop_outdated, is_same
@@ -49,7 +49,7 @@ class Comparison:
         self._config = config
         self._former_peers = config.former_peers
         self._now = now
-        self._unproven = ReplicaMark(local.me.incarnation)
+        self._unconfirmed_mark = ReplicaMark(local.me.incarnation)
         """The mark for an allocation whose record is not known to be stored by a quorum."""
 
     def apply(self, records: Sequence[NameRecord] | None) -> list[Step]:
@@ -88,12 +88,15 @@ class Comparison:
         mark = allocations.marks.of(allocation)
         assert mark is not None, "only a mark makes an allocation doubted"
         # Whether the lack of a record would prove that the allocation was released.
-        is_covered = is_known and self._would_have_record(mark)
+        absence_proves_release = is_known and self._would_have_record(mark)
         if record is not None and is_same(allocation, record.kept):
             allocations.marks.set(
-                allocation, mark._replace(incarnation=me.incarnation) if is_covered else self._unproven
+                allocation,
+                mark._replace(incarnation=me.incarnation)
+                if absence_proves_release
+                else self._unconfirmed_mark,
             )
-        elif is_covered:
+        elif absence_proves_release:
             return False
         else:
             allocations.marks.set(allocation, None)
@@ -111,16 +114,16 @@ class Comparison:
             return False
         # A removal with `--survivors` can lose records. Each one skips `SURVIVORS_SKIP` decision numbers.
         skips = (config.number - mark.number) // SURVIVORS_SKIP
-        if skips != 1 or mark.partner is None or len(config.electors) > PAIR:
+        if skips != 1 or mark.partner is None or len(config.electors) > SELF_QUORUM_ELECTORS_MAX:
             return skips == 0
         # In a cluster of two, the record is safe if the other member has survived and passed it on.
         return is_present(mark.partner, self._membership) and mark.partner not in self._former_peers
 
-    def _compare(self, record: NameRecord, kept: Allocation) -> list[Step]:
+    def _compare(self, record: NameRecord, replica: Allocation) -> list[Step]:
         """
         Reconciles the disk with one record, unless the record belongs to another node.
 
-        `kept` is the allocation that the record contains.
+        `replica` is the allocation that the record contains.
         """
         local, me = self._local, self._local.me
         holder = local.holder_at(record.ring, record.address.start)
@@ -128,30 +131,32 @@ class Comparison:
         if not is_earlier and not (record.origin == me.name and holder != me):
             return []
         on_disk = local.allocations.at(record.ring, record.address.start)
-        if on_disk is not None and is_same(on_disk, kept):
-            local.allocations.marks.set(on_disk, local.allocations.marks.of(on_disk) or self._unproven)
+        if on_disk is not None and is_same(on_disk, replica):
+            local.allocations.marks.set(
+                on_disk, local.allocations.marks.of(on_disk) or self._unconfirmed_mark
+            )
             return []
         if local.names.has_tombstone(record):
             return self._end_record(record) if is_earlier else []
-        if not kept.name:
-            kept = kept._replace(key=self._key_for(kept, record.origin, is_earlier=is_earlier))
-        older, others = conflicting_allocations(local, kept, local.foreign.includes)
+        if not replica.name:
+            replica = replica._replace(key=self._key_for(replica, record.origin, is_earlier=is_earlier))
+        older, others = conflicting_allocations(local, replica, local.foreign.includes)
         # A conflicting local allocation takes precedence. The record itself is deleted only if that
         # allocation is newer and durable.
         if others:
             has_newer = any(
                 is_durable_record(allocation) and local.foreign.includes(allocation) for allocation in others
             )
-            is_outdated = is_earlier and has_newer and not kept.name
+            is_outdated = is_earlier and has_newer and not replica.name
             return self._end_record(record) if is_outdated else []
         steps = drop_outdated(local, older, self._now, record.place)
-        if kept.name or any(local.rings.owns(ring, addresses) for ring, addresses in kept.ranges):
+        if replica.name or any(local.rings.owns(ring, addresses) for ring, addresses in replica.ranges):
             return steps
-        local.receive_allocation(adopted := as_inherited(kept, record.origin or me.name))
-        local.allocations.marks.set(adopted, self._unproven)
+        local.receive_allocation(adopted := as_inherited(replica, record.origin or me.name))
+        local.allocations.marks.set(adopted, self._unconfirmed_mark)
         return [*steps, Persist((Leased(adopted),), (), Durability.HOST)]
 
-    def _key_for(self, kept: Allocation, origin: str, *, is_earlier: bool) -> str:
+    def _key_for(self, replica: Allocation, origin: str, *, is_earlier: bool) -> str:
         """
         Returns the key under which to store an allocation that was made on the node `origin`.
 
@@ -159,8 +164,8 @@ class Comparison:
         collides with an allocation from a different or unknown node.
         """
         name = self._local.me.name
-        key = kept.key if is_earlier else kept.key.removesuffix(renamed_key("", name))
-        while (allocation := self._local.allocations.get(kept.network, key)) is not None:
+        key = replica.key if is_earlier else replica.key.removesuffix(renamed_key("", name))
+        while (allocation := self._local.allocations.get(replica.network, key)) is not None:
             if (inherited_from(allocation) or name) == origin:
                 break
             key = renamed_key(key, origin or name)

@@ -26,7 +26,7 @@ from weaveipam.core.state.membership_view import MembershipView
 from weaveipam.core.transfer.reclaim import Reclaimer
 
 
-class OwnerResponse(IntEnum):
+class Verdict(IntEnum):
     """The owners' verdict on the addresses of an allocation. If verdicts differ, the highest value wins."""
 
     CONFIRMED = auto()
@@ -47,16 +47,16 @@ class Confirmation:
         self._reclaimer = reclaimer
         self._membership = membership
 
-    def of(self, allocation: Allocation) -> OwnerResponse:
+    def of(self, allocation: Allocation) -> Verdict:
         """Returns the owners' verdict on an allocation, in constant time if this daemon is the owner."""
         if self._local.allocations.marks.is_unverified(allocation):
-            return OwnerResponse.AWAITED  # the disk may be outdated, and the electors may know of a release
+            return Verdict.AWAITED  # the disk may be outdated, and the electors may know of a release
         if not self._local.foreign.includes(allocation):
-            return OwnerResponse.CONFIRMED
+            return Verdict.CONFIRMED
         if allocation.waits:
             # The allocation belongs to an idle sticky name, which no container uses. By now the name may have
             # other addresses, or have the same addresses at another daemon.
-            return OwnerResponse.LOST
+            return Verdict.LOST
         loans = self._local.foreign.loans_of(allocation, self._local.rings)
         responses = {self._owner_verdict(loan, owner) for loan, owner in loans}
         responses |= {self._remainder_verdict(allocation, address, loans) for address in allocation.addresses}
@@ -66,7 +66,7 @@ class Confirmation:
         """Queries the owners immediately, because a client is waiting for their verdict."""
         self._reclaimer.ask_soon(now)
 
-    def why_not(self, allocation: Allocation) -> Refusal:
+    def why_unconfirmed(self, allocation: Allocation) -> Refusal:
         """Returns the `Refusal` for a key whose addresses are unconfirmed and must not be replaced."""
         owners = self._local.foreign.loans_of(allocation, self._local.rings)
         unconfirmed = [(loan, owner) for loan, owner in owners if not self._reclaimer.may_use(loan, owner)]
@@ -81,32 +81,28 @@ class Confirmation:
         )
         return Refusal(Reason.NOT_READY, detail)
 
-    def _owner_verdict(self, loan: Loan, owner: Peer) -> OwnerResponse:
+    def _owner_verdict(self, loan: Loan, owner: Peer) -> Verdict:
         """Returns the verdict on a foreign range, based on its owner's reply or else its reachability."""
         if self._reclaimer.conflicting_key(loan, owner):
-            return OwnerResponse.LOST
+            return Verdict.LOST
         if self._reclaimer.may_use(loan, owner):
-            return OwnerResponse.CONFIRMED
+            return Verdict.CONFIRMED
         state = self._membership.state_of(owner)
         is_unreachable = state is not None and state > MemberState.SUSPECT
         if is_unreachable and owner.name == self._local.me.name:
             # The owner is another identity of this daemon. A past decision may have given its addresses to
             # another member, and this daemon knows all past decisions only once it is admitted.
             is_up_to_date = self._local.readiness.admitted and not self._local.trust.is_excluded(owner)
-            return OwnerResponse.CONFIRMED if is_up_to_date else OwnerResponse.AWAITED
-        return OwnerResponse.UNREACHABLE if is_unreachable else OwnerResponse.AWAITED
+            return Verdict.CONFIRMED if is_up_to_date else Verdict.AWAITED
+        return Verdict.UNREACHABLE if is_unreachable else Verdict.AWAITED
 
     def _remainder_verdict(
         self, allocation: Allocation, assigned: Assigned, loans: Sequence[tuple[Loan, Peer]]
-    ) -> OwnerResponse:
+    ) -> Verdict:
         """Returns the verdict on the part of an address or block that no other member is known to own."""
         ring = RingId(allocation.network, assigned.family)
         rest = subtract([assigned.range], [loan.range for loan, _ in loans if loan.ring == ring])
         if all(self._local.has_received(ring, addresses) for addresses in rest):
-            return OwnerResponse.CONFIRMED
+            return Verdict.CONFIRMED
         # If the address is still in a pool, a grant or a statement about its owner may be in transit.
-        return (
-            OwnerResponse.AWAITED
-            if self._local.pools.range_at(ring, assigned.range.start)
-            else OwnerResponse.LOST
-        )
+        return Verdict.AWAITED if self._local.pools.range_at(ring, assigned.range.start) else Verdict.LOST

@@ -33,7 +33,7 @@ from weaveipam.core.transfer.space_query import Search
 from weaveipam.core.transfer.waiting_clients import WaitingClient
 
 
-def why_none(
+def why_unavailable(
     local: LocalState, query: AddressQuery, waiting: WaitingClient, reachable: Collection[Peer]
 ) -> Refusal:
     """Returns the `Refusal` for a query that no reachable member can satisfy, after all searches failed."""
@@ -56,9 +56,9 @@ def _why_not_exact(
     lent = next(iter(local.loans.meeting(query.ring, addresses)), None)
     if lent is not None:
         return _in_use(target, f"by key {lent.loan.key} at {lent.holder.name}")
-    here = local.allocations.at(query.ring, addresses.start)
-    if here is not None:
-        return _in_use(target, f"by key {here.key} at this node")
+    allocation = local.allocations.at(query.ring, addresses.start)
+    if allocation is not None:
+        return _in_use(target, f"by key {allocation.key} at this node")
     run = local.rings[query.ring].at(addresses.start)
     if any(search.in_use_at for search in waiting.failed.values()):
         return _in_use(target, "here" if run is None else f"at {run.owner.name}")
@@ -152,7 +152,7 @@ def _subject(query: AddressQuery) -> str:
     return f"{kind}{'s' if texts[1:] else ''} {listed(texts)}"
 
 
-def why_closed(local: LocalState, query: AddressQuery, key: str) -> Refusal | None:
+def why_blocked(local: LocalState, query: AddressQuery, key: str) -> Refusal | None:
     """
     Returns a `Refusal` if a query may not be served even from free addresses, and otherwise None.
 
@@ -163,13 +163,13 @@ def why_closed(local: LocalState, query: AddressQuery, key: str) -> Refusal | No
     # A hold only stops weaveipam's own controllers, which choose addresses automatically. A user may still
     # request the address explicitly.
     is_guarded = query.exact and key.startswith(OWN_PREFIXES)
-    found = pools.range_at(query.ring, query.within[0].start) if is_guarded else None
-    if found is not None and held_in(found[1], query.within[0]):
+    pool_range = pools.range_at(query.ring, query.within[0].start) if is_guarded else None
+    if pool_range is not None and held_in(pool_range[1], query.within[0]):
         detail = (
             f"{format_range(query.ring.family, query.within[0])} is held for an allocation in a backup. "
-            f"Finish the restore, or abandon it: weaveipam pool change {found[0]} --clear hold"
+            f"Finish the restore, or abandon it: weaveipam pool change {pool_range[0]} --clear hold"
         )
-        return Refusal(Reason.NOT_READY, detail, Cause.HELD, found[0])
+        return Refusal(Reason.NOT_READY, detail, Cause.HELD, pool_range[0])
     if any(local.can_allocate(query.size, pool_slice) for pool_slice in query.slices):
         return None
     disabled = [pool_slice.pool for pool_slice in query.slices if not pools.enabled(pool_slice)]
@@ -180,7 +180,7 @@ def why_closed(local: LocalState, query: AddressQuery, key: str) -> Refusal | No
     return _why_limited(local, [pool_slice.pool for pool_slice in query.slices if pools.enabled(pool_slice)])
 
 
-def why_unshared(local: LocalState, query: AddressQuery, request: Allocate) -> Refusal | None:
+def why_service_pool_unavailable(local: LocalState, query: AddressQuery, request: Allocate) -> Refusal | None:
     """
     Returns a `Refusal` if a query includes a Service pool that other clients may not use yet, or None.
 
@@ -198,10 +198,10 @@ def why_unshared(local: LocalState, query: AddressQuery, request: Allocate) -> R
     return None
 
 
-def why_over_node_limit(local: LocalState, kept: Allocation) -> Refusal | None:
+def why_over_node_limit(local: LocalState, allocation: Allocation) -> Refusal | None:
     """Returns a `Refusal` if reusing a sticky name's addresses would exceed a `node_limit`, or None."""
     sizes: Counter[str] = Counter()
-    for assigned in kept.given:
+    for assigned in allocation.given:
         sizes[assigned.pool] += assigned.range.size
     full = [pool for pool, size in sizes.items() if not local.has_room(size, pool)]
     return _why_limited(local, full) if full else None
@@ -233,7 +233,7 @@ def _describe_name(request: Allocate) -> str:
     return f"key {request.key}" if request.cluster_wide else f"name {sticky_name_of(request)}"
 
 
-def why_unstored(waiting: WaitingClient, electors: str) -> str:
+def why_name_not_stored(waiting: WaitingClient, electors: str) -> str:
     """Explains that the electors did not store a name in time. `electors` is the rest of the sentence."""
     return f"{_describe_name(waiting.request)} {electors}."
 
@@ -297,7 +297,7 @@ def _why_not_assembled(query: AddressQuery, waiting: WaitingClient) -> str:
     ]
     if not candidates:
         return "others have none either. Release addresses, or request a smaller block."
-    block, free = max(candidates, key=lambda found: found[1])
+    block, free = max(candidates, key=lambda candidate: candidate[1])
     text = format_range(query.ring.family, block)
     if free == block.size:
         return f"other nodes were quicker to take addresses of {text}. Try again."
@@ -311,7 +311,7 @@ def _why_withheld(local: LocalState, query: AddressQuery) -> str:
     """Explains that matching addresses are being removed from their pool. Returns "" if none are."""
     withheld = local.cooldowns.withheld(query.ring)
     count = sum(
-        overlap.size for wanted in query.matching(local.pools) for overlap in meeting(withheld, wanted)
+        overlap.size for addresses in query.matching(local.pools) for overlap in meeting(withheld, addresses)
     )
     if not count:
         return ""

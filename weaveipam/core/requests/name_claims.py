@@ -52,7 +52,7 @@ from weaveipam.core.protocol.values import Allocation, ClusterGenesis
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.nameless_records import NamelessRecords
 from weaveipam.core.requests.recall import Recall
-from weaveipam.core.requests.replication import PAIR, Replication
+from weaveipam.core.requests.replication import SELF_QUORUM_ELECTORS_MAX, Replication
 from weaveipam.core.requests.stale_records import StaleRecords
 from weaveipam.core.retry import Retry
 from weaveipam.core.rules import RULES
@@ -79,9 +79,9 @@ only one such timeout.
 """
 PAUSE_MAX = 16
 """The longest pause between retransmissions while no client waits, in multiples of `repeat_s`."""
-CHECKS_MAX = 16
+CHECK_BATCH_SIZE = 16
 """The number of records that an elector asks their owners to check at a time."""
-ROUND_MAX = 1024
+CHECK_SAMPLE_MAX = 1024
 """The maximum number of records that an elector samples at once, and then has checked batch by batch."""
 CHECK_PAUSE = 6
 """The pause between two checks of an elector's records, in multiples of `member_check_s`."""
@@ -165,7 +165,7 @@ class NameClaims:
         self._check_at = math.inf
         self._send_at = math.inf
         self._repeat = Retry(local.settings.repeat_s, PAUSE_MAX * local.settings.repeat_s)
-        self._absent_owners: frozenset[Peer] | None = None
+        self._owners_for_decision: frozenset[Peer] | None = None
         """The result for the next call of `take_absent_owners`."""
 
     # Clients
@@ -317,7 +317,7 @@ class NameClaims:
         self._local.changes.confirmed = True
         self.replication.follow(state.electors)
         has_skipped = state.config.number - before.config.number >= SURVIVORS_SKIP
-        is_small = min(len(before.electors), len(state.electors)) <= PAIR
+        is_small = min(len(before.electors), len(state.electors)) <= SELF_QUORUM_ELECTORS_MAX
         if not before.config.by_majority:
             self._store_all()  # a name that was in transit during the ballot is on no list
         elif has_skipped or (is_small and before.electors != state.electors):
@@ -361,7 +361,7 @@ class NameClaims:
         None means that no decision is needed. An empty set asks for any decision, for example because clients
         are blocked by a ballot that another member has started.
         """
-        owners, self._absent_owners = self._absent_owners, None
+        owners, self._owners_for_decision = self._owners_for_decision, None
         return owners
 
     # Messages
@@ -400,12 +400,17 @@ class NameClaims:
 
     def _count_reply(self, elector: Peer, reply: NameReply, now: float) -> list[Step]:
         """Counts a reply towards the entries that it acknowledges, and passes it on to the record fetches."""
-        losses = self._local.lost_names
-        new = (had for had in reply.lost if had.name and had.name_place in self._wanted)
+        lost_names = self._local.lost_names
+        awaited_losses = (
+            allocation
+            for allocation in reply.lost
+            if allocation.name and allocation.name_place in self._wanted
+        )
         reports: list[Step] = [
-            losses.lose(had)
-            for had in new
-            if not self._is_used(had.name_place) and losses.unreported(had.name_place) is None
+            lost_names.lose(allocation)
+            for allocation in awaited_losses
+            if not self._is_used(allocation.name_place)
+            and lost_names.unreported(allocation.name_place) is None
         ]
         in_use = frozenset(reply.in_use)
         for number in reply.done:
@@ -436,25 +441,25 @@ class NameClaims:
         if not RULES.is_name_stored(electors, in_flight.replied):
             return
         silent = self._receivers(entry) - in_flight.replied
-        waited = (now - in_flight.sent_at) / self._local.settings.donor_timeout_s
+        timeouts_waited = (now - in_flight.sent_at) / self._local.settings.donor_timeout_s
         is_awaited = any(map(self._is_present, silent))
-        is_only_here = in_flight.replied == {self._local.me}
-        if is_only_here and is_awaited and waited < 1 and _needs_second_disk(entry):
+        has_no_other_copy = in_flight.replied == {self._local.me}
+        if has_no_other_copy and is_awaited and timeouts_waited < 1 and _needs_second_disk(entry):
             # This daemon is a quorum on its own, as the only elector or the first of two. Wait briefly for
             # the copy on a second disk.
             return
-        if self.replication.standby in silent and waited >= STANDBY_TIMEOUT_FACTOR:
+        if self.replication.standby in silent and timeouts_waited >= STANDBY_TIMEOUT_FACTOR:
             is_awaited = False  # a 0.3.0 daemon never responds as a standby
         if not in_flight.is_concluded:
             in_flight.is_concluded = True
-            self._conclude(in_flight)
-        if _is_replica(entry) and not is_only_here:
+            self._apply_result(in_flight)
+        if _is_replica(entry) and not has_no_other_copy:
             self.replication.note_done(entry.record.place)
             self.replication.mark(entry.record, in_flight.replied, self._state.config.number)
         if entry.action is NameAction.LOOK or not is_awaited:
             self._drop_entry(entry.record.place)
             if _needs_second_disk(entry):
-                self.replication.note_skipped(silent)
+                self.replication.note_missed(silent)
 
     def _receivers(self, entry: NameEntry) -> frozenset[Peer]:
         """Returns the members to which an entry must be sent."""
@@ -462,7 +467,7 @@ class NameClaims:
             return self.replication.all_holders
         return self.replication.holders if _is_replica(entry) else self._state.electors
 
-    def _conclude(self, in_flight: _InFlight) -> None:
+    def _apply_result(self, in_flight: _InFlight) -> None:
         """Applies the result of an entry that a quorum has replied to."""
         record, action = in_flight.entry.record, in_flight.entry.action
         if not is_name_place(record.place):
@@ -490,7 +495,7 @@ class NameClaims:
             self._ask_for_decision(() if run is None else {run.owner, run.author} - {self._local.me})
 
     def _ask_for_decision(self, owners: Iterable[Peer]) -> None:
-        self._absent_owners = frozenset((*(self._absent_owners or ()), *owners))
+        self._owners_for_decision = frozenset((*(self._owners_for_decision or ()), *owners))
 
     # Timers
 
@@ -521,7 +526,7 @@ class NameClaims:
         if self.replication.needs_resync(now):
             self._store_all()
             self.stale_records.start_scan()
-        steps = self._present_records(now)
+        steps = self._request_record_checks(now)
         due, self._released = self._released, []
         for place in due:
             self._local.allocations.changed_names.pop(place, None)
@@ -533,10 +538,10 @@ class NameClaims:
                 due.append(place)
         if self._state.config.by_majority:
             for place in dict.fromkeys(due):
-                steps += self._follow_change(place, now)
+                steps += self._replicate_change(place, now)
         return [*steps, *self._send(now)] if min(self._send_at, self._repeat.at) <= now else steps
 
-    def _follow_change(self, place: Place, now: float) -> list[Step]:
+    def _replicate_change(self, place: Place, now: float) -> list[Step]:
         """Starts replicating the current state of a place that has changed."""
         local, allocation = self._local, self._local.allocations.at(place[0], place[1].start)
         self._not_owned.pop(place, None)
@@ -549,7 +554,7 @@ class NameClaims:
         reconcile = self._reconcile if is_name_place(place) else self._nameless_records.reconcile
         return reconcile(place, now)
 
-    def _present_records(self, now: float) -> list[Step]:
+    def _request_record_checks(self, now: float) -> list[Step]:
         """As an elector, periodically asks the owners of a few records to check that they are still valid."""
         store, is_due = self._local.names, self._check_at <= now
         if is_due or self._check_at == math.inf:
@@ -560,14 +565,16 @@ class NameClaims:
             self._ask_for_decision(())
         if not self._unchecked:
             records = store.snapshot().names
-            sample = records if len(records) <= ROUND_MAX else self._rng.sample(records, ROUND_MAX)
+            sample = (
+                records if len(records) <= CHECK_SAMPLE_MAX else self._rng.sample(records, CHECK_SAMPLE_MAX)
+            )
             self._unchecked = sorted(record.place for record in sample)
             self._rng.shuffle(self._unchecked)  # spreads the work across electors and restarts
         by_owner: dict[Peer | None, list[NameEntry]] = {}
-        for record in filter(None, map(store.get, self._unchecked[-CHECKS_MAX:])):
+        for record in filter(None, map(store.get, self._unchecked[-CHECK_BATCH_SIZE:])):
             entry = NameEntry(0, NameAction.CHECK, replace(record, kept=None, number=0))
             by_owner.setdefault(self._holder(record.place), []).append(entry)
-        del self._unchecked[-CHECKS_MAX:]
+        del self._unchecked[-CHECK_BATCH_SIZE:]
         self._check(entry.record for entry in by_owner.pop(self._local.me, ()))
         return [
             SendMessage(member.endpoint, NameRequest(self._state.config.number, tuple(entries)))
@@ -578,10 +585,10 @@ class NameClaims:
     def _check_wanted(self, now: float) -> None:
         """Drops the wanted names that no client waits for, and looks up those that other members hold."""
         self._lookups = {place: until for place, until in self._lookups.items() if now < until}
-        wanted = {*self._lookups, *(name_place(client.request) for client in self._waiting)}
+        still_wanted = {*self._lookups, *(name_place(client.request) for client in self._waiting)}
         for place in [place for place, at in self._wanted.items() if at <= now]:
             self._wanted[place] = now + self._local.settings.donor_timeout_s
-            if place not in wanted:
+            if place not in still_wanted:
                 self._drop_wanted(place)
             elif self._state.freezes_names:
                 self._ask_for_decision(())
@@ -624,7 +631,7 @@ class NameClaims:
         before = self._in_flight.get(record.place)
         if before is not None and (before.entry.action, before.entry.record) == (action, record):
             if before.is_concluded:
-                self._conclude(before)
+                self._apply_result(before)
             return
         self._drop_entry(record.place)
         entry = NameEntry(self._rng.getrandbits(63), action, record)
@@ -641,11 +648,15 @@ class NameClaims:
 
     def _send(self, now: float) -> list[Step]:
         """Sends the new entries, and also the unacknowledged ones if a retransmission is due."""
-        repeats = self._repeat.at <= now
-        if repeats:
+        is_retransmission = self._repeat.at <= now
+        if is_retransmission:
             for in_flight in list(self._in_flight.values()):
                 self._advance_entry(in_flight, now)  # an elector may have become unreachable
-        due = [in_flight for in_flight in self._in_flight.values() if repeats or now < in_flight.sent_at]
+        due = [
+            in_flight
+            for in_flight in self._in_flight.values()
+            if is_retransmission or now < in_flight.sent_at
+        ]
         for in_flight in due:
             in_flight.sent_at = min(in_flight.sent_at, now)
             if _is_replica(in_flight.entry) and not in_flight.is_concluded:
@@ -653,10 +664,10 @@ class NameClaims:
         self._send_at = math.inf
         # Back off only while no client waits. Otherwise restart the timer, without delaying a scheduled
         # retransmission.
-        if repeats and not self._wanted:
+        if is_retransmission and not self._wanted:
             self._repeat.again(now)
         else:
-            latest = math.inf if repeats else self._repeat.at
+            latest = math.inf if is_retransmission else self._repeat.at
             self._repeat.start(now)
             self._repeat.at = min(self._repeat.at, latest)
         steps: list[Step] = []

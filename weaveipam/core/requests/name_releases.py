@@ -66,7 +66,7 @@ class NameReleases:
             refuse: Builds the step to use instead if the electors do not reply in time.
             now: The current time, in seconds on the monotonic clock.
         """
-        place = released_place(request, released.allocations)
+        place = released_name_place(request, released.allocations)
         if place is None or not self._claims.is_ending(place):
             return [response]
         name = _released_name(request, released.allocations)
@@ -89,13 +89,13 @@ class NameReleases:
 
     def wake(self, now: float) -> list[Step]:
         """Returns the responses that are ready, and rejections for those that have passed their deadline."""
-        steps = self.take_stored()
+        steps = self.take_ready_responses()
         while self._delayed and self._delayed[0].deadline <= now:
             delayed = self._delayed.pop(0)
             steps.append(delayed.refuse(self._why_late(delayed)))
         return steps
 
-    def take_stored(self) -> list[Step]:
+    def take_ready_responses(self) -> list[Step]:
         """Removes and returns the responses for the names whose tombstone a quorum has stored."""
         if not self._delayed:
             return []
@@ -112,7 +112,7 @@ class NameReleases:
         return Refusal(Reason.NOT_READY, detail)
 
 
-def released_place(request: Release, released: Sequence[Allocation]) -> Place | None:
+def released_name_place(request: Release, released: Sequence[Allocation]) -> Place | None:
     """
     Returns the name address of the sticky name that a release deletes, or None if it deletes no name.
 

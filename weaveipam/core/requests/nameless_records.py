@@ -53,14 +53,14 @@ class NamelessRecords:
         is_owned = local.has_received(*place)
         # If no other member stores this daemon's records, there is nothing to send, unless a record remains
         # from when the cluster was larger.
-        is_needed = self._replication.holders != {local.me} or local.names.get(place) is not None
+        needs_replica = self._replication.holders != {local.me} or local.names.get(place) is not None
         if is_used and is_owned:
             self._replication.note_sent(place, now)
-            if is_needed:
+            if needs_replica:
                 self._store(place)
             return []
         sent = self._forget(place)
-        if not is_owned or (sent is None and not is_needed):
+        if not is_owned or (sent is None and not needs_replica):
             return []
         record = replace(name_record(local, place), kept=None)
         if sent is not None and sent < record.token:  # the release has already raised the token

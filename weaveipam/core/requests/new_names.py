@@ -23,7 +23,7 @@ from weaveipam.core.requests.replies import Attempt, Replies
 from weaveipam.core.requests.resolve import AddressQuery, name_query
 from weaveipam.core.requests.shortage import Shortage
 from weaveipam.core.requests.supply import Supply, allocation_for
-from weaveipam.core.requests.swap import exchange, reusable
+from weaveipam.core.requests.swap import exchange, reusable_addresses
 from weaveipam.core.state.allocation_manager import AllocationManager, Taken
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import as_provisional, lacks_name_pool, name_place, sticky_name_of
@@ -70,13 +70,13 @@ class NewNames:
         request, name = waiting.request, sticky_name_of(waiting.request)
         if lacks_name_pool(request, self._local.pools):
             return self._replies.wait_for_name_pool(waiting)
-        reused = (None,) * len(queries) if kept is None else reusable(kept, queries)
+        reused = (None,) * len(queries) if kept is None else reusable_addresses(kept, queries)
         missing = [query for query, address in zip(queries, reused, strict=True) if address is None]
-        own_query = name_query(name, request.network, self._local.pools) if kept is None else None
-        allowed = self._allowed(request, missing, own_query)
+        name_address_query = name_query(name, request.network, self._local.pools) if kept is None else None
+        allowed = self._restrict_queries(request, missing, name_address_query)
         if not isinstance(allowed, tuple):
             return self._replies.wait(waiting) if allowed is None else self._replies.refuse(waiting, allowed)
-        place = None if own_query is None else name_place(request)
+        place = None if name_address_query is None else name_place(request)
         if place is not None and (refusal := self._names.refusal(place, name)):
             return self._replies.refuse(waiting, refusal)
         if place is not None and self._local.has_received(*place) and not self._names.may_use(place, now):
@@ -85,25 +85,32 @@ class NewNames:
         if taken is None:
             return steps
         # For a new name, the first address taken is its name address. An allocation lists that address last.
-        new = iter(self._supply.assigned(taken))
-        name_assignment = next(new) if kept is None else kept.addresses[-1]
+        new_addresses = iter(self._supply.assigned(taken))
+        name_assignment = next(new_addresses) if kept is None else kept.addresses[-1]
         allocation = allocation_for(
-            request, (*(address or next(new) for address in reused), name_assignment), name
+            request, (*(address or next(new_addresses) for address in reused), name_assignment), name
         )
         return [*steps, *self._store(waiting, taken, allocation, now, kept)]
 
-    def _allowed(
-        self, request: Allocate, queries: Sequence[AddressQuery], own: AddressQuery | Refusal | None
+    def _restrict_queries(
+        self,
+        request: Allocate,
+        queries: Sequence[AddressQuery],
+        name_address_query: AddressQuery | Refusal | None,
     ) -> tuple[AddressQuery, ...] | Refusal | None:
-        """Restricts the queries like `Supply.allowed`, and prepends `own`, the query for the name address."""
-        if isinstance(own, Refusal):
-            return own
-        if own is not None and self._shortage.is_for_other_node(own):
+        """Restricts the queries like `Supply.allowed`, and prepends the query for the name address."""
+        if isinstance(name_address_query, Refusal):
+            return name_address_query
+        if name_address_query is not None and self._shortage.is_for_other_node(name_address_query):
             # Request only the name address. Its grant brings all addresses of the name, even those from pools
             # that do not serve this node.
-            return (own,)
-        served = self._supply.allowed(queries, request, sticky=True)
-        return (own, *served) if own is not None and isinstance(served, tuple) else served
+            return (name_address_query,)
+        restricted = self._supply.allowed(queries, request, sticky=True)
+        return (
+            (name_address_query, *restricted)
+            if name_address_query is not None and isinstance(restricted, tuple)
+            else restricted
+        )
 
     def _store(
         self,

@@ -144,12 +144,12 @@ class NodeBlockLimits:
         """Explains why a query matches no usable address in a divided pool."""
         family, block = pool_slice.ring.family, self._claims.blocks.get(_unreserved_slice(pool_slice))
         if block is not None:
-            wanted = ", ".join(format_range(family, addresses) for addresses in query.within)
+            requested_text = ", ".join(format_range(family, addresses) for addresses in query.within)
             detail = (
-                f"{wanted} is not in {format_range(family, block)}, this node's block of pool "
+                f"{requested_text} is not in {format_range(family, block)}, this node's block of pool "
                 f"{pool_slice.pool}, or is set aside there. Ask the node that has its block."
             )
-            return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, wanted)
+            return Refusal(Reason.INVALID, detail, Cause.UNUSABLE_ADDRESS, requested_text)
         if not self._claims.serves(_unreserved_slice(pool_slice)):
             selector = self._local.pools[pool_slice.pool].node_selector
             detail = (
@@ -175,9 +175,9 @@ class NodeBlockLimits:
                 "Use another pool, or configure Kubernetes for both families."
             )
             return Refusal(Reason.INVALID, detail)
-        text, areas = format_range(family, block), ranges_of(pool, family)
-        if not any(area.covers(block) for area in areas):
-            ranges = ", ".join(format_range(family, area) for area in areas)
+        text, pool_ranges = format_range(family, block), ranges_of(pool, family)
+        if not any(pool_range.covers(block) for pool_range in pool_ranges):
+            ranges = ", ".join(format_range(family, pool_range) for pool_range in pool_ranges)
             detail = (
                 f"{text}, the podCIDR of this node, is in no range of pool {pool.name} ({ranges}). "
                 "Add it to the ranges of the pool."

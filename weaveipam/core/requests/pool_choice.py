@@ -34,7 +34,7 @@ POD_NAMESPACE_LABEL = "io.kubernetes.pod.namespace"
 POD_NAME_LABEL = "io.kubernetes.pod.name"
 """The label by which Cilium's pools select a pod's name. weaveipam implies it for every pod."""
 
-TO_LIST = "To list the pools: weaveipam pools"
+LIST_POOLS_HINT = "To list the pools: weaveipam pools"
 EXPLAINED_MAX = 3
 """The most pools whose mismatch an error message explains. The remaining pools are only counted."""
 _UNKNOWN = "the request does not contain its label"
@@ -69,14 +69,14 @@ def candidates(
     for name in want.pools:
         if not pools.serves(request.network, name):
             detail = f"network {request.network} has no pool {name}.{did_you_mean(name, names)}"
-            return Refusal(Reason.NO_SUCH_POOL, f"{detail} {TO_LIST}")
+            return Refusal(Reason.NO_SUCH_POOL, f"{detail} {LIST_POOLS_HINT}")
     is_new_pod = bool(request.subject.name) and node_labels is not None
     if is_new_pod and (name := _requested_service_pool(request.network, want, pools)):
-        return Refusal(Reason.INVALID, f"pool {name} serves Services, and no pods. {TO_LIST}")
+        return Refusal(Reason.INVALID, f"pool {name} serves Services, and no pods. {LIST_POOLS_HINT}")
     chosen = _choose(request, want, pools, node_labels)
     if isinstance(chosen, Refusal) or node_labels is None or not is_new_pod:
         return chosen
-    return _without_restricted(chosen, want, pools, _labels(request.subject, node_labels))
+    return _without_restricted(chosen, want, pools, _label_sets(request.subject, node_labels))
 
 
 def _requested_service_pool(network: str, want: Want, pools: Pools) -> str:
@@ -96,7 +96,7 @@ def _choose(
 ) -> tuple[str, ...] | Refusal:
     """Chooses pools like `candidates`, but assumes a valid request and ignores `Pool.restricted`."""
     is_new_pod = bool(request.subject.name) and node_labels is not None
-    named = _in_order(want, pools, node_labels)
+    named = _requested_pools(want, pools, node_labels)
     if named and not want.fallback:
         return named
     chosen: tuple[str, ...] | Refusal
@@ -113,7 +113,7 @@ def _choose(
 
 
 def _without_restricted(
-    names: tuple[str, ...], want: Want, pools: Pools, known: Sequence[Labels]
+    names: tuple[str, ...], want: Want, pools: Pools, label_sets: Sequence[Labels]
 ) -> tuple[str, ...] | Refusal:
     """
     Removes the restricted pools that do not select a pod, or returns a `Refusal`.
@@ -124,7 +124,7 @@ def _without_restricted(
     denials: list[str] = []
     for name in names:
         pool = pools[name]
-        why = _why_unselected(pool, known) if pool.restricted else ""
+        why = _why_selectors_mismatch(pool, label_sets) if pool.restricted else ""
         if not why:
             allowed.append(name)
         elif name in want.pools or not want.within or _is_inside_pool(pool, want):
@@ -136,7 +136,7 @@ def _without_restricted(
     return tuple(allowed)
 
 
-def _in_order(want: Want, pools: Pools, node_labels: Mapping[str, str] | None) -> tuple[str, ...]:
+def _requested_pools(want: Want, pools: Pools, node_labels: Mapping[str, str] | None) -> tuple[str, ...]:
     """Returns the pools that a want specifies, in the order in which they are tried."""
     if node_labels is None or not want.local_first:
         return want.pools
@@ -156,8 +156,8 @@ def why_unserved(
     """
     if want.pools or want.selector or node_labels is None:
         return ""
-    in_range = _meant_by_ranges(request, want, pools)
-    return _why_not(pools[name], in_range, _labels(request.subject, node_labels))
+    in_range = _implied_by_ranges(request, want, pools)
+    return _why_pool_unsuitable(pools[name], in_range, _label_sets(request.subject, node_labels))
 
 
 def why_uncovered(network: str, want: Want, pools: Pools) -> str:
@@ -169,20 +169,21 @@ def why_uncovered(network: str, want: Want, pools: Pools) -> str:
         text, inside = format_range(want.family, addresses), meeting(pools.whole(ring), addresses)
         if not inside:
             return in_no_pool(text, network)
-        missing, found = subtract([addresses], inside), pools.range_at(ring, inside[0].start)
-        if missing and found is not None:
-            lacking = listed([format_range(want.family, part) for part in missing])
-            if pools[found[0]].is_derived or pools[found[0]].services:
-                return in_no_pool(lacking, network)
+        missing, pool_range = subtract([addresses], inside), pools.range_at(ring, inside[0].start)
+        if missing and pool_range is not None:
+            missing_text = listed([format_range(want.family, part) for part in missing])
+            if pools[pool_range[0]].is_derived or pools[pool_range[0]].services:
+                return in_no_pool(missing_text, network)
             return (
-                f"range {text} is wider than pool {found[0]}. Add {lacking} to the pool, or narrow the range."
+                f"range {text} is wider than pool {pool_range[0]}. "
+                f"Add {missing_text} to the pool, or narrow the range."
             )
     return ""
 
 
 def in_no_pool(text: str, network: str) -> str:
     """Returns the error message for an address or range, given as text, that is in no pool of a network."""
-    return f"{text} is in no pool of network {network}. {TO_LIST}"
+    return f"{text} is in no pool of network {network}. {LIST_POOLS_HINT}"
 
 
 def _is_single_address(want: Want) -> bool:
@@ -203,7 +204,7 @@ def _is_inside_pool(pool: Pool, want: Want) -> bool:
     return bool(overlaps) and all(overlap == (addresses,) for addresses, overlap in overlaps.items())
 
 
-def _meant_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozenset[str]:
+def _implied_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozenset[str]:
     """
     Returns the manual pools that may serve a want because of its ranges, although it does not name them.
 
@@ -215,7 +216,7 @@ def _meant_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozenset
     manual = [pool for pool in _overlapping(request.network, want, pools) if pool.manual]
     is_covered = not _addresses_outside(manual, want)
 
-    def is_meant(pool: Pool) -> bool:
+    def is_implied(pool: Pool) -> bool:
         if pool.services and request.subject.name:
             return False
         if _is_inside_pool(pool, want):
@@ -224,7 +225,7 @@ def _meant_by_ranges(request: PoolChoice, want: Want, pools: Pools) -> frozenset
             return False
         return pool.is_derived or is_covered
 
-    return frozenset(pool.name for pool in manual if is_meant(pool))
+    return frozenset(pool.name for pool in manual if is_implied(pool))
 
 
 def _overlapping(network: str, want: Want, pools: Pools) -> tuple[Pool, ...]:
@@ -247,10 +248,10 @@ def _pools_with_labels(network: str, text: str, pools: Pools, *, for_pod: bool) 
     except ValueError as error:
         return Refusal(Reason.INVALID, f"selector: {error}")
     names = (name for name in pools.names(network) if not (for_pod and pools[name].services))
-    found = tuple(name for name in names if selector.matches(dict(pools[name].labels)))
-    if found:
-        return found
-    detail = f"no pool of network {network} has labels {selector}. {TO_LIST} -o json"
+    matches = tuple(name for name in names if selector.matches(dict(pools[name].labels)))
+    if matches:
+        return matches
+    detail = f"no pool of network {network} has labels {selector}. {LIST_POOLS_HINT} -o json"
     return Refusal(Reason.NO_SUCH_POOL, detail)
 
 
@@ -258,30 +259,32 @@ def _selecting_pools(
     request: PoolChoice, want: Want, pools: Pools, node_labels: Mapping[str, str]
 ) -> tuple[str, ...] | Refusal:
     """Returns the pools whose selectors match the request, followed by the pools without selectors."""
-    known = _labels(request.subject, node_labels)
-    in_range = _meant_by_ranges(request, want, pools)
+    label_sets = _label_sets(request.subject, node_labels)
+    in_range = _implied_by_ranges(request, want, pools)
     reasons: dict[str, str] = {}
-    found: list[tuple[bool, str]] = []
+    matches: list[tuple[bool, str]] = []
     for name in pools.names(request.network):
         pool = pools[name]
-        why = _why_not(pool, in_range, known)
+        why = _why_pool_unsuitable(pool, in_range, label_sets)
         if why:
             reasons[name] = why
         else:
-            found.append((not has_selectors(pool), name))
-    if found:
-        names = tuple(name for _, name in sorted(found))
+            matches.append((not has_selectors(pool), name))
+    if matches:
+        names = tuple(name for _, name in sorted(matches))
         return tuple(name for name in names if _is_routed(pools[name], request, want)) or names
     if uncovered := why_uncovered(request.network, want, pools):
         return Refusal(Reason.NO_SUCH_POOL, uncovered)
     related = {pool.name for pool in _overlapping(request.network, want, pools)} or reasons.keys()
     # Explain pools with selectors first, because a manual pool is rarely meant for a request that does not
     # name it.
-    nearest = sorted((name for name in reasons if name in related), key=lambda name: pools[name].manual)
-    explanations = [f"{name} {reasons[name]}" for name in nearest[:EXPLAINED_MAX]]
+    relevant_pools = sorted(
+        (name for name in reasons if name in related), key=lambda name: pools[name].manual
+    )
+    explanations = [f"{name} {reasons[name]}" for name in relevant_pools[:EXPLAINED_MAX]]
     more = (
-        f" and {len(nearest) - EXPLAINED_MAX} other pools do not either"
-        if len(nearest) > EXPLAINED_MAX
+        f" and {len(relevant_pools) - EXPLAINED_MAX} other pools do not either"
+        if len(relevant_pools) > EXPLAINED_MAX
         else ""
     )
     detail = (
@@ -317,7 +320,7 @@ def _selectors(pool: Pool) -> tuple[str, str, str]:
     return pool.node_selector, pool.namespace_selector, pool.pod_selector
 
 
-def _labels(subject: Subject, node_labels: Mapping[str, str]) -> tuple[Labels, ...]:
+def _label_sets(subject: Subject, node_labels: Mapping[str, str]) -> tuple[Labels, ...]:
     """Returns the labels of the node, the namespace and the pod, in the same order as `_selectors`."""
     namespace = dict(subject.namespace_labels or ())
     pod = dict(subject.labels or ())
@@ -333,27 +336,27 @@ def _labels(subject: Subject, node_labels: Mapping[str, str]) -> tuple[Labels, .
     )
 
 
-def _why_not(pool: Pool, in_range: Collection[str], known: Iterable[Labels]) -> str:
+def _why_pool_unsuitable(pool: Pool, in_range: Collection[str], label_sets: Iterable[Labels]) -> str:
     """
     Returns the end of a sentence that explains why a pool does not serve a want, or "" if it does.
 
-    `in_range` is the result of `_meant_by_ranges` for that want.
+    `in_range` is the result of `_implied_by_ranges` for that want.
     """
     if pool.manual and pool.name not in in_range:
         return "serves only requests that name it"
-    return _why_unselected(pool, known)
+    return _why_selectors_mismatch(pool, label_sets)
 
 
-def _why_unselected(pool: Pool, known: Iterable[Labels]) -> str:
-    """Explains which of a pool's selectors does not match, like `_why_not`. Returns "" if all match."""
-    for text, labels in zip(_selectors(pool), known, strict=True):
-        why = _why_not_selected(text, labels) if text else ""
+def _why_selectors_mismatch(pool: Pool, label_sets: Iterable[Labels]) -> str:
+    """Returns the end of a sentence about the first selector that does not match, or "" if all match."""
+    for text, labels in zip(_selectors(pool), label_sets, strict=True):
+        why = _why_selector_fails(text, labels) if text else ""
         if why:
             return f"serves only {labels.of}s with {text} ({why})"
     return ""
 
 
-def _why_not_selected(text: str, labels: Labels) -> str:
+def _why_selector_fails(text: str, labels: Labels) -> str:
     """Explains why the selector `text` does not match the labels. Returns "" if it matches."""
     try:
         selector = _parse_cached(text)

@@ -62,17 +62,20 @@ def filter_by_kind(want: Want, network: str, names: Sequence[str], pools: Pools)
         allowed = tuple(kind for kind in allowed if kind != PrefixKind.LOOPBACK)
     # A specific address can come only from the innermost pool that contains it.
     if exact is not None and not block:
-        found = pools.range_at(RingId(network, exact[0]), exact[1].start)
-        if found is not None and found[0] in names:
-            names = (found[0],)
-    fits = [name for name in names if pools[name].kind in allowed]
-    if fits and want.kind:
+        pool_range = pools.range_at(RingId(network, exact[0]), exact[1].start)
+        if pool_range is not None and pool_range[0] in names:
+            names = (pool_range[0],)
+    suitable_pools = [name for name in names if pools[name].kind in allowed]
+    if suitable_pools and want.kind:
         # A block should be smaller than its pool, so a pool that the block would fill entirely comes last.
         return tuple(
-            sorted(fits, key=lambda name: (_fills_pool(want, pools[name]), allowed.index(pools[name].kind)))
+            sorted(
+                suitable_pools,
+                key=lambda name: (_fills_pool(want, pools[name]), allowed.index(pools[name].kind)),
+            )
         )
-    if fits:
-        return tuple(fits)
+    if suitable_pools:
+        return tuple(suitable_pools)
     if exact is not None and not block and want.kind:
         address = Prefix("", PrefixKind(want.kind), *exact)
         if problem := address_problem(prefixes(list(pools), network), address):
@@ -116,7 +119,7 @@ def _why_no_kind_fits(
     want: Want, block: bool, allowed: Sequence[str], names: Sequence[str], pools: Pools, network: str
 ) -> str:
     """Explains that none of the candidate pools has a suitable kind, and suggests pools that do."""
-    wanted = ("a block" if block else "an address") + (f" of kind {want.kind}" if want.kind else "")
+    description = ("a block" if block else "an address") + (f" of kind {want.kind}" if want.kind else "")
     if not allowed:
         return (
             f"there is no single address of kind {want.kind}. "
@@ -124,8 +127,8 @@ def _why_no_kind_fits(
         )
     kinds = " or ".join(f"kind {kind}" if kind else "no kind" for kind in allowed)
     others = [name for name in pools.names(network) if pools[name].kind in allowed]
-    use = f"Use pool {listed(others)}." if others else "Create such a pool, or ask for another kind."
-    return f"{_describe_pools(names, pools)} cannot serve {wanted}: only pools of {kinds} can. {use}"
+    advice = f"Use pool {listed(others)}." if others else "Create such a pool, or ask for another kind."
+    return f"{_describe_pools(names, pools)} cannot serve {description}: only pools of {kinds} can. {advice}"
 
 
 def _describe_pools(names: Sequence[str], pools: Pools) -> str:

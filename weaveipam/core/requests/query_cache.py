@@ -23,13 +23,13 @@ _T = TypeVar("_T")
 
 def cached(pools: Pools, key: Hashable, compute: Callable[[], _T]) -> _T:
     """Returns the cached result of `compute`, which must depend only on `pools` and `key` and not be None."""
-    known: _T | None = pools.cache.get(key)
-    if known is None:
-        known = compute()
+    value: _T | None = pools.cache.get(key)
+    if value is None:
+        value = compute()
         if len(pools.cache) >= CACHED_MAX:
             pools.cache.clear()
-        pools.cache[key] = known
-    return known
+        pools.cache[key] = value
+    return value
 
 
 def cache_key(request: PoolChoice, pools: Pools, node_labels: Mapping[str, str] | None) -> Hashable:
@@ -53,14 +53,14 @@ def _has_preallocations(pools: Pools, network: str) -> bool:
 
 def _selector_keys(pools: Pools, network: str) -> frozenset[str]:
     """Returns the keys of the namespace and pod labels by which a network's pools select."""
-    found: set[str] = set()
+    keys: set[str] = set()
     for name in _selective_pools(pools, network):
         for text in (pools[name].namespace_selector, pools[name].pod_selector):
             try:
-                found.update(requirement.key for requirement in parse_selector(text).requirements if text)
+                keys.update(requirement.key for requirement in parse_selector(text).requirements if text)
             except ValueError:  # the syntax of a later release, so this pool selects no pod
                 continue
-    return frozenset(found)
+    return frozenset(keys)
 
 
 def _label_values(subject: Subject, labels: frozenset[str]) -> Hashable:

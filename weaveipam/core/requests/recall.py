@@ -46,17 +46,20 @@ from weaveipam.core.state.sticky_names import sticky_name_of
 PAUSE_MAX = 8
 """The longest pause before a request for records is retransmitted, in multiples of `repeat_s`."""
 
-Ask: TypeAlias = Callable[[Peer, NameRequest, float], list[Step]]
+SendRequest: TypeAlias = Callable[[Peer, NameRequest, float], list[Step]]
 """A function that sends a request to a member that stores records. Its last argument is the current time."""
 
 
 class Recall:
-    """
-    Fetches the records of earlier identities, once for each identity. `ask` sends a request to an elector.
-    """
+    """Fetches the records of earlier identities once. `ask` sends a request to an elector."""
 
     def __init__(
-        self, local: LocalState, membership: MembershipView, rng: Random, state: AcceptorState, ask: Ask
+        self,
+        local: LocalState,
+        membership: MembershipView,
+        rng: Random,
+        state: AcceptorState,
+        ask: SendRequest,
     ) -> None:
         self._local = local
         self._membership = membership
@@ -78,9 +81,7 @@ class Recall:
     # Clients
 
     def _is_pending(self) -> bool:
-        """
-        Returns whether an earlier identity's records have yet to be fetched. If so, schedules the fetch.
-        """
+        """Returns whether the records have yet to be fetched, and schedules the fetch if so."""
         local = self._local
         is_due = not self._is_done and (self._was_removed or any(map(local.is_earlier, local.rings.owners)))
         if not (is_due or local.allocations.marks.has_unverified):
@@ -89,14 +90,14 @@ class Recall:
             self._retry.at = -math.inf
         return True
 
-    def holds_back(self, request: Allocate, existing: Allocation | None) -> bool:
+    def must_wait(self, request: Allocate, existing: Allocation | None) -> bool:
         """Returns whether a request must wait for the electors. `existing` is its key's allocation."""
         if existing is not None:
-            return self._is_in_question(existing)
+            return self._may_be_outdated(existing)
         is_plain = not (request.dry_run or sticky_name_of(request) or request.key.startswith((GATEWAY, NODE)))
         return request.durable and is_plain and self._is_pending()
 
-    def _is_in_question(self, allocation: Allocation) -> bool:
+    def _may_be_outdated(self, allocation: Allocation) -> bool:
         """Returns whether the electors' records may show that an allocation on the disk is outdated."""
         if self._local.allocations.marks.is_unverified(allocation):
             return True
@@ -114,7 +115,7 @@ class Recall:
             f"keys once a majority of the electors has confirmed them, but {obstacle}. Run weaveipam check."
         )
 
-    def why_unreleased(self, request: Release, is_lost: Callable[[Allocation], bool]) -> str | None:
+    def why_release_must_wait(self, request: Release, is_lost: Callable[[Allocation], bool]) -> str | None:
         """
         Explains why a release must be rejected for now, or returns None if it can proceed.
 
@@ -139,7 +140,7 @@ class Recall:
                 # outdated.
                 return f"{local.me.name} is still starting, and does not know key {key} yet. Try again."
             return self.why_waiting() if may_be_durable and self._is_pending() else None
-        if self._is_in_question(allocation):
+        if self._may_be_outdated(allocation):
             return self.why_waiting()
         if not (local.foreign.includes(allocation) and local.allocations.marks.is_confirmed(allocation)):
             return None
@@ -178,11 +179,11 @@ class Recall:
             return []
         if self._fetch is None:
             if not self._is_pending():
-                self._resend_ends()
+                self._resend_tombstones()
                 self._retry.stop()
                 return []
             if not self._state.config.by_majority:
-                return self._conclude(None, now)
+                return self._finish(None, now)
             rings = (RingRanges(ring, (Range(0, ring.family.size),)) for ring in self._local.pools.rings())
             electors, name = self._state.electors, self._local.me.name
             self._fetch = RecordFetch(rings, electors, self._rng, is_brief=True, origin=name)
@@ -193,7 +194,7 @@ class Recall:
             steps += self._ask_for_page(elector, now)
         return [*steps, *self._advance(now)]
 
-    def _resend_ends(self) -> None:
+    def _resend_tombstones(self) -> None:
         """Queues the tombstones for an earlier identity, which the previous process may not have sent."""
         local = self._local
         if self._is_done and any(map(local.is_earlier, local.rings.owners)):
@@ -229,15 +230,15 @@ class Recall:
         if not RULES.is_majority(electors, fetch.responses):
             may_reply = any(is_present(peer, self._membership) for peer in fetch.awaited)
             has_replied = RULES.is_majority(electors, {*fetch.responses, *fetch.unable})
-            return self._conclude(None, now) if has_replied and not may_reply else []
+            return self._finish(None, now) if has_replied and not may_reply else []
         if self._places is None:
-            return self._conclude([*chain(*fetch.responses.values())], now)
-        self._fetch = RecordFetch(self._spans(self._places), electors, self._rng, is_brief=False)
+            return self._finish([*chain(*fetch.responses.values())], now)
+        self._fetch = RecordFetch(self._second_phase_spans(self._places), electors, self._rng, is_brief=False)
         self._places = None
         self._retry.soon(now)
         return []
 
-    def _spans(self, places: Iterable[Place]) -> Iterator[RingRanges]:
+    def _second_phase_spans(self, places: Iterable[Place]) -> Iterator[RingRanges]:
         """
         Yields the addresses that the second phase asks about.
 
@@ -251,7 +252,7 @@ class Recall:
             for ring, runs in local.rings.all().items():
                 yield RingRanges(ring, tuple(run.range for run in runs.owned_by(peer)))
 
-    def _conclude(self, lists: list[NameList] | None, now: float) -> list[Step]:
+    def _finish(self, lists: list[NameList] | None, now: float) -> list[Step]:
         """Reconciles the disk with a quorum's lists and ends the fetch. With None, the disk is trusted."""
         records = None if lists is None else names_in_use(lists)
         steps = Comparison(self._local, self._membership, self._state.config, now).apply(records)

@@ -112,7 +112,7 @@ def ranges_after(
     """Returns the parts of the sorted ranges that come after the address in `place`."""
     ring, address = place
     # Only the last range that starts at or before the address can contain it, and so may need to be cut.
-    index = bisect_right(ranges, (ring, address.start), key=lambda each: (each[0], each[1].start))
+    index = bisect_right(ranges, (ring, address.start), key=lambda pair: (pair[0], pair[1].start))
     last_ring, last = ranges[max(0, index - 1)]
     if index > 0 and last_ring == ring and address.stop < last.stop:
         return [(ring, Range(address.stop, last.stop)), *ranges[index:]]

@@ -14,10 +14,10 @@ from weaveipam.core.protocol.requests.allocation import Collect, Release, Releas
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation, RingId
 from weaveipam.core.requests import shared_allocations
-from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
+from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.requests.explain import format_allocation
 from weaveipam.core.requests.name_claims import NameClaims
-from weaveipam.core.requests.name_releases import released_place
+from weaveipam.core.requests.name_releases import released_name_place
 from weaveipam.core.requests.replies import Replies
 from weaveipam.core.state.allocation_manager import AllocationManager
 from weaveipam.core.state.local_state import LocalState
@@ -50,7 +50,7 @@ class Releases:
             for waiting in self._waiting.of_key(request.network, request.key):
                 refusal = Refusal(Reason.CONFLICT, "the key was released while it waited")
                 steps += self._replies.refuse(waiting, refusal)
-        if (why := self._names.recall.why_unreleased(request, self._is_lost)) is not None:
+        if (why := self._names.recall.why_release_must_wait(request, self._is_lost)) is not None:
             return [*steps, Reply(request_id, Refusal(Reason.NOT_READY, why))]
         existing = None
         if request.key is not None:
@@ -63,11 +63,11 @@ class Releases:
             family, address = request.address
             ring = RingId(request.network, family)
             existing = self._local.allocations.at(ring, address)
-            elsewhere = self._why_elsewhere(ring, address) if existing is None else ""
-            if elsewhere:
-                return [Reply(request_id, Refusal(Reason.NOT_OWNER, f"{elsewhere}. Release it there."))]
+            other_node = self._why_elsewhere(ring, address) if existing is None else ""
+            if other_node:
+                return [Reply(request_id, Refusal(Reason.NOT_OWNER, f"{other_node}. Release it there."))]
         released = () if existing is None else (existing,)
-        name = released_place(request, released)
+        name = released_name_place(request, released)
         if name is not None and existing is None and self._is_moving(name):
             detail = f"{request.key} is being transferred between two daemons. Try again."
             return [*steps, Reply(request_id, Refusal(Reason.NOT_READY, detail))]
@@ -82,7 +82,7 @@ class Releases:
         )
 
     def _is_lost(self, allocation: Allocation) -> bool:
-        return self._confirmation.of(allocation) is OwnerResponse.LOST
+        return self._confirmation.of(allocation) is Verdict.LOST
 
     def _why_elsewhere(self, ring: RingId, address: int) -> str:
         """Describes which other node uses or owns an address. Returns "" if no other node does."""

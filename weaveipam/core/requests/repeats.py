@@ -16,7 +16,7 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.requests.history import Ending
 from weaveipam.core.protocol.values import Allocation
 from weaveipam.core.requests import shared_allocations
-from weaveipam.core.requests.confirmation import Confirmation, OwnerResponse
+from weaveipam.core.requests.confirmation import Confirmation, Verdict
 from weaveipam.core.requests.explain import format_allocation, why_over_node_limit
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.new_names import NewNames
@@ -52,7 +52,7 @@ class Repeats:
     def respond(self, waiting: WaitingClient, existing: Allocation, now: float) -> list[Step]:
         """Responds to a request with its existing allocation, rejects it, or leaves it waiting."""
         request, pools = waiting.request, self._local.pools
-        if (response := self._confirmation.of(existing)) is not OwnerResponse.CONFIRMED:
+        if (response := self._confirmation.of(existing)) is not Verdict.CONFIRMED:
             return self._handle_unconfirmed(waiting, existing, response, now)
         waiting.unconfirmed = False
         if existing.key == shared_allocations.key_for(request):
@@ -64,7 +64,7 @@ class Repeats:
         return self._reuse(waiting, existing, queries, now)
 
     def _handle_unconfirmed(
-        self, waiting: WaitingClient, existing: Allocation, response: OwnerResponse, now: float
+        self, waiting: WaitingClient, existing: Allocation, response: Verdict, now: float
     ) -> list[Step]:
         """
         Handles a repeated request whose addresses another daemon owns and has not confirmed.
@@ -75,16 +75,16 @@ class Repeats:
         another key.
         """
         must_keep = existing.durable or existing.ttl_s is not None or existing.shared
-        awaited = response is OwnerResponse.AWAITED or (must_keep and response is OwnerResponse.UNREACHABLE)
+        awaited = response is Verdict.AWAITED or (must_keep and response is Verdict.UNREACHABLE)
         if awaited and not waiting.late:
             # Ask the owner only once, because this request is retried after every reply about any address.
             if not waiting.unconfirmed:
                 self._confirmation.ask(now)
             waiting.unconfirmed = True
             return self._replies.wait(waiting)
-        if must_keep and response is not OwnerResponse.LOST:
-            return self._replies.refuse(waiting, self._confirmation.why_not(existing))
-        if shared_allocations.has_others(self._local.allocations, existing, waiting.request):
+        if must_keep and response is not Verdict.LOST:
+            return self._replies.refuse(waiting, self._confirmation.why_unconfirmed(existing))
+        if shared_allocations.has_other_containers(self._local.allocations, existing, waiting.request):
             detail = (
                 f"an address of key {existing.key} was given to another key too. "
                 "To see both: weaveipam conflicts"
@@ -103,12 +103,12 @@ class Repeats:
         if request.wants:
             fits = satisfies(existing, queries)
         else:
-            serving = {pool_slice.pool for query in queries for pool_slice in query.slices}
-            fits = existing.key == key or all(assigned.pool in serving for assigned in existing.given)
+            eligible_pools = {pool_slice.pool for query in queries for pool_slice in query.slices}
+            fits = existing.key == key or all(assigned.pool in eligible_pools for assigned in existing.given)
         users = shared_allocations.users_elsewhere(self._local, existing) if existing.waits else ()
         if users and not (fits and request.shared):
             return self._replies.refuse(
-                waiting, Refusal(Reason.IN_USE, shared_allocations.why_elsewhere(existing, users))
+                waiting, Refusal(Reason.IN_USE, shared_allocations.why_used_elsewhere(existing, users))
             )
         # With `exchange`, an idle name gets new addresses in place of those that no longer match.
         if (
@@ -149,10 +149,10 @@ class Repeats:
         return [*filter(None, (persist, attached)), *self._replies.respond(waiting, allocation, now)]
 
 
-def _has_families(kept: Allocation, queries: tuple[AddressQuery, ...]) -> bool:
+def _has_families(allocation: Allocation, queries: tuple[AddressQuery, ...]) -> bool:
     """
     Returns whether a name has the address families that a new pod would get.
 
     They can differ, because the pools may have gained or lost a family since the name got its addresses.
     """
-    return {assigned.family for assigned in kept.given} == {query.ring.family for query in queries}
+    return {assigned.family for assigned in allocation.given} == {query.ring.family for query in queries}

@@ -19,13 +19,13 @@ PAGE = 1000
 
 def list_replicas(local: LocalState, query: GetReplicas) -> RecordPage:
     """Returns one page of the replicas and tombstones for the addresses that belong to `query.node`."""
-    held = [
+    node_ranges = [
         (ring, run.range)
         for ring in sorted(local.rings.all())
         for run in local.rings[ring]
         if local.current_holder(run).name == query.node
     ]
-    if held and query.after is not None:
-        held = ranges_after(held, query.after)
-    spans = tuple(RingRanges(ring, tuple(ranges)) for ring, ranges in by_ring(held).items())
+    if node_ranges and query.after is not None:
+        node_ranges = ranges_after(node_ranges, query.after)
+    spans = tuple(RingRanges(ring, tuple(ranges)) for ring, ranges in by_ring(node_ranges).items())
     return local.names.page(RecordQuery(spans, is_brief=False), PAGE)

@@ -28,7 +28,7 @@ from weaveipam.core.state.replicas import is_durable_record, replica_of
 
 OVERDUE_S = 30.0
 """Seconds that an allocation may wait for its replica before `check` reports it."""
-PAIR = 2
+SELF_QUORUM_ELECTORS_MAX = 2
 """The number of electors up to which a single elector, the first, can be a quorum on its own."""
 SHOWN_MAX = 5
 """The most keys that the `unreplicated` problem lists."""
@@ -110,7 +110,7 @@ class Replication:
             return
         marks, me = self._local.allocations.marks, self._local.me
         # With so few electors, the record may survive at only one other member, so the mark identifies it.
-        is_pair = me in self._electors and len(self._electors) <= PAIR
+        is_pair = me in self._electors and len(self._electors) <= SELF_QUORUM_ELECTORS_MAX
         partner = min(peer for peer in stored_by if peer != me) if is_pair else None
         old = marks.of(allocation)
         # Keep an existing mark, unless it proves nothing, names another partner, or predates a removal with
@@ -140,7 +140,7 @@ class Replication:
         """Registers whether changed records are queued behind unacknowledged ones."""
         self._blocked_since = min(self._blocked_since, now) if is_blocked else math.inf
 
-    def note_skipped(self, members: Iterable[Peer]) -> None:
+    def note_missed(self, members: Iterable[Peer]) -> None:
         """Registers that some holders have missed a record, so that they get all records on their return."""
         self._skipped.update(members)
 
@@ -188,18 +188,18 @@ class Replication:
             return []
         allocations = self._local.allocations
         places = {**self._pending, **allocations.changed_names, **allocations.changed_durable}
-        found = (allocations.at(ring, address.start) for ring, address in places)
+        unreplicated = (allocations.at(ring, address.start) for ring, address in places)
         keys = [
             allocation.key
-            for allocation in found
+            for allocation in unreplicated
             if allocation is not None and (allocation.durable or allocation.name)
         ]
         if not keys:
             return []
-        shown = listed(keys[:SHOWN_MAX]) + (" and others" if len(keys) > SHOWN_MAX else "")
+        key_list = listed(keys[:SHOWN_MAX]) + (" and others" if len(keys) > SHOWN_MAX else "")
         detail = (
             f"no other daemon has confirmed a replica of {len(keys):,} durable allocations or sticky names "
-            f"({shown}), so they may be lost with the disk of {self._local.me.name}. Replication needs a "
+            f"({key_list}), so they may be lost with the disk of {self._local.me.name}. Replication needs a "
             "majority of the electors, or the other node in a cluster of two. Make sure that those daemons "
             "are reachable and upgraded"
         )

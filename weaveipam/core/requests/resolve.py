@@ -34,7 +34,7 @@ from weaveipam.core.protocol.values import (
 )
 from weaveipam.core.protocol.wording import listed
 from weaveipam.core.requests.pool_choice import (
-    TO_LIST,
+    LIST_POOLS_HINT,
     candidates,
     has_selectors,
     in_no_pool,
@@ -83,7 +83,7 @@ class AddressQuery:
             for overlap in space.assignable_within(addresses)
         ]
 
-    def suits(self, assigned: Assigned) -> bool:
+    def accepts(self, assigned: Assigned) -> bool:
         """Returns whether an allocated address or block satisfies the query."""
         return (
             assigned.family is self.ring.family
@@ -137,7 +137,9 @@ def _resolve_uncached(
         families = choice.families()
         if not families:
             family = int(want.family or Family.V4)
-            return Refusal(Reason.INVALID, f"no IPv{family} addresses in {_describe_pools(names)}. {TO_LIST}")
+            return Refusal(
+                Reason.INVALID, f"no IPv{family} addresses in {_describe_pools(names)}. {LIST_POOLS_HINT}"
+            )
         for family in families:
             query = choice.query(family)
             if isinstance(query, Refusal):
@@ -152,7 +154,10 @@ def _resolve_uncached(
 
 
 def _other_family_queries(
-    request: PoolChoice, named: Collection[Family], pools: Pools, node_labels: Mapping[str, str] | None
+    request: PoolChoice,
+    requested_families: Collection[Family],
+    pools: Pools,
+    node_labels: Mapping[str, str] | None,
 ) -> list[AddressQuery]:
     """
     Returns queries for the address families that the request does not specify, where a pool has them.
@@ -164,7 +169,7 @@ def _other_family_queries(
     if pool_names is None:
         pool_names = next((want.pools for want in request.wants if want.pools), ())
     local_first = any(want.local_first for want in request.wants)
-    families = (family for family in _families_of(pool_names, pools) if family not in named)
+    families = (family for family in _families_of(pool_names, pools) if family not in requested_families)
     wants = tuple(Want(family, pool_names, local_first=local_first) for family in families)
     if pool_names and not wants:
         return []
@@ -172,7 +177,9 @@ def _other_family_queries(
     if isinstance(queries, Refusal):
         return []
     return [
-        query for query in queries if query.ring.family not in named and not _is_fully_reserved(query, pools)
+        query
+        for query in queries
+        if query.ring.family not in requested_families and not _is_fully_reserved(query, pools)
     ]
 
 
@@ -247,17 +254,17 @@ def _with_existing_families(request: Allocate, existing: Allocation) -> Allocate
     unmatched = list(request.wants)
     wants: list[Want] = []
     for assigned in existing.given:
-        wanted = next((want for want in unmatched if want.family in {None, assigned.family}), None)
-        if wanted is not None:
-            unmatched.remove(wanted)
-        wants.append(wanted or Want(assigned.family))
+        matching_want = next((want for want in unmatched if want.family in {None, assigned.family}), None)
+        if matching_want is not None:
+            unmatched.remove(matching_want)
+        wants.append(matching_want or Want(assigned.family))
     return replace(request, wants=(*wants, *unmatched), other_families=False)
 
 
 def satisfies(existing: Allocation, queries: Sequence[AddressQuery]) -> bool:
     """Returns whether each address of an allocation matches the corresponding query."""
     return len(existing.given) == len(queries) and all(
-        query.suits(assigned) for assigned, query in zip(existing.given, queries, strict=True)
+        query.accepts(assigned) for assigned, query in zip(existing.given, queries, strict=True)
     )
 
 
@@ -324,9 +331,9 @@ class _Choice:
         size = 1 << (family.bits - length)
         within: Sequence[Range] | Refusal = want.within
         if want.index is not None:
-            within = self._indexed(want.index, ring)
+            within = self._address_at_index(want.index, ring)
         elif not want.within and size == 1:
-            within = self._preallocated(family)
+            within = self._preallocated_address(family)
         if isinstance(within, Refusal):
             return within
         slices = [PoolSlice(name, ring) for name in self.names]
@@ -347,8 +354,8 @@ class _Choice:
 
     def _first_range(self, pool_slice: PoolSlice) -> int:
         """Returns the index of the first requested range in which a pool slice has addresses."""
-        found = map(self.pools.spaces[pool_slice].assignable_within, self.want.within)
-        return next((index for index, addresses in enumerate(found) if addresses), 0)
+        overlaps = map(self.pools.spaces[pool_slice].assignable_within, self.want.within)
+        return next((index for index, addresses in enumerate(overlaps) if addresses), 0)
 
     def _fallback_slices(self, slices: Sequence[PoolSlice]) -> frozenset[PoolSlice]:
         """
@@ -360,8 +367,8 @@ class _Choice:
             return frozenset(slices[1:])
         if self.want.selector or self.node_labels is None:
             return frozenset()
-        plain = [pool_slice for pool_slice in slices if not self._is_preferred(pool_slice.pool)]
-        return frozenset(plain) if len(plain) < len(slices) else frozenset()
+        non_preferred = [pool_slice for pool_slice in slices if not self._is_preferred(pool_slice.pool)]
+        return frozenset(non_preferred) if len(non_preferred) < len(slices) else frozenset()
 
     def _is_preferred(self, name: str) -> bool:
         """
@@ -378,7 +385,7 @@ class _Choice:
         space = self.pools.spaces.get(pool_slice)
         return space is not None and (not within or any(map(space.assignable_within, within)))
 
-    def _indexed(self, index: int, ring: RingId) -> tuple[Range, ...] | Refusal:
+    def _address_at_index(self, index: int, ring: RingId) -> tuple[Range, ...] | Refusal:
         """Returns the address at position `index` in the first candidate pool that has the ring's family."""
         if self.want.within or self.want.prefix_length is not None:
             detail = "an index stands for one address. Leave out the range and the prefix length."
@@ -395,7 +402,7 @@ class _Choice:
         )
         return Refusal(Reason.INVALID, detail)
 
-    def _preallocated(self, family: Family) -> tuple[Range, ...]:
+    def _preallocated_address(self, family: Family) -> tuple[Range, ...]:
         """Returns the first address that a candidate pool has preallocated to the request's name, if any."""
         if self.request.name:
             for pool in self.names:
@@ -416,8 +423,8 @@ class _Choice:
         overlaps = [overlap for addresses in within for overlap in meeting(self.pools.whole(ring), addresses)]
         if not overlaps:
             return Refusal(Reason.NOT_FOUND, in_no_pool(text, ring.network))
-        found = self.pools.range_at(ring, overlaps[0].start)
-        pool = self.names[0] if found is None else found[0]
+        pool_range = self.pools.range_at(ring, overlaps[0].start)
+        pool = self.names[0] if pool_range is None else pool_range[0]
         if pool in self.names:
             detail = (
                 f"{text} cannot be allocated from pool {pool}, which sets it aside. Request another address."
@@ -449,14 +456,14 @@ def _describe_pools(names: Sequence[str]) -> str:
 def name_query(name: str, network: str, pools: Pools) -> AddressQuery | Refusal:
     """Returns the query for a name's hidden address, which a node must own before the name gets addresses."""
     ring, addresses = RingId(network, Family.V6), name_address(name)
-    found = pools.range_at(ring, addresses.start)
+    pool_range = pools.range_at(ring, addresses.start)
     # The name address is unusable if it is in no pool, or if it is excluded, for example by a limit.
-    if found is None or not any(pools.spaces_in(ring, addresses)):
-        taken = [pools.range_at(ring, part.start) for part in meeting(pools.whole(ring), NAMES)]
-        pool = next((other[0] for other in taken if other is not None), automatic_name(network))
+    if pool_range is None or not any(pools.spaces_in(ring, addresses)):
+        overlapping_pools = [pools.range_at(ring, part.start) for part in meeting(pools.whole(ring), NAMES)]
+        pool = next((other[0] for other in overlapping_pools if other is not None), automatic_name(network))
         detail = (
             f"network {network} cannot keep this name, because pool {pool} takes the place of its list of "
             f"names. You do not need a pool for names. To delete it: weaveipam pool delete {pool}"
         )
         return Refusal(Reason.NO_SUCH_POOL, detail)
-    return AddressQuery(ring, (pools.slice_for(found[0], ring, (addresses,)),), (addresses,), 1)
+    return AddressQuery(ring, (pools.slice_for(pool_range[0], ring, (addresses,)),), (addresses,), 1)

@@ -10,7 +10,7 @@ from weaveipam.core.protocol.name_pools import is_for_names
 from weaveipam.core.protocol.requests.routing import ALL, GetRouting, MemberAddresses, RoutingView
 from weaveipam.core.protocol.values import DEFAULT_NETWORK, Loan, Pool, RingId
 from weaveipam.core.protocol.wording import did_you_mean
-from weaveipam.core.requests.pool_choice import TO_LIST
+from weaveipam.core.requests.pool_choice import LIST_POOLS_HINT
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.node_blocks import ranges_of
 
@@ -19,7 +19,7 @@ CACHED_MAX = 4
 
 _RINGS = tuple(RingId(DEFAULT_NETWORK, family) for family in Family)
 
-_Spaces: TypeAlias = dict[str, list[tuple[Family, Range]]]
+_RangesByMember: TypeAlias = dict[str, list[tuple[Family, Range]]]
 """Address ranges with their family, by member name."""
 
 
@@ -56,35 +56,35 @@ class Routing:
         """
         rings, loans = map(local.rings.__getitem__, _RINGS), map(local.loans.of, _RINGS)
         # Comparing this tuple is cheap, because unchanged parts are identical objects.
-        basis = (state, host_changes, known, local.pools.revision, *rings, *loans, borrowed)
-        before, view = self._cache.get(query, (None, None))
-        if view is not None and basis == before:
+        inputs = (state, host_changes, known, local.pools.revision, *rings, *loans, borrowed)
+        cached_inputs, view = self._cache.get(query, (None, None))
+        if view is not None and inputs == cached_inputs:
             return view
         unknown = RoutingView(self._name, state, False, (), (), ())
-        fresh = self._view(query, local, borrowed, state) if known else unknown
+        fresh = self._build_view(query, local, borrowed, state) if known else unknown
         if view is None and len(self._cache) >= CACHED_MAX:
             self._cache.clear()
         # If the response is unchanged, keep returning the same object.
         view = view if view == fresh else fresh
-        self._cache[query] = basis, view
+        self._cache[query] = inputs, view
         return view
 
-    def _view(
+    def _build_view(
         self, query: GetRouting, local: LocalState, borrowed: Sequence[Loan], state: str
     ) -> RoutingView:
         pools, unrouted = _select_pools(query, tuple(local.pools))
-        owned: _Spaces = {self._name: []}
+        owned: _RangesByMember = {self._name: []}
         # The addresses that each member uses although another member owns them.
-        lent: _Spaces = {}
+        lent: _RangesByMember = {}
         for ring in _RINGS:
-            whole = union(addresses for pool in pools for addresses in ranges_of(pool, ring.family))
-            _collect_owners(local, ring, whole, owned)
+            pool_ranges = union(addresses for pool in pools for addresses in ranges_of(pool, ring.family))
+            _collect_owners(local, ring, pool_ranges, owned)
             for lent_out in local.loans.of(ring):
-                for piece in meeting(whole, lent_out.loan.range):
+                for piece in meeting(pool_ranges, lent_out.loan.range):
                     lent.setdefault(lent_out.holder.name, []).append((ring.family, piece))
             for addresses in union(loan.range for loan in borrowed if loan.ring == ring):
                 lent.setdefault(self._name, []).extend(
-                    (ring.family, piece) for piece in meeting(whole, addresses)
+                    (ring.family, piece) for piece in meeting(pool_ranges, addresses)
                 )
         members = tuple(
             MemberAddresses(name, self._host_of(name), tuple(owned.get(name, ())), tuple(lent.get(name, ())))
@@ -100,11 +100,11 @@ def _select_pools(
     """Returns the pools to route, and the name and reason for each requested pool that cannot be routed."""
     reasons = {pool.name: _why_unrouted(pool) for pool in pools}
     named = {*(query.pools or reasons)} - {ALL}
-    wanted = named.union(pool.name for pool in pools if ALL in query.pools and _has_gateway(pool))
-    routed = tuple(pool for pool in pools if not reasons[pool.name] and pool.name in wanted)
+    selected_names = named.union(pool.name for pool in pools if ALL in query.pools and _has_gateway(pool))
+    routed = tuple(pool for pool in pools if not reasons[pool.name] and pool.name in selected_names)
     for name in named:
         if name not in reasons:
-            reasons[name] = f"there is no pool {name}.{did_you_mean(name, reasons)} {TO_LIST}"
+            reasons[name] = f"there is no pool {name}.{did_you_mean(name, reasons)} {LIST_POOLS_HINT}"
     return routed, tuple((name, reasons[name]) for name in sorted(named) if query.pools and reasons[name])
 
 
@@ -124,9 +124,11 @@ def _why_unrouted(pool: Pool) -> str:
     return ""
 
 
-def _collect_owners(local: LocalState, ring: RingId, whole: Sequence[Range], owned: _Spaces) -> None:
-    """Adds each part of `whole` to `owned` under its owner's name, merging adjacent runs."""
-    for addresses in whole:
+def _collect_owners(
+    local: LocalState, ring: RingId, pool_ranges: Sequence[Range], owned: _RangesByMember
+) -> None:
+    """Adds each part of `pool_ranges` to `owned` under its owner's name, merging adjacent runs."""
+    for addresses in pool_ranges:
         start, stop, name = addresses.start, addresses.start, ""
         for run in local.rings[ring].within(addresses):
             if run.start > stop or run.owner.name != name:

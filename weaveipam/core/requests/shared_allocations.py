@@ -45,7 +45,7 @@ def existing_for(allocations: AllocationTable, request: Allocate) -> Allocation 
     """
     name = sticky_name_of(request)
     keys = (request.key, key_for(request), *([kept_key(name)] if name else []))
-    return next((found for key in keys if (found := allocations.get(request.network, key))), None)
+    return next((allocation for key in keys if (allocation := allocations.get(request.network, key))), None)
 
 
 def attach(allocations: AllocationTable, allocation: Allocation, request: Allocate) -> Persist | None:
@@ -74,7 +74,7 @@ def detach(allocations: AllocationTable, allocation: Allocation, gone: Collectio
     return Persist((allocations.record_of(allocation),), (), Durability.HOST)
 
 
-def has_others(allocations: AllocationTable, allocation: Allocation, request: Allocate) -> bool:
+def has_other_containers(allocations: AllocationTable, allocation: Allocation, request: Allocate) -> bool:
     """Returns whether containers on this node other than the requesting one use an allocation."""
     return any(
         key != request.key for key in allocations.containers.get((allocation.network, allocation.key), ())
@@ -105,17 +105,17 @@ def collect(allocations: AllocationTable, request: Collect) -> tuple[tuple[Alloc
 
 
 def join(
-    local: LocalState, waiting: WaitingClients, asking: Iterable[WaitingClient], allocation: Allocation
+    local: LocalState, waiting: WaitingClients, clients: Iterable[WaitingClient], allocation: Allocation
 ) -> list[Step]:
     """
-    Attaches the clients in `asking` to a shared allocation that another daemon has reported for their name.
+    Attaches the clients in `clients` to a shared allocation that another daemon has reported for their name.
 
     The clients get their response later, once the owners of the addresses have confirmed them for the key.
     """
     allocations = local.allocations
     joining = [
         client
-        for client in asking
+        for client in clients
         if (client.request.network, key_for(client.request)) == (allocation.network, allocation.key)
     ]
     in_use = any(allocations.within(ring, addresses) for ring, addresses in allocation.ranges)
@@ -133,16 +133,16 @@ def users_elsewhere(local: LocalState, allocation: Allocation) -> tuple[Peer, ..
     """Returns the other daemons whose containers share the addresses of a name, in sorted order."""
     if not len(local.loans) or not allocation.name:
         return ()
-    found = {
+    daemons = {
         lent.holder
         for ring, addresses in allocation.ranges
         for lent in local.loans.meeting(ring, addresses)
         if lent.loan.key == shared_key(allocation.name)
     }
-    return tuple(sorted(found))
+    return tuple(sorted(daemons))
 
 
-def why_elsewhere(allocation: Allocation, users: Iterable[Peer]) -> str:
+def why_used_elsewhere(allocation: Allocation, users: Iterable[Peer]) -> str:
     """Returns the error message for a name whose addresses are in use by containers on other nodes."""
     where = ", ".join(user.name for user in users)
     addresses = format_allocation(allocation)

@@ -17,10 +17,10 @@ from weaveipam.core.protocol.requests import Reason, Refusal
 from weaveipam.core.protocol.values import RingId
 from weaveipam.core.requests.explain import (
     why_late,
+    why_name_not_stored,
     why_name_unreachable,
     why_no_name_pool,
-    why_none,
-    why_unstored,
+    why_unavailable,
 )
 from weaveipam.core.requests.name_claims import NameClaims
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
@@ -60,21 +60,21 @@ class Shortage:
         if not self._local.readiness.admitted:
             return []
         for pool_slice in query.slices:
-            wanted = SpaceQuery(pool_slice, query.within, query.size)
-            if wanted not in waiting.failed:
-                waiting.query = wanted
-                return self._searches.start(wanted, now)
+            space_query = SpaceQuery(pool_slice, query.within, query.size)
+            if space_query not in waiting.failed:
+                waiting.query = space_query
+                return self._searches.start(space_query, now)
         reachable, failed = self._searches.reachable(), waiting.failed.values()
         silent = any(reachable.intersection(search.unresponsive) for search in failed)
-        unsure = silent or self.is_for_other_node(query) or self._has_unknown_owner(query)
-        if unsure and not any(search.in_use_at for search in failed):
+        is_inconclusive = silent or self.is_for_other_node(query) or self._has_unknown_owner(query)
+        if is_inconclusive and not any(search.in_use_at for search in failed):
             # Search again after a pause, because a member that did not respond or is not known yet may have
             # addresses.
             waiting.failed.clear()
             waiting.query = SpaceQuery(query.slices[0], query.within, query.size)
             self._searches.start_later(waiting.query, now + self._local.settings.round_pause_s)
             return []
-        refusal = why_none(self._local, query, waiting, reachable)
+        refusal = why_unavailable(self._local, query, waiting, reachable)
         if refusal.reason is Reason.EXHAUSTED:
             refusal = self._block_limits.why_full(query) or refusal
         return self._replies.refuse(waiting, refusal)
@@ -89,7 +89,7 @@ class Shortage:
         holder = None if query is None else self.holder_of_name(query.pool_slice.ring, query.within)
         place = name_place(waiting.request)
         if place is not None and (electors := self._names.why_waiting(place)):
-            why = why_unstored(waiting, electors)
+            why = why_name_not_stored(waiting, electors)
         elif holder is None or holder in self._searches.reachable():
             why = why_late(waiting, search, "" if ready else self._local.readiness.reason)
             if ready and query is None and not waiting.unconfirmed:
@@ -121,7 +121,5 @@ class Shortage:
         )
 
     def holder_of_name(self, ring: RingId, within: Sequence[Range]) -> Peer | None:
-        """
-        Returns the member that has a name address, or None if it has no owner or `within` is no name address.
-        """
+        """Returns the holder of `within` if that is a name address with an owner, and otherwise None."""
         return self._local.holder_at(ring, within[0].start) if is_name_address(within) else None

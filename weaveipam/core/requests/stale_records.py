@@ -19,7 +19,7 @@ from ring.ring import Peer
 from weaveipam.core.protocol.decisions import NameRecord, RingRanges
 from weaveipam.core.protocol.effects import Step
 from weaveipam.core.protocol.messages.names import NameReply
-from weaveipam.core.requests.recall import PAUSE_MAX, Ask
+from weaveipam.core.requests.recall import PAUSE_MAX, SendRequest
 from weaveipam.core.requests.record_fetch import RecordFetch
 from weaveipam.core.requests.replication import Replication
 from weaveipam.core.retry import Retry
@@ -47,7 +47,7 @@ class StaleRecords:
         membership: MembershipView,
         rng: Random,
         replication: Replication,
-        ask: Ask,
+        ask: SendRequest,
         check: Callable[[Iterable[NameRecord]], None],
         is_disk_current: Callable[[], bool],
     ) -> None:

@@ -20,7 +20,7 @@ from weaveipam.core.protocol.requests import Refusal
 from weaveipam.core.protocol.requests.allocation import Allocate
 from weaveipam.core.protocol.values import Allocation, Assigned
 from weaveipam.core.requests import shared_allocations
-from weaveipam.core.requests.explain import why_closed, why_unshared
+from weaveipam.core.requests.explain import why_blocked, why_service_pool_unavailable
 from weaveipam.core.requests.node_block_limits import NodeBlockLimits
 from weaveipam.core.requests.resolve import AddressQuery
 from weaveipam.core.requests.shortage import Shortage
@@ -60,9 +60,9 @@ class Supply:
             its block in a pool with `per_node`.
         """
         for query in queries:
-            closed = None if request.restoring else why_closed(self._local, query, request.key)
-            if (closed := closed or why_unshared(self._local, query, request)) is not None:
-                return closed
+            refusal = None if request.restoring else why_blocked(self._local, query, request.key)
+            if (refusal := refusal or why_service_pool_unavailable(self._local, query, request)) is not None:
+                return refusal
         if request.restoring:
             return self._block_limits.limit(queries, sticky=sticky, restoring=True)
         if self._local.pools.disabled_or_limited:  # a fast path, because there may be thousands of pools
@@ -83,15 +83,18 @@ class Supply:
         taken: list[Taken] = []
         steps: list[Step] = [*self.gateways.reserve_listed(request)]
         for query in queries:
-            found = self._take(query, waiting)
+            addresses = self._take(query, waiting)
             # If the address turns out to be a gateway, reserve it as such and take another one.
-            while found is not None and (gateway := self.gateways.reserve_taken(request, found)) is not None:
+            while (
+                addresses is not None
+                and (gateway := self.gateways.reserve_taken(request, addresses)) is not None
+            ):
                 steps.append(gateway)
-                found = self._take(query, waiting)
-            if found is None:  # all or nothing
+                addresses = self._take(query, waiting)
+            if addresses is None:  # all or nothing
                 self.put_back(taken)
                 return None, [*steps, *self._shortage.search(query, waiting, now)]
-            taken.append(found)
+            taken.append(addresses)
         return taken, steps
 
     def assigned(self, taken: Iterable[Taken]) -> tuple[Assigned, ...]:
@@ -118,15 +121,17 @@ class Supply:
         for pool_slice in query.slices:
             if is_free_elsewhere and pool_slice in query.fallback_slices:
                 return None  # a fallback pool is used only when the preferred ones are full everywhere
-            pool_space, wanted = self._local.pools.spaces[pool_slice], None
+            pool_space, space_query = self._local.pools.spaces[pool_slice], None
             if query.fallback_slices and not is_free_elsewhere:
-                wanted = SpaceQuery(pool_slice, query.within, query.size)
-                is_free_elsewhere = self._may_be_free_elsewhere(wanted, waiting)
+                space_query = SpaceQuery(pool_slice, query.within, query.size)
+                is_free_elsewhere = self._may_be_free_elsewhere(space_query, waiting)
             if not (pool_space.sequential or pool_space.space.free_count or pool_space.space.cooling_count):
                 continue  # a fast path, because there may be a thousand full pools
-            wanted = wanted or SpaceQuery(pool_slice, query.within, query.size)
-            cooling = query.exact or wanted in waiting.failed or self._searches.accepts_cooling(wanted)
-            if not (cooling or waiting.late or self._searches.is_lowest(wanted, waiting)):
+            space_query = space_query or SpaceQuery(pool_slice, query.within, query.size)
+            cooling = (
+                query.exact or space_query in waiting.failed or self._searches.accepts_cooling(space_query)
+            )
+            if not (cooling or waiting.late or self._searches.is_lowest(space_query, waiting)):
                 return None  # in a sequential pool, another member may have a lower address
             if query.ranged and len(query.within) > 1:
                 self._allocation_manager.restore_position(pool_slice, query.within, waiting.request.key)
@@ -142,11 +147,11 @@ class Supply:
             else None
         )
 
-    def _may_be_free_elsewhere(self, wanted: SpaceQuery, waiting: WaitingClient) -> bool:
+    def _may_be_free_elsewhere(self, space_query: SpaceQuery, waiting: WaitingClient) -> bool:
         """Returns whether a search on behalf of a client may still find addresses at another member."""
         if waiting.late or not self._local.readiness.admitted:
             return False
-        return wanted not in waiting.failed and not self._searches.has_failed(wanted)
+        return space_query not in waiting.failed and not self._searches.has_failed(space_query)
 
 
 def allocation_for(request: Allocate, addresses: tuple[Assigned, ...], name: str = "") -> Allocation:

@@ -17,23 +17,23 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.sticky_names import is_provisional
 
 
-def reusable(kept: Allocation, queries: Sequence[AddressQuery]) -> tuple[Assigned | None, ...]:
+def reusable_addresses(existing: Allocation, queries: Sequence[AddressQuery]) -> tuple[Assigned | None, ...]:
     """
-    Returns, for each query, an address of the name's allocation `kept` that satisfies it, or else None.
+    Returns, for each query, an address of the name's allocation `existing` that satisfies it, or else None.
 
     No address is returned twice.
     """
-    unused = list(kept.given)
-    found: list[Assigned | None] = []
+    unused = list(existing.given)
+    reused: list[Assigned | None] = []
     for query in queries:
-        suitable = next((assigned for assigned in unused if query.suits(assigned)), None)
+        suitable = next((assigned for assigned in unused if query.accepts(assigned)), None)
         if suitable is not None:
             unused.remove(suitable)
-        found.append(suitable)
-    return tuple(found)
+        reused.append(suitable)
+    return tuple(reused)
 
 
-def exchange(local: LocalState, kept: Allocation, given: Allocation, now: float) -> Persist:
+def exchange(local: LocalState, existing: Allocation, replacement: Allocation, now: float) -> Persist:
     """
     Replaces the allocation that is kept for a name with a new one, which may reuse some of its addresses.
 
@@ -41,18 +41,18 @@ def exchange(local: LocalState, kept: Allocation, given: Allocation, now: float)
 
     Args:
         local: The state of this node.
-        kept: The allocation that was kept for the name.
-        given: The new allocation. Its last address is the hidden name address, as in `kept`.
+        existing: The allocation that was kept for the name.
+        replacement: The new allocation. Its last address is the hidden name address, as in `existing`.
         now: The current time, in seconds on the monotonic clock.
 
     Returns:
         The write to persist before the client gets its response.
     """
-    if not is_provisional(kept):
-        local.lost_names.exchange(kept)
-    local.allocations.remove(kept)
-    local.allocations.add(given)
-    for address in kept.addresses:
-        if address not in given.addresses:
-            local.release(RingId(kept.network, address.family), address, now)
-    return Persist((Leased(given),), (Leased(kept).record_key,), Durability.HOST)
+    if not is_provisional(existing):
+        local.lost_names.exchange(existing)
+    local.allocations.remove(existing)
+    local.allocations.add(replacement)
+    for address in existing.addresses:
+        if address not in replacement.addresses:
+            local.release(RingId(existing.network, address.family), address, now)
+    return Persist((Leased(replacement),), (Leased(existing).record_key,), Durability.HOST)

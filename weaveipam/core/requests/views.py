@@ -15,7 +15,7 @@ from weaveipam.core.protocol.requests.remote import PoolCount
 from weaveipam.core.protocol.requests.status import GetRing, RingView
 from weaveipam.core.protocol.values import MemberBlock, Pool, RingId
 from weaveipam.core.protocol.wording import listed
-from weaveipam.core.requests.pool_choice import TO_LIST, in_no_pool
+from weaveipam.core.requests.pool_choice import LIST_POOLS_HINT, in_no_pool
 from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.node_blocks import block_size, blocks_of, pod_subnet, ranges_of
 from weaveipam.core.state.pools import PoolSlice
@@ -31,8 +31,8 @@ def pool_uses(
     The cost is linear in the number of ring entries in those pools.
     """
     foreign, pools = _count_foreign(local), local.pools
-    wanted = pools if names is None else (pools[name] for name in sorted(names) if name in pools)
-    return tuple(_pool_use(local, pool, reachable, foreign) for pool in wanted)
+    selected_pools = pools if names is None else (pools[name] for name in sorted(names) if name in pools)
+    return tuple(_pool_use(local, pool, reachable, foreign) for pool in selected_pools)
 
 
 def pool_counts(
@@ -50,10 +50,10 @@ def pool_counts(
         pool_space = local.pools.spaces[pool_slice]
         if not (pool_space.owned or all_pools) or is_automatic(local.pools[pool_slice.pool]):
             continue
-        place = pool_slice.pool, pool_slice.ring.family
-        before = counts.get(place, PoolCount(*place, 0, 0, 0, 0, 0))
-        counts[place] = PoolCount(
-            *place,
+        key = pool_slice.pool, pool_slice.ring.family
+        before = counts.get(key, PoolCount(*key, 0, 0, 0, 0, 0))
+        counts[key] = PoolCount(
+            *key,
             size=before.size + pool_space.size,
             owned=before.owned + pool_space.owned,
             used=before.used + pool_space.used - foreign.get(pool_slice, 0),
@@ -62,18 +62,18 @@ def pool_counts(
             reserved=before.reserved + (pool_space.size if pool_slice.reserved else 0),
             refill_below=max(before.refill_below, refill_below(local, pool_slice)),
         )
-    return tuple(counts[place] for place in sorted(counts))
+    return tuple(counts[key] for key in sorted(counts))
 
 
 def networks(names: Iterable[str], uses: Collection[PoolUse]) -> tuple[NetworkView, ...]:
     """Returns a view of each of the named networks, with totals over its pools."""
-    inside: dict[str, list[PoolUse]] = {}
+    uses_by_network: dict[str, list[PoolUse]] = {}
     for use in uses:
-        inside.setdefault(use.pool.network, []).append(use)
-    return tuple(_network(name, inside.get(name, ())) for name in names)
+        uses_by_network.setdefault(use.pool.network, []).append(use)
+    return tuple(_network_view(name, uses_by_network.get(name, ())) for name in names)
 
 
-def _network(name: str, uses: Collection[PoolUse]) -> NetworkView:
+def _network_view(name: str, uses: Collection[PoolUse]) -> NetworkView:
     names = tuple(use.pool.name for use in uses if not is_automatic(use.pool))
     uses = [use for use in uses if not is_for_names(use.pool)]
     return NetworkView(
@@ -92,7 +92,7 @@ def ring_view(local: LocalState, query: GetRing) -> RingView | Refusal:
     """Returns the entries of one ring, or a `Refusal` if the network has no pool of that family."""
     if query.ring not in local.pools.rings():
         network, family = query.ring
-        detail = f"network {network} has no IPv{int(family)} pools. {TO_LIST}"
+        detail = f"network {network} has no IPv{int(family)} pools. {LIST_POOLS_HINT}"
         return Refusal(Reason.NOT_FOUND, detail)
     return RingView(query.ring, tuple(local.rings[query.ring]))
 
@@ -115,14 +115,14 @@ def lookup(local: LocalState, me: Peer, query: Lookup, now: float) -> LookupResu
     if not 0 <= address < family.size:
         return Refusal(Reason.INVALID, f"{address} is no address of IPv{int(family)}")
     ring = RingId(query.network, family)
-    found = local.pools.range_at(ring, address)
-    if found is None:
+    pool_range = local.pools.range_at(ring, address)
+    if pool_range is None:
         return Refusal(Reason.NOT_FOUND, _in_no_pool(local, ring, address))
     run = local.rings[ring].at(address)
     owner = None if run is None else run.owner
     allocation = local.allocations.at(ring, address)
     left_s = None if allocation is None else local.allocations.expirations.left_s(allocation, now)
-    return LookupResult(allocation, owner, found[0], left_s)
+    return LookupResult(allocation, owner, pool_range[0], left_s)
 
 
 def _in_no_pool(local: LocalState, ring: RingId, address: int) -> str:
@@ -158,7 +158,7 @@ def _pool_use(
         withheld=owned - used - cooling - sum(free.values()),
         reserved=sum(free[pool_slice] for pool_slice in slices if pool_slice.reserved),
         parent=local.pools.parent(pool.name),
-        blocks=_blocks(local, pool),
+        blocks=_member_blocks(local, pool),
         spare=sum(
             _count_spare(local, pool_slice)
             for pool_slice in slices
@@ -177,9 +177,9 @@ def _count_unreachable(local: LocalState, pool_slice: PoolSlice, reachable: Coll
     )
 
 
-def _blocks(local: LocalState, pool: Pool) -> tuple[MemberBlock, ...]:
+def _member_blocks(local: LocalState, pool: Pool) -> tuple[MemberBlock, ...]:
     """Returns the members' blocks in a pool with `per_node`."""
-    found = (
+    blocks = (
         MemberBlock(peer, node_block.family, block)
         for node_block in pool.per_node
         for peer, block in blocks_of(
@@ -188,7 +188,7 @@ def _blocks(local: LocalState, pool: Pool) -> tuple[MemberBlock, ...]:
             block_size(pool, node_block.family),
         ).items()
     )
-    return tuple(sorted(found, key=lambda block: (block.family, block.range)))
+    return tuple(sorted(blocks, key=lambda block: (block.family, block.range)))
 
 
 def _count_spare(local: LocalState, pool_slice: PoolSlice) -> int:
@@ -197,7 +197,7 @@ def _count_spare(local: LocalState, pool_slice: PoolSlice) -> int:
     subnets = (
         pod_subnet(block.range, node_block)
         for node_block in pool.per_node
-        for block in _blocks(local, pool)
+        for block in _member_blocks(local, pool)
         if block.peer == local.me and node_block.family is block.family is pool_slice.ring.family
     )
     return space.free_count - sum(space.free_within(subnet.usable) for subnet in subnets)
@@ -205,8 +205,8 @@ def _count_spare(local: LocalState, pool_slice: PoolSlice) -> int:
 
 def _count_foreign(local: LocalState) -> dict[PoolSlice, int]:
     """Returns, for each pool slice, the number of addresses that are allocated here but owned by others."""
-    found: dict[PoolSlice, int] = {}
+    counts: dict[PoolSlice, int] = {}
     for loan, _ in local.foreign.loans(local.rings):
         for pool_slice, overlap in local.pools.areas_in(loan.ring, loan.range):
-            found[pool_slice] = found.get(pool_slice, 0) + overlap.size
-    return found
+            counts[pool_slice] = counts.get(pool_slice, 0) + overlap.size
+    return counts

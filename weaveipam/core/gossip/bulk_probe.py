@@ -1,8 +1,9 @@
 """
-Probes all the members that a removal lists in parallel, to determine quickly which of them are dead.
+Probes many members in parallel, to determine quickly which of them are dead.
 
-Normal probing checks one member per round, and rounds get longer if the helpers (the members that relay
-indirect probes) are dead too. After the loss of most of a cluster, the survivors would need minutes.
+This is used when an operator asks to remove a list of members. Normal probing checks one member per round,
+and rounds get longer if the helpers (the members that relay indirect probes) are dead too. After the loss of
+most of a cluster, the survivors would need minutes.
 
 A bulk probe counts unanswered pings instead of seconds, so a stall of this daemon does not shorten the time
 that a member has to respond. A ping counts only if other members respond in the same round, because otherwise
@@ -102,8 +103,8 @@ class BulkProbe:
         self._helper_replied = dict.fromkeys(helpers, False)
         for pings in self._pings.values():
             pings.sent += 1
-        # Most live members respond to the first ping, so it needs no detour. Later detours are staggered by
-        # name, which spreads the TCP connections over the rounds.
+        # Most live members respond to the first ping, so it is sent only directly. The later indirect pings
+        # are staggered by name, which spreads the TCP connections over the rounds.
         return [
             (peer, pings.sent > 1 and (pings.sent + sum(peer.name.encode())) % DETOUR_EVERY == 0)
             for peer, pings in self._pings.items()

@@ -26,7 +26,8 @@ ROUND_TRIP_FACTOR = 8
 """
 The factor between the lateness and the longest expected delay of a reply.
 
-A timer waits for half a batch on average, whereas a message waits for one and a half batches at each end.
+The daemon processes its inputs in batches. A timer waits for half a batch on average, whereas a message waits
+for one and a half batches at the sender and again at the receiver.
 """
 PAUSE_FACTOR = 4
 """The factor between the lateness and the extra pause between two bursts of gossip."""

@@ -1,10 +1,12 @@
 """
 Maintains the digests of the membership table, which `reconcile` compares during anti-entropy.
 
-Each member is assigned to a *place* (a hash bucket) by its name. Only members that are alive or suspect are
-included. Daemons drop dead members at different times, so comparing dead members would keep bringing them
-back. The digests also ignore whether a member is suspect, because a suspicion ends sooner than it could be
-compared.
+`reconcile` needs an integer position for each entry of a table, which it calls a *place*. A member's place is
+a hash bucket that is chosen by its name. A *share* is a message with the members in a range of places.
+
+Only members that are alive or suspect are included. Daemons drop dead members at different times, so
+comparing dead members would keep bringing them back. The digests also ignore whether a member is suspect,
+because a suspicion ends sooner than it could be compared.
 
 The stored digests also reveal entries that were corrupted in memory, so that those are never spread.
 """

@@ -2,9 +2,9 @@
 Tracks which wire version each peer supports, and handles packets from incompatible releases.
 
 Each packet's header contains the highest version that its sender supports (`Header.speaks`), and a sender
-always supports the previous version too. A `Dialect` is the codec for one version. A daemon writes the
-previous version until it learns that the receiver supports the current one. It is safe for this knowledge to
-be lost or wrong, because a peer that cannot read a packet immediately replies with its own version.
+always supports the previous version too. A daemon writes the previous version until it learns that the
+receiver supports the current one. It is safe for this knowledge to be lost or wrong, because a peer that
+cannot read a packet immediately replies with its own version.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class Versions:
         self._may_report = _rate_limiter(REPORT_INTERVAL_S, REPORTS_MAX)
 
     def dialect(self, target: Endpoint) -> Dialect:
-        """Returns the dialect in which to encode packets for an endpoint."""
+        """Returns the codec with which to encode packets for an endpoint."""
         return self._dialects.get(target, self._wire.common)
 
     def is_known(self, target: Endpoint) -> bool:
@@ -53,7 +53,8 @@ class Versions:
         """
         Returns whether the sender of a readable packet runs 0.2.0, and must therefore be rejected.
 
-        The packet's own version does not show that, because 0.4.0 also starts with the wire version of 0.2.0.
+        This checks the highest version that the sender supports. The version of the packet itself proves
+        nothing, because 0.4.0 also writes the wire version of 0.2.0 until it knows the receiver.
         """
         return header.speaks == VERSION_OF_0_2 < self._wire.own.version
 

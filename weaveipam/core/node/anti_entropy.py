@@ -5,8 +5,9 @@ This repairs whatever gossip has failed to deliver. A *ring* maps the addresses 
 their owners, and its entries are called *statements* or *runs*.
 
 `weaveipam.core.gossip.reconcile` implements the comparison, and this module supplies the *tables* to compare:
-one for each ring, and the membership table, whose name is None. A starting node uses the same mechanism to
-request everything that it lacks, with a `Sync`.
+one for each ring, and the membership table, whose name is None. The members exchange digests of the tables,
+and then *shares*, which contain the entries that differ. A starting node uses the same mechanism to request
+everything that it lacks, with a `Sync`.
 """
 
 from __future__ import annotations
@@ -34,9 +35,9 @@ from weaveipam.core.protocol.values import Endpoint, RingId
 from weaveipam.core.requests.address_manager import AddressManager
 
 REPLY_MARGIN = 4096
-"""How many statements and fingerprints one packet may trigger in reply, beyond twice the tables' size."""
+"""How many entries and fingerprints the replies to one packet may contain, beyond twice all entries."""
 RINGS_PER_ROTATION = 32
-"""The number of unchanged rings that a comparison includes, in rotation, while other rings are changing."""
+"""How many unchanged rings a comparison includes besides the changed ones. The rings take turns."""
 DECISION_WEIGHT = 0x9E3779B97F4A7C15
 """The weight of each decision in the fingerprint. It is odd, so different decision counts never collide."""
 

@@ -1,19 +1,24 @@
 """
 Holds back responses that may be wrong only because this daemon has missed a decision.
 
-A client can create a pool through one daemon, and immediately use it through another. Pool changes are
-numbered *decisions* of the electors (voting members). So before a daemon rejects a request that is allowed to
-wait, it asks the electors for the number of their last decision. This is sufficient because a quorum has
-accepted every decision that was reported to a client. If the daemon is behind, it fetches the electors'
-configuration and retries the request. If too few electors reply, the rejection is sent after a short wait.
+A client can create a pool through one daemon, and immediately use it through another daemon that has not
+heard of the pool yet. Pool changes are numbered *decisions* of the electors (voting members). So before a
+daemon rejects a request that is allowed to wait, it asks the electors for the number of their last decision.
+This is sufficient because a quorum has accepted every decision that was reported to a client. If the daemon
+is behind, it fetches the electors' configuration and retries the request. If too few electors reply, the
+rejection is sent after a short wait.
 
-A change that appears to have been made already waits in the same way, because a missed decision may have
-undone it. It succeeds only if a quorum replies.
+A success can be wrong too. If a client asks to create a pool that seems to exist already, a missed decision
+may have deleted that pool. Such a request therefore succeeds only if a quorum replies.
 
-The *question* to the electors is a `Decided` with a number that no cluster ever reaches, followed by a
-`PresenceQuery`. Every release replies to both in one packet: to the first with its own decision number, and
-to the second with the question's number. Since wire version 4, the packet also contains a `ConfigSum`, which
-reveals a proposal that the elector has accepted but does not know to be decided.
+The *question* to the electors reuses two existing messages, so that every release understands it:
+
+- A `Decided` with a number that no cluster ever reaches. The elector replies with its own decision number.
+- A `PresenceQuery` with the question's number. The elector echoes that number in the same packet, which
+  identifies the question that the packet responds to.
+
+Since wire version 4, the reply also contains a `ConfigSum`, which reveals a proposal that the elector has
+accepted but does not know to be decided.
 """
 
 from __future__ import annotations
@@ -115,7 +120,9 @@ class CatchUp:
         """The requests whose response is being held back, by request ID."""
         self._watched: dict[int, _HeldRequest] = {}
         """
-        The allocations that are waiting for addresses and the changes waiting for a decision, by request ID.
+        The requests that have no response yet, by request ID.
+
+        They are waiting for addresses or for a decision. `hold_reply` checks their response when it is ready.
         """
         self._question = process >> 2
         """The number of the last question. The shift leaves room to count up within 64 bits."""
@@ -142,8 +149,8 @@ class CatchUp:
         if held is None:
             return False
         if isinstance(held.request, Change):
-            # This member's own ballot has just heard from a quorum, but a decision learned from another
-            # member may be outdated.
+            # If this member has just made the decision itself, it has heard from a quorum and is up to date.
+            # A decision that it learned from another member may already be outdated.
             config = self._acceptor.state.config
             is_own = config is self._acceptor.proposed and config is not held.config
             if is_own or isinstance(reply.response, Refusal):
@@ -289,8 +296,8 @@ class CatchUp:
         """
         Returns when a request stops waiting for the electors.
 
-        An unconfirmed change waits at least until its deadline. Any other request does so only if waiting is
-        certain to help.
+        A change whose success is unconfirmed waits at least until its deadline. Any other request waits that
+        long only if this daemon knows that it is behind, or cannot vote yet.
         """
         if held.is_success:
             return max(held.deadline, held.timeout_at)

@@ -64,8 +64,8 @@ class DecisionFollower:
         """Applies the decisions completed since the last call, and proposes those that this node needs."""
         self._decisions.candidacies.leaves_cluster = self._manager.leaver.leaving
         steps = self._decisions.announce(now)
-        # Clients may be waiting for sticky names whose owners are unreachable, and only a decision can take
-        # those.
+        # Clients may be waiting for sticky names whose owners are unreachable. Only a decision can reassign
+        # those names to a reachable member.
         owners = self._manager.names.take_absent_owners()
         # If this daemon cannot vote yet, the clients that still wait will trigger the proposal again.
         if owners is not None and self._local.readiness.voting:

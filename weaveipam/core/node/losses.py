@@ -1,12 +1,14 @@
 """
 Notifies the daemon of lost sticky names and durable allocations, and of removals that may have lost some.
 
-Both are replicated as *records* to the electors (voting members) and, if there is only one elector, to one
-other member, its *standby*.
+To survive the loss of their daemon, sticky names and durable allocations are replicated as *records* to the
+electors (voting members). If there is only one elector, it replicates them to one other member, its
+*standby*.
 
-The remaining members never learn what a removed daemon had on its disk. They can only know that its records
-were not replicated to them. A removal without such evidence is not reported, so that routine autoscaling
-leaves no findings in `weaveipam check`.
+When a daemon is removed, the remaining members never learn what it had on its disk. They can only tell
+whether replication may have failed: either the cluster did not replicate yet, or it has lost half or more of
+its electors. Other removals are not reported, so that routine autoscaling leaves no findings in `weaveipam
+check`.
 """
 
 from __future__ import annotations
@@ -54,9 +56,9 @@ class LossWatch:
         """
         Returns a query for the sender's `Candidacy`, if needed, to send with the ack to its ping.
 
-        That message reveals which weaveipam release a member runs. Members announce it once, and only to
-        electors. So an elector may have missed it, a former elector may have missed an upgrade, and a standby
-        never receives it from the only elector.
+        A `Candidacy` reveals which weaveipam release a member runs, and therefore whether it replicates its
+        records. Members announce it once, and only to electors. So an elector may have missed it, a former
+        elector may have missed an upgrade, and a standby never receives it from the only elector.
         """
         electors = self._decisions.acceptor.state.config.electors
         known = self._decisions.candidacies.known(now).get(header.sender)
@@ -93,7 +95,12 @@ class LossWatch:
         return ""
 
     def _had_no_records(self, before: ClusterConfig, after: ClusterConfig, known: Container[Peer]) -> bool:
-        """Returns whether the lost electors replicated to this daemon, and it has no records from them."""
+        """
+        Returns whether the lost electors are known to have had no records.
+
+        That is the case if this daemon would have received their replicas, and stores none. `known` contains
+        the members whose `Candidacy` has arrived.
+        """
         if len(self._local.names) or after.kept:
             return False
         is_standby = len(before.electors) == 1 and before.electors[0] in known

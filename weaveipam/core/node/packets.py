@@ -3,7 +3,7 @@ Packs messages into as few packets as possible, in the receiver's protocol versi
 
 Small messages travel in datagrams, whose spare room is filled with gossip. Large ones travel on a stream. A
 configuration with many pools is encoded incrementally over several inputs, so that it does not stall the
-node. A `Dialect` is the codec for one protocol version.
+node.
 """
 
 from __future__ import annotations
@@ -32,7 +32,11 @@ ENCODE_BATCH = 200
 UNFINISHED_MAX = 64
 """The most packets that can await incremental encoding. Further ones are dropped, and requested again."""
 BALLOT_MESSAGES_MAX = 4
-"""The number of cached ballot messages: one for electors and one for other members, in both versions."""
+"""
+The size of the cache for `Prepare` and `Accept`.
+
+Electors and other members get different messages, in two versions.
+"""
 
 
 class Packets:
@@ -60,7 +64,7 @@ class Packets:
         self._unfinished: dict[tuple[Endpoint, int], Iterator[Sequence[Send] | None]] = {}
         """The incremental encoders in progress, by target and number of messages."""
         self._ballot_cache: deque[tuple[Dialect, Message, bytes]] = deque(maxlen=BALLOT_MESSAGES_MAX)
-        """The most recently encoded ballot messages, each with its dialect and its bytes."""
+        """The most recently encoded ballot messages, each with its codec and its bytes."""
         self.set_cluster_id(UNFORMED)
 
     def set_cluster_id(self, cluster_id: bytes) -> None:

@@ -1,8 +1,9 @@
 """
 Serves read-only requests, such as those for the status, the members, the pools and `check`.
 
-This module also determines which identities a removal request refers to, and builds the advice about
-unresponsive members that other components include in their error messages.
+This module also determines which identities a removal request refers to. An *identity* is a daemon's name
+plus an incarnation number, so a daemon that has lost its disk has several. Finally, the module builds the
+advice about unresponsive members that other components include in their error messages.
 """
 
 from __future__ import annotations
@@ -308,10 +309,11 @@ class Queries:
 
     def _still_running(self, name: str, removed: Collection[Peer], fenced: Collection[Peer]) -> list[Peer]:
         """
-        Returns the current identity of a name if it seems to be running, and only earlier ones were removed.
+        Returns the current identity of a daemon that is running, if only its earlier ones were removed.
 
-        This applies only if those identities were removed before the last request. The daemon may have
-        stopped a moment ago, in which case the operator means its current identity.
+        The operator may mean the current identity, because the daemon may have stopped just a moment ago, so
+        the response must not claim success. The result is empty if the last request itself removed an earlier
+        identity.
         """
         earlier = {peer for peer in removed if peer.name == name}
         member = self._gossip.members.get(name)

@@ -1,14 +1,14 @@
 """
 Forwards a client's request to other members, for example to find or release allocations, or get reports.
 
-The daemon that receives the client's request is the *asker*. It sends the request to the members that may
-have relevant data, and retransmits it until they reply. It responds to the client when all reachable members
-have replied, or when the client's deadline expires. The response also lists the *silent* members, which have
-not replied, so that the client can see that it is incomplete.
+The daemon that receives the client's request is the *asker*, and tracks the request as an *inquiry*. It sends
+the request to the members that may have relevant data, and retransmits it until they reply. It responds to
+the client when all reachable members have replied, or when the client's deadline expires. The response also
+lists the *silent* members, which have not replied, so that the client can see that it is incomplete.
 
-A lookup of name addresses (the hidden addresses of sticky names and cluster-wide keys) can succeed even if
-their owner is silent. If the name is unused, a decision takes it from that owner (see
-`requests.name_claims`), and the new owner replies.
+Sticky names and cluster-wide keys are looked up by their hidden *name address* (see `protocol.name_pools`).
+Such a lookup can succeed even if the owner of that address is silent. If the name is unused, a consensus
+decision reassigns it to a reachable member (see `requests.name_claims`), and the new owner replies.
 
 Any member may release the addresses of any other member. Members trust each other, because they all have the
 cluster's encryption keys.
@@ -65,7 +65,7 @@ from weaveipam.core.state.name_store import Place
 REPEAT_S = 0.25
 """Seconds until an unacknowledged request is retransmitted. The interval doubles each time."""
 NAME_CHECK_S = 0.05
-"""Seconds between checks whether a decision has taken names from a silent owner."""
+"""Seconds between checks whether a decision has reassigned the names of a silent owner."""
 RELEASES_MAX = 1024
 """How many replies to releases, and to batches of claims, are cached in case of a retransmission."""
 LOCAL_REQUEST_ID = -1
@@ -92,7 +92,7 @@ class _Inquiry:
     name_check_at: float = math.inf
     """For a lookup of names, when to check their silent owners next."""
     awaits_decision: bool = False
-    """Whether a decision may still take names from a silent owner."""
+    """Whether a decision may still reassign the names of a silent owner."""
     owners: set[Peer] = field(default_factory=set)
     """The owners of the names at the last check."""
 
@@ -296,7 +296,7 @@ class RemoteRequests:
         return [me, *sorted(peer for peer in known if peer != me and not removed(peer))]
 
     def _check_name_owners(self, inquiry: _Inquiry, now: float) -> list[Step]:
-        """Asks for a decision that takes unused names from silent owners, and then queries the new owners."""
+        """Requests a decision that reassigns the unused names of silent owners, and queries the new ones."""
         steps: list[Step] = []
         owners = self._relevant_members(inquiry.request)
         if inquiry.awaits_decision and set(owners) != inquiry.owners:

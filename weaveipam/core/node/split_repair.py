@@ -1,10 +1,13 @@
 """
 Restores what running containers need after this member has abandoned its configuration in a split.
 
-In a *split* (see `splits`), members have conflicting results for the same decision, and one side adopts the
-other's configuration. That configuration may lack the pools of addresses that are in use on this member. The
-other side's electors (voting members) may also never have added this member to their *roster*, the list of
-admitted members. This module fixes both through ordinary decisions and admission requests.
+In a *split* (see `splits`), members have conflicting results for the same decision, and the losing side
+adopts the configuration of the winning side. That causes two problems for a member on the losing side:
+
+- A pool that only the losing side had is *lost*, although containers may still use its addresses. This module
+  proposes the pool again.
+- The winning side's electors (voting members) may never have admitted this member, so it is missing from
+  their *roster*. This module asks them for admission.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ from weaveipam.core.state.local_state import LocalState
 from weaveipam.core.state.membership_view import MembershipView, as_identity
 
 SUFFIX = "-split"
-"""The name suffix of a pool that holds the remainder of a lost pool that conflicts with the winning side."""
+"""The name suffix of the pool that replaces a lost pool, if the lost pool conflicts with an existing one."""
 STEM_MAX = 48
 """The most characters of the lost pool's name that precede `SUFFIX`, so that the result is a valid name."""
 
@@ -41,7 +44,7 @@ class SplitRepair:
         self._local = local
         self._membership = membership
         self._lost: list[Pool] = []
-        """The abandoned pools with addresses that are in use on this node, but no longer in any pool."""
+        """The lost pools whose addresses are still in use on this node."""
         self._proposed: Change | None = None
         """The change that was last proposed, if any."""
         self._admitted_by: set[Peer] | None = None

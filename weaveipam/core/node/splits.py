@@ -154,8 +154,8 @@ class Splits:
             return []
         if self._acceptor.state.config is before:
             return steps
-        # Take over the sender's older digests. After a split, this member's own belong to the abandoned
-        # history.
+        # Copy the sender's older digests. After a split, discard this member's own digests, because they
+        # describe the abandoned configurations.
         earlier = {number: digest for number, digest in message.history if number < config.number}
         self._history = earlier if is_split else earlier | self._history
         if not is_split:

@@ -1,12 +1,16 @@
 """
-Takes a member from its start to the point where it serves clients.
+Decides when a daemon that has started may serve clients.
 
-The node first syncs with other members, to learn what has changed since it stopped. It also asks its
-*witnesses*, the members that store its rollback *mark*, whether its store is up to date (see
-`RollbackWitness`). It starts serving once it has both replies. If no member replies, a node that was a member
-before serves alone after `sync_wait`.
+A restarted daemon must not trust its disk immediately: addresses may have changed owners while it was down,
+and the disk may have been restored from a snapshot. So the node does two things first:
 
-While the node is serving, this module keeps trying to reach members that it has lost contact with.
+- It sends a `Sync` to other members, to learn what has changed since it stopped.
+- It compares its *mark*, a counter of its writes, with the copies that a few other members store. Those
+  members are its *witnesses* (see `RollbackWitness`).
+
+The node starts serving once it has both replies. If no member replies, a node that was a member before serves
+alone after `sync_wait`. While the node is serving, this module keeps trying to reach members that it has lost
+contact with.
 """
 
 from __future__ import annotations
@@ -50,7 +54,9 @@ WITNESS_TIMEOUT_S = 10.0
 REJOIN_S = 5.0
 """Seconds between attempts to reach configured or previously known members that are not seen alive."""
 AUDIT_S = 10.0
-"""Seconds between incremental checks for memory corruption. 100,000 ring entries take about 70 minutes."""
+"""
+Seconds between incremental checks for memory corruption. Checking 100,000 ring entries takes 70 minutes.
+"""
 
 
 class Startup:
@@ -205,9 +211,9 @@ class Startup:
         """
         Syncs with other members before this node serves, or while it sees no live member.
 
-        A serving node that does see members only greets known endpoints at which it sees none. This is
-        necessary because after restarts on both sides of a network partition, neither side knows a member of
-        the other, and a daemon that has lost its store could form a second cluster.
+        Otherwise the node only announces itself to the known endpoints at which it sees no live member. That
+        is necessary after restarts on both sides of a network partition, because neither side then knows a
+        member of the other, and a daemon that has lost its store could form a second cluster.
         """
         if self._sync.at > now:
             return []

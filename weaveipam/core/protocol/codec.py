@@ -6,8 +6,10 @@ each message is `[tag, field, ...]`. An unencrypted packet also has a four-byte 
 byte. A record is a version byte, an eight-byte digest, and the msgpack array `[tag, field, ...]`. Both
 formats use only arrays, integers, strings, bytes, booleans and None. Maps and extension types are rejected.
 
-To change a message, increment `WIRE_VERSION`. A `Wire` reads and writes the current version and the previous
-one, and omits whatever is new when it writes the previous one.
+Two releases run side by side during a rolling upgrade, so each release supports two wire versions. A
+`PacketCodec` handles one version, and a `Wire` holds the codecs for the current and the previous one. The
+codec for the previous version omits all newer messages and fields. To change a message, increment
+`WIRE_VERSION` and follow these rules:
 
 - Give a new message a new tag, and set its `SINCE` to the new version.
 - Append a new field to its class, with a default and a `Since` annotation.
@@ -202,7 +204,7 @@ OPTIONAL_KINDS = frozenset(
     for kind in (records.StoredName, records.EndedName, records.NamesListed, records.Cooled, records.Recalled)
 )
 """
-The kinds of records (see `RecordKey.kind`) that a release is allowed not to know.
+The kinds of records (see `RecordKey.kind`) that an older release may safely ignore.
 
 The store keeps these records in a separate table. A release that does not know one of the kinds starts
 without its records, and leaves them unchanged. Once a kind has been released, it must never be added to this
@@ -211,7 +213,7 @@ set or removed from it.
 
 
 def _index_by_tag(classes: Mapping[int, type], style: Style) -> tuple[dict[type, int], dict[int, Codec]]:
-    """Returns tags by class and codecs by tag, omitting the classes in `style.lacking`."""
+    """Returns tags by class and codecs by tag, skipping the classes in `style.omitted`."""
     known = {tag: cls for tag, cls in classes.items() if cls.__name__ not in style.lacking}
     return {cls: tag for tag, cls in known.items()}, {tag: codec_of(cls, style) for tag, cls in known.items()}
 
@@ -592,7 +594,7 @@ def value_digest(value: object) -> int:
 
 @lru_cache(1 << 16)
 def member_digest(peer: Peer, endpoint: Endpoint, refutation: int, key: bytes) -> tuple[int, int]:
-    """Returns a 16-bit hash of a member's name, and a 64-bit digest of all arguments."""
+    """Returns a 16-bit hash of a member's name, which selects its bucket, and a digest of its entry."""
     place = blake2b(peer.name.encode(), digest_size=2, key=key).digest()
     content = _pack((peer, endpoint, refutation))
     return int.from_bytes(place, "big"), int.from_bytes(

@@ -1,7 +1,11 @@
 """
 Computes digests of the cluster configuration.
 
-Members compare these digests to detect a split brain, in which two different decisions have the same number.
+The configuration is the result of a numbered sequence of consensus decisions (see `decisions`). Members
+compare its digest to detect a split brain, in which two different decisions have the same number.
+
+A cluster can have thousands of pools, and a decision changes only a few. The pools therefore enter the digest
+as a sum of their individual digests, which can be updated without hashing all of them again.
 """
 
 from __future__ import annotations
@@ -34,8 +38,9 @@ def config_digest(config: ClusterConfig, known: PoolSum) -> int:
     """
     Returns a 64-bit digest of a configuration. The digest is never 0.
 
-    It covers the pools, networks, electors and closed members, but only those removals and ownership changes
-    that the last decision made. That is enough, because members compare their digests before each decision.
+    It covers the pools, the networks, the electors, and the members whose removal is pending (`closed`). Of
+    the removals and ownership changes, it covers only those that the last decision made. That is enough,
+    because members compare their digests before each decision.
 
     Args:
         config: The configuration to hash.

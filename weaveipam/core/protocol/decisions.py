@@ -1,11 +1,21 @@
 """
 The value types of decisions, and the cluster configuration that decisions produce.
 
-A decision is one instance of Paxos, in which the members agree on a `Command`. Decisions are numbered from 1,
-and applying their commands in order yields the `ClusterConfig`. A *statement* is a versioned run of the ring,
-which assigns a range of addresses to an owner.
+Changing a pool or removing a dead member requires consensus. A *decision* is one instance of Paxos, in which
+the members agree on a `Command`. Decisions are numbered from 1, and applying their commands in order yields
+the `ClusterConfig`. `weaveipam.core.decisions` implements the protocol, and docs/design/safety.md explains
+it.
 
-`weaveipam.core.decisions` implements the protocol, and docs/design/safety.md explains it.
+This module uses the following terms:
+
+- A *statement* is an entry of the ring, which assigns a range of addresses to an owner. Its version is a
+  *token*, `(generation, epoch)`. A decision sets the generation, and each transfer raises the epoch.
+- A *fenced* member is being removed, and the other members have promised to ignore it.
+- A *closed* member has been voted out, but a later decision still has to reclaim its addresses.
+- An *absent* member has been marked as unreachable by a decision. It remains a member.
+- A *name* is a sticky name or a cluster-wide key. The ring represents it by a *name address*, whose owner
+  controls the name (see `name_pools`).
+- A *kept* allocation survives the removal of its daemon, and the new owner of its addresses adopts it.
 """
 
 from __future__ import annotations
@@ -51,9 +61,10 @@ A daemon that has missed more removals takes a new identity, because its own may
 
 SURVIVORS_SKIP = 1_000_000
 """
-How many decision numbers the survivors skip after a loss of quorum.
+How many decision numbers the surviving members skip after they have lost the quorum.
 
-This is more than the lost electors can have used without the survivors' knowledge.
+The lost electors may have made decisions that the survivors never heard of. The gap is larger than any such
+sequence, so no decision number is used twice.
 """
 
 _NAME = attrgetter("name")
@@ -92,7 +103,7 @@ class NameRecord:
 
     ring: RingId
     address: Range
-    """The name address. An allocation without a name is filed under one of its own addresses."""
+    """The address under which the record is filed: the name address, or else one of the allocated ones."""
     token: Token
     """The token of `address` when its owner sent the record. A later use has a higher token."""
     kept: Allocation | None = None
@@ -107,7 +118,8 @@ class NameRecord:
     """
     For an allocation without a name, the node at which clients request its key.
 
-    It stays the same while an heir has the allocation. COMPAT(0.4.0, running): that release drops this field.
+    It stays the same after another member has inherited the allocation. COMPAT(0.4.0, running): that release
+    drops this field.
     """
 
     @property
@@ -122,15 +134,14 @@ class NameRecord:
 
 @dataclass(frozen=True, slots=True)
 class RecordPage:
-    """
-    One page of the name records that a member stores.
-
-    `names`, `ended` and `listed` have the same meaning as in `Promise`.
-    """
+    """One page of the name records that a member stores."""
 
     names: tuple[NameRecord, ...]
+    """The records of the names in use."""
     ended: tuple[NameRecord, ...]
+    """The tombstones of the names that were released since the member last received a complete list."""
     listed: int
+    """The number of the decision that delivered that complete list, or 0 if there is none."""
     is_cut: bool
     """Whether the page is truncated, so that more records may follow at higher addresses."""
 
@@ -177,7 +188,7 @@ class Command:
     closes: tuple[Peer, ...] = ()
     """The members to close, sorted. They are removed, but a later decision reclaims their addresses."""
     all_promised: bool = False
-    """Whether every remaining member has promised, and so has the statements of all earlier decisions."""
+    """Whether every remaining member took part in the ballot, and so knows all earlier statements."""
     skips: int = 0
     """How many decision numbers to skip before this decision. See `SURVIVORS_SKIP`."""
     kept: Annotated[tuple[Allocation, ...], Mark.BULKY] = ()
@@ -223,7 +234,7 @@ class ClusterConfig:
     statements: tuple[RingRuns, ...] = ()
     """The statements of past decisions that a member may have missed while it was down, grouped by ring."""
     kept: Annotated[tuple[Allocation, ...], Mark.BULKY] = ()
-    """The `Command.kept` of the decisions in `statements`. Use `still_kept`, which omits stale entries."""
+    """The `Command.kept` of the decisions in `statements`. `still_kept` omits the stale entries."""
     absent: Annotated[tuple[Absence, ...] | None, Since(4)] = None
     """The members that are marked as absent, sorted. None while a member may still run 0.3.0."""
 
@@ -239,12 +250,13 @@ class ClusterConfig:
 
     @property
     def still_kept(self) -> tuple[Allocation, ...]:
-        """The allocations in `kept`, except for released names that a later decision has found unused."""
+        """The allocations in `kept`, except for sticky names that a later decision has found unused."""
         if not self.kept or self.absent is not None:
-            return self.kept  # only 0.3.0 leaves such names in the list
+            return self.kept  # only 0.3.0 leaves released names in the list
         tokens = {run.token for statement in self.statements for run in statement.runs}
-        # A removal also repeats the last transfers of the removed members. Those statements are older than
-        # the removal, and have a non-zero epoch.
+        # Find the number of the decision that removed the members. It is the lowest generation among the
+        # statements with epoch 0. The other statements repeat the last transfers of the removed members, and
+        # are older than the removal.
         removal = min((token.generation for token in tokens if not token.epoch), default=math.inf)
         if all(token.generation <= removal for token in tokens):
             return self.kept

@@ -152,8 +152,8 @@ class TakeNewIdentity:
     """
     Whether to keep the name records that this daemon stored as an elector, until the next decision.
 
-    If all electors were restored from snapshots, these records are the only source of names for the decision
-    that removes their earlier identities.
+    This matters if all electors were restored from snapshots. The decision that removes their earlier
+    identities can then learn which sticky names are in use only from these records.
     """
 
 

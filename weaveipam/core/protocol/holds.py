@@ -1,12 +1,14 @@
 """
-Finds the addresses of a pool that are on *hold*.
+Finds the addresses of a pool that are on *hold* while a backup is being restored.
 
-While a backup is being restored, a hold keeps each address in the backup from being allocated to other
-clients, until the restore has allocated it to its original key.
+A restore allocates the addresses in the backup to their original keys, one after another. Meanwhile, the
+cluster keeps serving other clients, which could be given those same addresses. To prevent that, the restore
+first puts the addresses on hold by reserving them in their pool.
 
-A held address is in `PoolRange.reserved`, but not in the operator's `reserve` setting (`PoolRange.written`).
-This has two advantages: daemons that predate holds do not allocate the address either, and the hold is not
-part of the pool's definition, which WeavePools and configuration files overwrite.
+A hold has no field of its own. An address is on hold if it is in `PoolRange.reserved`, although it is not the
+gateway and the operator's `reserve` setting (in `PoolRange.written`) does not list it. This has two
+advantages. Daemons that predate holds do not allocate the address either. And the hold survives when a
+WeavePool or a configuration file overwrites the pool's settings.
 """
 
 from __future__ import annotations

@@ -2,7 +2,8 @@
 The allocation keys and sticky names that have a special meaning to the daemon.
 
 A *key* is the ID of an allocation. A *sticky name* reserves addresses after their release, for the next
-request with the same name.
+request with the same name. For example, when the pod with the sticky name `db` stops, the name becomes
+*idle*, and its addresses move to the key `name/db` until the next pod asks for them.
 
 Clients normally choose their own keys. The prefixes here are special, mostly because weaveipam itself
 allocates addresses under them. For encryption keys, see `keyring`.
@@ -47,11 +48,11 @@ def is_of_node(key: str, node: str) -> bool:
 
 
 KEPT = "name/"
-"""The prefix of the keys that hold a sticky name's addresses while no container uses them."""
+"""The prefix of the keys that hold the addresses of idle sticky names."""
 
 
 def kept_key(name: str) -> str:
-    """Returns the key that holds a sticky name's addresses while no container uses them."""
+    """Returns the key that holds a sticky name's addresses while the name is idle."""
     return KEPT + name
 
 
@@ -60,7 +61,7 @@ SHARED = "shared-name/"
 
 
 def shared_key(name: str) -> str:
-    """Returns the key that holds a name's addresses while containers share them, at any daemon."""
+    """Returns the key that holds a sticky name's addresses while several containers use them together."""
     return SHARED + name
 
 
@@ -74,7 +75,11 @@ def cluster_name(key: str) -> str:
 
 
 def is_shared(key: str, other: str) -> bool:
-    """Returns whether two keys belong to the same shared name, and so may hold the same addresses."""
+    """
+    Returns whether two keys may hold the same addresses, because both represent one shared name.
+
+    One of the keys must be the name's `shared_key`. The other can be the same key, or the name's `kept_key`.
+    """
     name = next((text.removeprefix(SHARED) for text in (key, other) if text.startswith(SHARED)), None)
     return name is not None and {key, other} <= {shared_key(name), kept_key(name)}
 

@@ -1,12 +1,13 @@
 """
 The internal pools of name addresses, and helpers that hide them from users.
 
-Each sticky name or cluster-wide key hashes to a *name address* in `NAMES`, and the owner of that address
-controls the name. `state.sticky_names` explains the mechanism.
+A sticky name or a cluster-wide key must be controlled by exactly one daemon at a time. The ring already
+guarantees that for addresses, so names reuse it: each name hashes to a *name address* in the unroutable range
+`NAMES`, and the owner of that address controls the name. `state.sticky_names` explains the mechanism.
 
-A network gets its *automatic* name pool when it first needs one. If an operator or the 0.1.0 controller has
-created a name pool explicitly, that pool is used instead, and the API lists it so that its creator can find
-it.
+Like all addresses, name addresses belong to a pool. A network gets its *automatic* name pool when it first
+needs one. If an operator or the 0.1.0 controller has created a name pool explicitly, that pool is used
+instead, and the API lists it so that its creator can find it.
 """
 
 from __future__ import annotations

@@ -1,9 +1,14 @@
 """
 The node profile, which describes a node's interfaces and the Service addresses that it can announce.
 
+One node announces each Service address. Every daemon computes which node that is from the profiles of all
+nodes, so they all reach the same result. A node *holds* an address while the address is configured on one of
+its interfaces. Nodes also probe each other, and publish the results so that addresses can fail over.
+
 `weaveipam routes` reports the profile to its daemon. The daemon adds the facts that follow from the node's
-labels, and publishes the result by gossip. Both steps use JSON, and readers ignore unknown keys. Attributes
-that are described as not published only travel from `weaveipam routes` to its daemon.
+labels, and publishes the result by gossip. Both steps use JSON, whose keys are the attribute names below, and
+readers ignore unknown keys. Attributes that are described as not published only travel from `weaveipam
+routes` to its daemon.
 """
 
 from __future__ import annotations
@@ -103,7 +108,7 @@ class NodeProfile(NamedTuple):
     probe_results: ProbeResults = ProbeResults()
     terms: Mapping[str, int] | None = None
     """
-    The published form of `held`, with a term number for each address.
+    The published form of `held`, which maps each address to its election term.
 
     If two nodes hold the same address, the node with the higher term keeps it. None means that the node
     chooses announcers by hash alone, as all releases up to 0.3.0 do.

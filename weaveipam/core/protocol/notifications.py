@@ -1,7 +1,9 @@
 """
 The notifications that a node sends to the other components of its daemon.
 
-Components react to these notifications and never to the log, so the wording of log events is free to change.
+The node is the daemon's state machine, and performs no I/O. It returns a notification in a `Notify` effect
+when something has happened that concerns, for example, the event stream or the health checks. Those
+components never parse the log, so the wording of log events is free to change.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from weaveipam.core.protocol.requests.remote import ClaimsWanted
 
 @dataclass(frozen=True, slots=True)
 class Ready:
-    """The node has been admitted and serves clients. Earlier pool changes were not notified."""
+    """The node has joined the cluster and serves clients. Pool changes are notified only from now on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -23,6 +25,7 @@ class DecisionsApplied:
     """The node has applied one or more decisions. The fields list the affected members and pools by name."""
 
     absent_members: tuple[str, ...] = ()
+    """The members that have been marked as unreachable. They remain members."""
     closed_members: tuple[str, ...] = ()
     """The members whose removal has been decided, but whose addresses are not reclaimed yet."""
     removed_members: tuple[str, ...] = ()
@@ -33,7 +36,7 @@ class DecisionsApplied:
 
 @dataclass(frozen=True, slots=True)
 class InspectionWanted:
-    """A client is waiting for the state of this host's network. The daemon responds with `ReportNetwork`."""
+    """A client has requested a network check of this host. The daemon responds with `ReportNetwork`."""
 
     inspection: Inspection
 
@@ -49,7 +52,7 @@ LossKind: TypeAlias = Literal["store-cut", "records-may-be-lost", "allocation-lo
 
 @dataclass(frozen=True, slots=True)
 class Loss:
-    """Records have been lost, or may have been. `check` reports this until an operator acknowledges it."""
+    """Allocations or names were lost, or may have been. `check` reports this until it is acknowledged."""
 
     kind: LossKind
     subject: str

@@ -2,12 +2,15 @@
 The records that a daemon stores on its disk.
 
 The store maps each `record_key` to one record, so a record replaces the earlier one with the same kind and
-key.
+key. The class names are part of the disk format, so some of them predate the current terms. For example,
+`Born` holds the cluster's genesis, and `Leased` holds an allocation.
 
-Each class sets `raises_mark`, which determines whether writing the record raises the daemon's rollback mark:
-the counter that reveals a disk that was restored from a snapshot. It is true if clients or other members rely
-on the record, and the daemon has no other way to notice that the record is missing. See
-`weaveipam.core.forming.rollback`.
+To detect that its disk was restored from a snapshot, a daemon keeps a counter of its changes, the *rollback
+mark* (see `weaveipam.core.forming.rollback`). Each class sets `raises_mark`, which determines whether writing
+the record increments that counter. It is true if clients or other members rely on the record, and the daemon
+has no other way to notice that the record is missing.
+
+`decisions` defines the terms that concern consensus, such as *fenced* members and *name addresses*.
 """
 
 from __future__ import annotations
@@ -138,9 +141,9 @@ class ReplicaMark(NamedTuple):
     """Evidence that a durable allocation has been replicated to other members."""
 
     incarnation: int
-    """The incarnation of the identity that set the mark. Any other identity must ask the electors again."""
+    """The incarnation of the daemon that replicated it. Another incarnation must ask the electors again."""
     number: int = 0
-    """The number of the last decision when a quorum stored the replica. 0 if fewer members may have it."""
+    """The number of the last decision when a quorum stored the replica, or 0 if there was no quorum."""
     partner: Peer | None = None
     """The other member that stored the replica, if there was only one besides this daemon."""
 
@@ -160,7 +163,7 @@ class Leased:
     containers: tuple[str, ...] = ()
     """The keys of the containers that share the allocation. Empty if only its own key uses it."""
     replicated: ReplicaMark | None = None
-    """The replication mark, if any. A record with a mark rewrites an allocation that was already stored."""
+    """The evidence of replication, if any. It is added by rewriting a record that is already stored."""
 
     @property
     def record_key(self) -> RecordKey:
@@ -452,7 +455,7 @@ class NamesListed:
 
 @dataclass(frozen=True, slots=True)
 class Recalled:
-    """This identity has compared its disk with the electors' records of the daemon's earlier identities."""
+    """This identity has checked its disk against what the electors store for its earlier identities."""
 
     raises_mark: ClassVar[bool] = False
     peer: Peer
@@ -503,7 +506,7 @@ class RollbackMark:
     peer: Peer
     mark: int
     proven: int = 0
-    """The last mark that is known not to hide a lost change."""
+    """The highest mark up to which the member's disk is known to have lost no change."""
     process: int = 0
     """The ID of the process that sent the mark, or 0 if it is this daemon's own mark."""
 

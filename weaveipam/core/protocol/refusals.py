@@ -38,7 +38,7 @@ class Cause(StrEnum):
     """
     UNUSABLE_ADDRESS = "unusable-address"
     """
-    With `INVALID`: the address is set aside, or belongs to another pool or to another node's block.
+    With `INVALID`: the address is excluded, or belongs to another pool or to another node's block.
 
     The subject is the address or range. The request is otherwise valid, so the client can try another
     address.
@@ -46,10 +46,10 @@ class Cause(StrEnum):
     NODE_LIMIT = "node-limit"
     """With `EXHAUSTED`: this node has reached the `node_limit` of its pools. There is no subject."""
     HELD = "held"
-    """With `NOT_READY`: the address is held until a restore has claimed it. The subject is its pool."""
+    """With `NOT_READY`: the address is on hold while a backup is restored. The subject is its pool."""
     SERVICE_POOL = "service-pool"
     """
-    With `NOT_READY`: the first use of a Service pool by another kind of client has to wait.
+    With `NOT_READY`: a client that is not a Service uses a Service pool for the first time, and must wait.
 
     The subject is the pool.
     """

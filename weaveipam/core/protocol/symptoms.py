@@ -1,8 +1,9 @@
 """
 Symptoms: the findings of `weaveipam check` that report an unserved client without knowing the cause.
 
-A symptom is omitted if a more specific finding already explains it. Findings cross the network as just a kind
-and a detail text, so this module has to match them by their text.
+For example, `requests-refused` only says that a daemon is rejecting requests. If `pool-full` is reported for
+the same pool, that finding explains the symptom, and the symptom is omitted. Findings cross the network as
+just a kind and a detail text, so this module has to match them by their text.
 """
 
 from __future__ import annotations

@@ -4,9 +4,14 @@ The value types that messages, requests and records share, such as pools and all
 These classes are encoded by reflection for the wire and the disk, so the order of their fields matters. Read
 the rules in `codec` before you change them.
 
-A *ring* maps the addresses of one network and family to their owners, in ranges called *runs*. A *key* is the
-ID of an allocation. A *sticky name* reserves an allocation's addresses after their release, and is *idle*
-while no container uses them.
+This module uses the following terms:
+
+- A *ring* maps the addresses of one network and family to their owners, in ranges called *runs*.
+- A *key* is the ID of an allocation.
+- A *sticky name* reserves an allocation's addresses after their release, for the next request with that name.
+  The name is *idle* while no container uses the addresses.
+- A *name address* is a hidden address that represents a name in the ring. See `name_pools`.
+- A *hold* reserves addresses while a backup is being restored. See `holds`.
 """
 
 from __future__ import annotations
@@ -351,7 +356,7 @@ class Pool:
     """Whether each node's block is its Kubernetes `podCIDR`. If so, `per_node` is not empty."""
     keeps_families: Annotated[bool, Mark.UNHASHED] = field(default=False, compare=False)
     """
-    Whether this was created as an IPv6 pool that gives no second address to clients of IPv4 pools.
+    Whether this IPv6 pool must not turn the clients of existing IPv4 pools into dual-stack clients.
 
     COMPAT(0.1.0, stored): some stored copies of a pool lack this field, so `==` ignores it. See
     `state.families`.
@@ -558,10 +563,10 @@ OF_SERVICES = (MANAGED_BY_LABEL, "services")
 """The label and value that mark Service allocations, and the pool for the ranges of ServiceGroups."""
 IDLE_LABEL = "weaveipam.io/idle"
 """
-The label that marks an idle sticky name whose `since` is no earlier than the end of its last use.
+The label that confirms that an idle sticky name's `since` can be used to compute its idle time.
 
-Release 0.2.0 left `since` at the start of the last use, and 0.3.0 preserved such timestamps. Every release
-drops this label when the name is used again.
+Without the label, `since` may be the start of the name's last use instead of its end, because 0.2.0 stored
+that time and 0.3.0 preserved it. Every release drops this label when the name is used again.
 """
 DIGEST_LABEL = "weaveipam.io/imported"
 """The pool label that identifies the entries which an import has reserved."""

@@ -2,7 +2,10 @@
 Messages that spread ownership changes, and that find and repair differences between two daemons.
 
 A *ring* maps addresses to their owners, and consists of *runs*: ranges with an owner and a version.
-Anti-entropy compares *tables*: each ring is one table, and the membership table is another.
+Anti-entropy compares *tables*: each ring is one table, and the membership table is another. Two daemons first
+exchange fingerprints of consecutive *parts* of a table (`TableDigest`). For each part that differs, they then
+send the entries themselves, in a message called a *share*.
+
 `weaveipam.core.gossip.reconcile` describes the algorithm.
 """
 
@@ -105,7 +108,11 @@ class Sync:
     """
 
     asked: int
-    """The random ID of the sender's process, because a reply to an earlier process proves nothing."""
+    """
+    The random ID of the sender's process.
+
+    The reply repeats it, so that replies from before a restart are ignored.
+    """
     outlines: tuple[TableDigest, ...]
     """A detailed digest of each of the sender's tables."""
     number: int = 0
@@ -119,7 +126,7 @@ class Synced:
     """Ends the reply to a `Sync`. Everything that the requester lacked has been sent before this message."""
 
     asked: int
-    """The `asked` of the `Sync`."""
+    """The process ID that the `Sync` contained."""
 
 
 ReconcileMessage: TypeAlias = TableDigest | RingShare | MemberShare | Sync | Synced

@@ -1,9 +1,13 @@
 """
 Messages that detect duplicate identities and disk rollbacks.
 
-Two daemons have the same identity if they run from copies of one disk (`weaveipam.core.gossip.duplicates`). A
-disk is rolled back if it is restored from a snapshot (`weaveipam.core.forming.rollback`). Both protocols
-identify a process by a random ID that it generates when it starts.
+Two daemons have the same identity if they run from copies of one disk (`weaveipam.core.gossip.duplicates`).
+
+A disk is rolled back if it is restored from a snapshot (`weaveipam.core.forming.rollback`). To notice that,
+each daemon stores a counter of its changes, its *mark*, and also sends it to a few other members, its
+*witnesses*. After a rollback, the witnesses know a higher mark than the disk does.
+
+Both protocols identify a process by a random ID that it generates when it starts.
 """
 
 from __future__ import annotations
@@ -51,16 +55,12 @@ class PresenceReply:
 
 @dataclass(frozen=True, slots=True)
 class WitnessRequest:
-    """
-    Asks a witness to store the sender's *mark*, a change counter. The response is a `WitnessReply`.
-
-    If the sender's disk is rolled back later, its witnesses know a higher mark than the disk does.
-    """
+    """Asks a witness to store the sender's mark. The response is a `WitnessReply`."""
 
     mark: int
     """The mark on the sender's stable storage."""
     proven: int
-    """The last mark that is known not to hide a lost change. See `weaveipam.core.forming.rollback`."""
+    """The highest mark up to which the sender's disk is known to have lost no change."""
     process: int
     """The ID of the sender's process."""
     witness: str
@@ -74,7 +74,7 @@ class WitnessReply:
     identity: Peer
     mark: int
     process: int
-    """The `process` of the request, because a reply to an earlier process proves nothing."""
+    """The `process` of the request, so that the receiver can ignore replies from before its restart."""
     proven: int = 0
     """The highest proven mark that the witness has stored."""
     before: int | None = None

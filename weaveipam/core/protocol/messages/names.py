@@ -1,9 +1,12 @@
 """
 Messages that replicate names and durable allocations to the electors (voting members).
 
-A *name* is a sticky name or a cluster-wide key, which has the same addresses at every daemon. Its owner sends
-the electors a record when the name comes into use, and an *end* (a tombstone) when the name is released. A
-record's *token* is its version. docs/design/safety.md explains the protocol.
+A *name* is a sticky name or a cluster-wide key, which has the same addresses at every daemon. One daemon, the
+name's *owner*, controls it. So that the name survives the loss of that daemon, the owner sends the electors a
+*record* when the name comes into use. When the name is released, the owner *ends* the record, and the
+electors replace it with a tombstone. Records and tombstones have a version, called a *token*.
+
+docs/design/safety.md explains the protocol.
 """
 
 from __future__ import annotations
@@ -23,14 +26,14 @@ class NameAction(IntEnum):
     STORE = 1
     END = 2
     """
-    Replace the stored record with its end, unless the stored record has a higher token.
+    Replace the stored record with a tombstone, unless the stored record has a higher token.
 
-    The end contains addresses if the name was not released, but has lost those addresses.
+    If the name was not released but has lost its addresses, the tombstone lists those addresses.
     """
     LOOK = 3
     """Only report whether a record is stored."""
     CHECK = 4
-    """Sent by an elector to the owner, whose only response is an `END` if the name is not in use."""
+    """Asks the owner whether the name is still in use. It responds only if not, with an `END`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,12 +48,12 @@ class NameEntry:
 
 @dataclass(frozen=True, slots=True)
 class RecordQuery:
-    """Requests the first page of the records and ends that are filed under the given addresses."""
+    """Requests the first page of the records and tombstones that are filed under the given addresses."""
 
     spans: tuple[RingRanges, ...]
     """The addresses to search, sorted by ring."""
     is_brief: bool
-    """Whether to omit the ends, and the allocations inside the records."""
+    """Whether to omit the tombstones, and the allocations inside the records."""
     origin: str = ""
     """If it is not empty, only records with this `origin` are returned."""
 
@@ -80,7 +83,7 @@ class NameReply:
     in_use: tuple[int, ...] = ()
     """The IDs of the `LOOK` entries whose name has a record."""
     lost: Annotated[tuple[Allocation, ...], Since(4)] = ()
-    """For names that are being stored again, the addresses that they had before and could not keep."""
+    """For names that come back into use, the earlier allocations whose addresses they have lost."""
     is_full: Annotated[bool, Since(4)] = False
     """Whether the sender now stores more names than a cluster is allowed to have."""
     keeps_durable: Annotated[bool, Since(4)] = False

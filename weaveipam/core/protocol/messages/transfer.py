@@ -2,10 +2,15 @@
 Messages that transfer addresses from one daemon, the *donor*, to another.
 
 A daemon that needs addresses sends a `SpaceRequest`, and the donor responds with a `Grant` or a
-`SpaceRefusal`. A grant consists of *runs*, the entries of the ownership map (*ring*) that name the new owner.
+`SpaceRefusal`. A grant consists of *runs*, the entries of the ownership map (*ring*) that specify the new
+owner. Addresses that were released recently are *cooling*, and are granted only as a last resort.
 
-The `Piece` messages collect specific ranges, for example to assemble a block that has several owners. The
-notices announce that a daemon is leaving, or that its host may shut down soon.
+A block of addresses may have several owners, each of which owns a *piece* of it. To assemble the block, a
+daemon first asks the owners which pieces are free (`PieceSurvey`), and then requests each piece
+(`PieceRequest`).
+
+The notices announce that a daemon is leaving the cluster, or that it is *cordoned* because its host may shut
+down soon.
 """
 
 from __future__ import annotations
@@ -55,16 +60,17 @@ class SpaceRequest:
     need: Need
     key: str = ""
     """
-    The key that already uses the single range in `within` at the sender, or empty if there is none.
+    The allocation key that already uses the single range in `within` at the sender, or empty.
 
-    If it is set, the owner grants the whole range. Until it can do so, and also for `LOOK`, it temporarily
-    protects the range from being allocated to other keys. When the key releases the range, the sender ends
-    the protection by repeating the request with an empty `within`.
+    A key can use addresses that another daemon owns, for example after its own daemon was removed and has
+    returned. The sender then asks the owner for the whole range. Until the owner can grant it, and also in a
+    dry run, the owner protects the range from being allocated to other keys. When the key releases the range,
+    the sender ends the protection by repeating the request with an empty `within`.
     """
     durable: bool = False
-    """For a name address, whether to make the allocation of its cluster-wide key durable, if there is one."""
+    """If the request is for a cluster-wide key, whether to make the key's existing allocation durable."""
     name: str = ""
-    """The sticky name of `key`. If the owner merely reserves the range for this name, the key gets it."""
+    """The sticky name of `key`. If the range is only reserved for that name at the owner, it is granted."""
 
     def is_consistent(self) -> bool:
         """Returns whether the block is valid for the family, and a `key` comes with at most one range."""
@@ -124,10 +130,10 @@ class SpaceRefusal:
     reason: RefusalReason
     held: Allocation | None = None
     """
-    If the request specified a key, the donor's allocation that overlaps the requested range.
+    The donor's allocation that overlaps the requested range, if the request specified a key.
 
-    It can also be the allocation of a sticky name that containers may share, so that another container can
-    join them.
+    If the request was for a sticky name that containers may share, this is the name's allocation, so that the
+    requester's container can use it too.
     """
 
 

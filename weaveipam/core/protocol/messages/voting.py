@@ -2,12 +2,19 @@
 Messages that admit new members and make decisions with Paxos.
 
 A proposer sends `Prepare` to collect a `Promise` from each member that it needs, then `Accept` to collect
-`Accepted`, and finally announces `Decided`. A member that is being removed is *fenced*, which means that the
-others ignore it once they have promised. The *electors* are the voting members, and the *roster* lists the
-members that an elector has admitted. A *statement* is an entry of the ring, which assigns a range to an
-owner. `messages.names` explains name records.
+`Accepted`, and finally announces `Decided`. `weaveipam.core.decisions` implements the protocol, and
+docs/design/safety.md explains it.
 
-`weaveipam.core.decisions` implements the protocol, and docs/design/safety.md explains it.
+This module uses the following terms:
+
+- The *electors* are the voting members. Each elector has a *roster* of the members that it has admitted.
+- A *fenced* member is being removed. The other members ignore it once they have promised.
+- A *statement* is an entry of the ring, which assigns a range of addresses to an owner.
+- An *absent* member has been marked as unreachable by a decision, so no addresses are transferred to it.
+- A *name* is a sticky name or a cluster-wide key. The electors store a record for each name in use, and a
+  tombstone for each released name (see `messages.names`). Some ballots collect all records, and deliver the
+  complete list to the next electors. A long list is not included in the message. The message only *offers*
+  it, and the receiver fetches it in pages.
 """
 
 from __future__ import annotations
@@ -72,7 +79,7 @@ class Candidacy:
     leaving: bool = False
     """Whether the sender's host will shut down soon."""
     may_stay: bool = False
-    """With `leaving`, whether the host is merely cordoned, so it can be an elector if too few others can."""
+    """Whether the shutdown is still uncertain. The sender can then be an elector if too few others can."""
     obeys_absences: bool = field(default=False, compare=False)
     """Whether the sender runs a release that transfers nothing to members that are marked as absent."""
 
@@ -107,9 +114,9 @@ class Prepare:
     """The members that are being removed, sorted. Those in `ClusterConfig.closed` count too."""
     asked: int
     """
-    How many times the proposer has sent this ballot.
+    A counter of how many times the proposer has sent this ballot.
 
-    It sends the ballot again when it learns of more addresses to ask about.
+    The proposer sends the ballot again whenever it learns of more addresses that the fenced members own.
     """
     spans: tuple[RingRanges, ...]
     """The addresses of the fenced members, as far as the proposer knows, grouped by ring."""
@@ -176,9 +183,9 @@ class Promise:
     names: tuple[NameRecord, ...] = ()
     """If `Prepare.names` is set, the names that the sender uses, and those that it stores as an elector."""
     ended: Annotated[tuple[NameRecord, ...], Since(4)] = ()
-    """With `names`, the ends (tombstones) that the sender has stored since its last complete list."""
+    """The tombstones that the sender has stored since it last received a complete list of names."""
     listed: Annotated[int, Since(4)] = 0
-    """With `names`, the number of the decision whose ballot delivered that list, or 0 if there is no list."""
+    """The number of the decision that delivered that complete list, or 0 if there is none."""
     candidacy: Annotated[Candidacy | None, Since(4)] = None
     """The sender's suitability as an elector."""
     fetches: Annotated[bool, Since(4)] = False

@@ -1,4 +1,11 @@
-"""Requests to allocate, release and look up addresses."""
+"""
+Requests to allocate, release and look up addresses.
+
+A client identifies each allocation by a *key* of its choice. The key is local to one daemon, unless the
+request makes it *cluster-wide*. A request can also give a *sticky name*, for which the addresses stay
+reserved after the key is released. A *durable* allocation survives a power failure, and is replicated to
+other daemons.
+"""
 
 from __future__ import annotations
 
@@ -81,9 +88,9 @@ class Want:
     it.
     """
     shared: bool = False
-    """Whether all nodes allocate from `within`. Otherwise this node acquires the range as its own subnet."""
+    """Whether all nodes allocate from `within`. Otherwise this node takes the whole range for itself."""
     local_first: bool = False
-    """Whether to prefer the `pools` that select this node, because all nodes send the same list."""
+    """Whether to try those `pools` first that select this node. It suits a list that all nodes share."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,12 +215,14 @@ class Allocate:
     """
     routable: Routable = NOTHING_ROUTABLE
     """
-    Exceptions to `routed`: these pools are not skipped if they have selectors. The caller awaits the routes.
+    The pools that count as routed if they have selectors, even though `routed` does not cover them yet.
+
+    The caller then waits until their routes exist.
     """
     shared_pools: frozenset[str] | None = None
     """The Service pools in which clients other than Services may get new addresses, or None for all."""
     restoring: bool = False
-    """Whether this restores an earlier allocation, which bypasses holds, `disabled` and `node_limit`."""
+    """Whether this restores a backup. If so, holds (see `holds`), `disabled` and `node_limit` are ignored."""
 
     @property
     def choice(self) -> PoolChoice:

@@ -1,4 +1,11 @@
-"""Requests that report problems and address conflicts."""
+"""
+Requests that report problems and address conflicts.
+
+An address is normally in use at the daemon that owns it. That can change if a node is removed while its pods
+are still running, and then returns. Its pods now use addresses that another daemon owns. Those addresses are
+*foreign* to the daemon that uses them, and *lent* from the owner's point of view. If the owner has meanwhile
+allocated one of them to another key, that address is a *duplicate*.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
 """
 Requests that a daemon forwards to other members, so that any daemon can serve cluster-wide queries.
 
-`AskMembers` sends one `MemberRequest` to several members, and collects their responses.
+`AskMembers` sends one `MemberRequest` to several members, and collects their responses. A member that does
+not respond is listed as *silent*. A *claim* allocates specific addresses to a key, and is used to restore a
+backup on the member that had those addresses.
 """
 
 from __future__ import annotations
@@ -117,6 +119,7 @@ class ClaimsWanted:
     claims: Claims
     sender: Peer
     number: int
+    """The ID of the `RemoteRequest`."""
     asker: Endpoint | None
     """The endpoint of the member that asked, or None if this daemon asked."""
 

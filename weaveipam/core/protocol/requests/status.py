@@ -1,4 +1,8 @@
-"""Requests for the state of this daemon, the members, and the rings (the maps from addresses to owners)."""
+"""
+Requests for the state of this daemon, the members, and the rings (the maps from addresses to owners).
+
+`conflicts` explains foreign, lent and duplicate addresses.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +70,7 @@ class Status:
     foreign: int = 0
     """The number of addresses that are in use at this daemon, but owned by other daemons."""
     unadopted: int = 0
-    """The part of `foreign` that the owners do not protect yet."""
+    """The number of foreign addresses that their owners do not yet protect from being allocated again."""
     lent: int = 0
     """The number of this daemon's addresses that are in use at other daemons."""
     twice: int = 0
@@ -135,7 +139,7 @@ class GetForming:
 
 @dataclass(frozen=True, slots=True)
 class UnformedPeer:
-    """Another daemon that has no cluster, and is not configured to form one together with others."""
+    """Another daemon that belongs to no cluster, and is only configured to join one."""
 
     peer: Peer
     endpoint: Endpoint
